@@ -173,10 +173,10 @@ impl AdminContext {
         );
         let has_all_entities = self.state.live.load().has_all_entities();
         readiness.set_degraded(Degraded::Entities, !has_all_entities);
-        let issuer_keys = self.state.live.load().users.keys();
+        let issuer_keys = self.state.live.load().token_keys();
         readiness.set_degraded(
             Degraded::Jwks,
-            issuer_keys.is_some_and(|keys| keys.is_empty()),
+            issuer_keys.iter().any(|keys| keys.is_empty()),
         );
     }
 }

@@ -5,6 +5,7 @@
 //! request loads it once and keeps it until it ends, so a reload never changes a
 //! request in flight.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use gateway_mcp::{McpConfig, ToolRedaction};
 use gateway_net::upstream::{Secret, Upstream};
 use gateway_protocol::vendor::Profile;
 use http::{HeaderValue, Uri};
-use policy::{CounterTable, KeyHash, Model, ModelId, Price, ProviderId, Snapshot, Timestamp};
+use policy::{
+    CounterTable, KeyHash, Model, ModelId, Price, PriceMultiplier, ProviderId, Snapshot, Timestamp,
+};
 use rpds::RedBlackTreeMapSync;
 use serde_json::{Map, Value};
 
@@ -24,7 +27,7 @@ use crate::permissions::{Permissions, ScopedPermissions};
 use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
 use crate::prompts::PromptLibrary;
 use crate::sso::Issuer;
-use crate::users::UserResolver;
+use crate::users::{JwksCache, UserResolver, WorkloadResolver};
 use crate::{DanglingReferences, EntityIndex};
 
 /// Everything a request needs, resolved from one revision of the configuration.
@@ -51,6 +54,8 @@ pub struct LiveConfig {
     pub cors: Arc<[HeaderValue]>,
     /// Finds the end user of a request.
     pub users: Arc<UserResolver>,
+    /// Maps the tokens of workloads to virtual keys.
+    pub workloads: Arc<WorkloadResolver>,
     /// The price list, for models whose price the configuration does not set.
     pub pricing: Pricing,
     /// The models that the operator's own servers have reported.
@@ -108,6 +113,11 @@ impl LiveConfig {
         }
     }
 
+    /// Returns the keys that verify the tokens of users and workloads, for each issuer.
+    pub fn token_keys(&self) -> Vec<Arc<JwksCache>> {
+        self.workloads.keys().chain(self.users.keys()).collect()
+    }
+
     /// Returns true if every stored entity is in effect as it was written.
     pub fn has_all_entities(&self) -> bool {
         self.entity_conflict.is_none()
@@ -162,7 +172,7 @@ impl LiveConfig {
 
     /// What a model costs that a provider knows by this name: by the
     /// configuration, else by the price list.
-    pub fn price_of(&self, provider: ProviderId, upstream_name: &str) -> Option<&Price> {
+    pub fn price_of(&self, provider: ProviderId, upstream_name: &str) -> Option<Cow<'_, Price>> {
         let models = self
             .entries_of(provider)
             .filter(|model| model.price.is_known());
@@ -174,10 +184,20 @@ impl LiveConfig {
             models.find(|model| is_same_model(&model.upstream_name, upstream_name))
         });
         if let Some(model) = configured {
-            return Some(&model.price);
+            return Some(Cow::Borrowed(&model.price));
         }
-        self.listed(provider, upstream_name)
-            .map(|listed| listed.price_at(self.pricing.applied_at))
+        let listed = self
+            .listed(provider, upstream_name)?
+            .price_at(self.pricing.applied_at);
+        Some(match self.price_multiplier(provider) {
+            Some(multiplier) => Cow::Owned(listed.times(multiplier)),
+            None => Cow::Borrowed(listed),
+        })
+    }
+
+    /// The prices of the provider's models in `policy` include it already.
+    pub(crate) fn price_multiplier(&self, provider: ProviderId) -> Option<PriceMultiplier> {
+        *self.pricing.multipliers.get(usize::from(provider.0))?
     }
 
     /// Returns true if the price list has this name, or has a model of this name for any provider.

@@ -50,6 +50,8 @@ pub struct Pricing {
     pub applied_at: Timestamp,
     /// The vendor behind each provider in the list, by `ProviderId`, where it is known.
     pub vendors: Arc<[Option<&'static str>]>,
+    /// The `price_multiplier` of each provider, by `ProviderId`.
+    pub multipliers: Arc<[Option<policy::PriceMultiplier>]>,
     /// The models that are served at their last known price, as `provider/model`.
     pub delisted: Arc<[String]>,
 }

@@ -4,13 +4,16 @@
 //! carry a key must carry the same one. Two different keys are refused, because
 //! choosing one would be a way around a limit. No store is queried: a key that
 //! is not in the snapshot is unknown.
+//!
+//! A workload may send a token wherever a key is accepted. The token only yields the hash of its
+//! key, and all later steps are the same.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_config::live::LiveConfig;
-use gateway_config::users::{TokenError, UserError};
+use gateway_config::users::{TokenError, UserError, WorkloadError, WorkloadToken};
 use gateway_telemetry::tags::{self, Tags};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use memchr::memmem;
@@ -50,7 +53,9 @@ pub(crate) fn adopt_alias_headers(head: &mut RequestHeader, live: &LiveConfig) {
     if !ALIAS_HEADERS.iter().any(|name| headers.contains_key(name)) {
         return;
     }
-    let is_known = |key: &[u8]| live.policy.key(&KeyHash::new(key)).is_some();
+    let is_known = |key: &[u8]| {
+        live.policy.key(&KeyHash::new(key)).is_some() || live.workloads.is_addressed_to_us(key)
+    };
     let has_own = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes)
         .next()
         .is_some();
@@ -64,6 +69,28 @@ pub(crate) fn adopt_alias_headers(head: &mut RequestHeader, live: &LiveConfig) {
     for key in keys {
         // Name and value are valid. Without the header, the request is refused.
         let _ = head.append_header(TYR_KEY_HEADER, key);
+    }
+}
+
+/// Removes tokens for this gateway that are sent beside `x-tyr-key`. With `client_credential: pass`,
+/// they would count as the client's credential for the provider.
+pub(crate) fn drop_unused_tokens(head: &mut RequestHeader, live: &LiveConfig) {
+    if live.workloads.is_empty()
+        || present(&head.headers, TYR_KEY_HEADER, HeaderValue::as_bytes)
+            .next()
+            .is_none()
+    {
+        return;
+    }
+    for name in KEY_HEADERS
+        .iter()
+        .filter(|name| !live.users.is_private(name))
+    {
+        let has_token = present(&head.headers, name.clone(), optional_bearer)
+            .any(|value| live.workloads.is_addressed_to_us(value));
+        if has_token {
+            head.remove_header(name);
+        }
     }
 }
 
@@ -85,7 +112,7 @@ impl<'a> SentKey<'a> {
     }
 }
 
-/// Retry delay while the keys that verify user tokens are not loaded yet.
+/// Retry delay while the keys that verify tokens are not loaded yet.
 const KEYS_RETRY: Duration = Duration::from_secs(1);
 
 /// The authenticated caller.
@@ -96,6 +123,8 @@ pub(crate) struct CallerIdentity {
     pub qualified_name: Option<Arc<str>>,
     /// The hash of the value that the client sent. It may be a retiring one, which ends before its key.
     pub sent_hash: KeyHash,
+    /// The token that the client sent in place of a value.
+    pub token: Option<Arc<WorkloadToken>>,
     /// The end user, if the request names one.
     pub user: Option<Arc<str>>,
     /// The limits of that user.
@@ -122,7 +151,19 @@ pub(crate) fn identify(
     peer: Option<IpAddr>,
     now: Timestamp,
 ) -> Result<CallerIdentity, ErrorReply> {
-    let sent_hash = on_behalf_of.map_or_else(|| credential(headers).map(KeyHash::new), Ok)?;
+    let (sent_hash, token) = if let Some(hash) = on_behalf_of {
+        (hash, None)
+    } else {
+        let sent = credential(headers)?;
+        match live
+            .workloads
+            .identify(sent, &live.policy, now)
+            .map_err(workload_error_reply)?
+        {
+            Some(token) => (token.key_hash(), Some(token)),
+            None => (KeyHash::new(sent), None),
+        }
+    };
     let key = find_key(live, &sent_hash, now)?;
     let own_key = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes).next();
     let user = live.users.identify(headers, peer, own_key.is_some(), now);
@@ -139,6 +180,7 @@ pub(crate) fn identify(
         content: live.content_settings(&key).map(Arc::new),
         key,
         sent_hash,
+        token,
         user,
         user_scope,
         tags,
@@ -171,14 +213,21 @@ pub(crate) fn upstream_query(query: &str) -> Option<String> {
 /// The same caller in a newer configuration.
 ///
 /// # Errors
-/// Its virtual key is not valid any more.
+/// Its virtual key or its token is not valid any more.
 pub(crate) fn renew(
     live: &LiveConfig,
     caller: &CallerIdentity,
     now: Timestamp,
 ) -> Result<CallerIdentity, ErrorReply> {
     let user = caller.user.as_deref();
-    let key = find_key(live, &caller.sent_hash, now)?;
+    let hash = match &caller.token {
+        Some(token) => live
+            .workloads
+            .renew(token, &live.policy, now)
+            .map_err(workload_error_reply)?,
+        None => caller.sent_hash,
+    };
+    let key = find_key(live, &hash, now)?;
     Ok(CallerIdentity {
         qualified_name: live.qualified_name(&key),
         content: live.content_settings(&key).map(Arc::new),
@@ -225,15 +274,25 @@ pub(crate) fn key_error_reply(refusal: KeyRefusal, unresolved: Option<&str>) -> 
 pub(crate) fn user_error_reply(problem: UserError) -> ErrorReply {
     let message = problem.to_string();
     match problem {
-        UserError::Token(TokenError::KeysNotLoaded) => {
-            let mut refusal = ErrorReply::new(ErrorReason::NotReady, message);
-            refusal.retry_after = Some(KEYS_RETRY);
-            refusal
-        }
+        UserError::Token(TokenError::KeysNotLoaded) => keys_not_loaded(message),
         UserError::BadHeader(_) | UserError::BadField(_) | UserError::Ambiguous => {
             ErrorReply::invalid(message)
         }
         UserError::Missing | UserError::Token(_) => ErrorReply::new(ErrorReason::NoUser, message),
+    }
+}
+
+fn workload_error_reply(error: WorkloadError) -> ErrorReply {
+    match error {
+        WorkloadError::Token(TokenError::KeysNotLoaded) => keys_not_loaded(error.to_string()),
+        _ => refuse(&error.to_string()),
+    }
+}
+
+fn keys_not_loaded(message: String) -> ErrorReply {
+    ErrorReply {
+        retry_after: Some(KEYS_RETRY),
+        ..ErrorReply::new(ErrorReason::NotReady, message)
     }
 }
 

@@ -10,6 +10,7 @@
 //!
 //! The `model` of an unknown field counts only if it is configured or in the price list.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
@@ -202,11 +203,11 @@ pub(crate) fn add_demand(
         is_router(model).then(|| routed_price(live, model, |price| most(price).strict_cost));
     let named = at_provider(live, model.provider, NamedModels { named, terms });
     let prices = named.filter_map(|name| live.price_of(model.provider, name));
-    for price in prices.chain(routed) {
-        let beside = most(price);
+    for price in prices.chain(routed.map(Cow::Borrowed)) {
+        let beside = most(&price);
         demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
         demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
-        let likely = profile.most_demand(price, prompt, profile.likely_output(model, None));
+        let likely = profile.most_demand(&price, prompt, profile.likely_output(model, None));
         demand.cost = demand.cost.max(likely.strict_cost);
     }
     // A budget does not apply to a request that costs nothing.

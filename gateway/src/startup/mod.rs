@@ -500,7 +500,7 @@ fn start_node(
         .open(Arc::new(entities), loaded, fleet);
     opened.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
     started.entity_service.follow_file_keys();
-    if let Some(keys) = started.live.load().users.keys() {
+    for keys in started.live.load().token_keys() {
         keys.load_last_good(&startup.data_dir);
     }
     counters.set_limit_source(Box::new(LiveLimits(Arc::downgrade(&started.live))));

@@ -1,10 +1,11 @@
-//! Background work for end users: keys that verify their tokens, and idle counters.
+//! Background work for callers: keys that verify tokens, and the counters of idle users.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use gateway_config::live::LiveConfig;
 use gateway_config::users::{forget_idle, refresh_keys};
 use policy::{Clock, CounterTable};
@@ -15,7 +16,7 @@ use tokio::time::MissedTickBehavior;
 const LOOK: Duration = Duration::from_secs(1);
 const LOOKS_TO_SWEEP: u32 = 60;
 
-/// Refreshes the issuer's keys, and removes idle users with their counters. Runs
+/// Refreshes the issuers' keys, and removes idle users with their counters. Runs
 /// until it is dropped. Must not run on a thread that serves requests.
 pub(super) async fn maintain_users(
     live: Arc<ArcSwap<LiveConfig>>,
@@ -32,7 +33,7 @@ pub(super) async fn maintain_users(
         let now = clock.now();
         let (keys, policy) = {
             let live = live.load();
-            (live.users.keys(), live.policy.clone())
+            (live.token_keys(), live.policy.clone())
         };
         looks += 1;
         if looks == LOOKS_TO_SWEEP {
@@ -40,8 +41,7 @@ pub(super) async fn maintain_users(
             forget_idle(&policy, &counters, now);
         }
         drop(policy);
-        if let Some(keys) = keys {
-            refresh_keys(&keys, &data_dir, now).await;
-        }
+        // Fetches run together, so that the timeouts of unavailable issuers do not add up.
+        join_all(keys.iter().map(|keys| refresh_keys(keys, &data_dir, now))).await;
     }
 }

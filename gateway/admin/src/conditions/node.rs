@@ -95,7 +95,7 @@ impl AdminContext {
             ),
             (
                 Degraded::Jwks,
-                "user tokens are refused: their issuer's keys are missing; the log has the cause",
+                "workload or user tokens are refused: their issuer's keys are missing; the log has the cause",
             ),
             (
                 Degraded::ClusterStalled,

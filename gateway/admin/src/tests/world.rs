@@ -411,6 +411,7 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
         max_teams_in_metrics: None,
         cors: Arc::default(),
         users: Arc::default(),
+        workloads: Arc::default(),
         pricing: Default::default(),
         admin: Arc::new(AdminAccess {
             tokens: admin_tokens,

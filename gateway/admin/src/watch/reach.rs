@@ -125,10 +125,13 @@ fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
             Effect::Routing,
             Effect::Validity,
         ],
-        (EntityKind::LimitOverride, _) | (_, "rate_limits" | "budgets" | "price" | "weight") => {
+        (EntityKind::LimitOverride, _)
+        | (_, "rate_limits" | "budgets" | "price" | "price_multiplier" | "weight") => {
             &[Effect::Limits]
         }
-        (_, "expires_at" | "not_before" | "retiring") => &[Effect::Validity, Effect::Acceptance],
+        (_, "expires_at" | "not_before" | "retiring" | "identities") => {
+            &[Effect::Validity, Effect::Acceptance]
+        }
         (EntityKind::Guardrail | EntityKind::McpToolGroup | EntityKind::McpApproval, _)
         | (_, "tags" | "guardrails" | "mcp" | "log_content" | "locked" | "headers" | "timeouts") => {
             &[Effect::Acceptance]

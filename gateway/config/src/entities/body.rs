@@ -56,9 +56,11 @@ pub(super) fn validate(
     if kind == EntityKind::Provider {
         complete_provider(&mut fields);
     }
-    // Version 0.3 refuses a key with this field, even an empty one.
-    if kind == EntityKind::VirtualKey && fields.get("locked") == Some(&Value::Array(Vec::new())) {
-        fields.remove("locked");
+    // Version 0.3 refuses a key with these fields, even empty ones.
+    for field in ["identities", "locked"] {
+        if kind == EntityKind::VirtualKey && fields.get(field) == Some(&Value::Array(Vec::new())) {
+            fields.remove(field);
+        }
     }
     let value = match kind {
         EntityKind::VirtualKey | EntityKind::AdminToken | EntityKind::Site => {
@@ -154,13 +156,17 @@ fn money_as_text(value: &mut Value) {
         Value::Object(fields) => {
             for (name, value) in fields {
                 match (name.as_str(), value) {
-                    ("limit_usd" | "offline_allowance_usd" | "price_usd_per_call", value) => {
-                        as_text(value)
-                    }
+                    (
+                        "limit_usd"
+                        | "offline_allowance_usd"
+                        | "price_multiplier"
+                        | "price_usd_per_call",
+                        value,
+                    ) => as_text(value),
                     ("price" | "tool_prices", Value::Object(prices)) => {
                         prices.values_mut().for_each(as_text);
                     }
-                    ("parameters", _) => {}
+                    ("claims" | "parameters", _) => {}
                     (_, value) => money_as_text(value),
                 }
             }
@@ -223,7 +229,8 @@ fn credential(
                     _ => value::virtual_key(),
                 };
                 fields.insert("sha256".to_owned(), hash_of(made.expose()).into());
-                Some(made)
+                // A key for workloads needs only a hash, so nobody learns its value.
+                (!fields.contains_key("identities")).then_some(made)
             }
         },
         (Some(Value::String(text)), false) => {

@@ -15,6 +15,10 @@ use crate::live::LiveConfig;
 pub enum KeyRestriction {
     #[error("the role of a team cannot change `locked`")]
     LockList,
+    #[error("the role of a team cannot change `identities`")]
+    Identities,
+    #[error("a new value would restore the access of this revoked key's `identities`")]
+    RevokedIdentities,
     #[error("`{0}` of this key is locked")]
     LockedField(String),
     #[error("`{0}` of this key is locked, and this change of `access_profile` would affect it")]
@@ -41,12 +45,43 @@ pub(super) fn check(
     match body(next) {
         Some(after) => {
             check_locks(live, &before, &after)?;
+            check_identities(live, next, name)?;
             check_overrides(&limits_of_key(live, name), &limits_of_key(next, name), now)
         }
         // The lead could create it again without its locks.
         None if before.get("locked").is_some() => Err(KeyRestriction::LockedKey),
         None => Ok(()),
     }
+}
+
+/// A lead who could name identities could capture the workloads of another team, or lock them out.
+fn check_identities(
+    live: &LiveConfig,
+    next: &LiveConfig,
+    name: &str,
+) -> Result<(), KeyRestriction> {
+    let identities = |config: &LiveConfig| {
+        config
+            .entries
+            .stored(EntityKind::VirtualKey, name)?
+            .value()
+            .get("identities")
+            .cloned()
+    };
+    let is_revoked = |config: &LiveConfig| {
+        config
+            .policy
+            .seen_key(name)
+            .is_some_and(|key| config.policy.is_revoked(&key.hash))
+    };
+    let before = identities(live);
+    if before != identities(next) {
+        return Err(KeyRestriction::Identities);
+    }
+    if before.is_some() && is_revoked(live) && !is_revoked(next) {
+        return Err(KeyRestriction::RevokedIdentities);
+    }
+    Ok(())
 }
 
 fn check_locks(live: &LiveConfig, before: &Value, after: &Value) -> Result<(), KeyRestriction> {

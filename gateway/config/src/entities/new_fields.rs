@@ -46,6 +46,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
         EntityKind::VirtualKey => &[
             "budgets/models",
+            "identities",
             "locked",
             "providers/budgets/models",
             "providers/rate_limits/fair",
@@ -81,6 +82,7 @@ fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
         EntityKind::Provider => &[
             "budgets/models",
             "parameters/ceilings",
+            "price_multiplier",
             "rate_limits/fair",
             "rate_limits/models",
             "retries/budget",

@@ -89,7 +89,8 @@ pub struct VirtualKey {
     /// Its name in logs, metrics and limits.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The key: 16 or more printable characters. Set either this or `sha256`.
+    /// The key: 16 or more printable characters. Set either this or `sha256`. A key with `identities`
+    /// needs neither.
     pub value: Option<SecretText>,
     /// SHA-256 of the key, hexadecimal. Set either this or `value`.
     #[schemars(regex(pattern = SHA256))]
@@ -97,6 +98,11 @@ pub struct VirtualKey {
     /// Former values that stay valid until a given time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retiring: Vec<Retiring>,
+    /// The workloads whose tokens authenticate as this key. Roles of teams or customers cannot change
+    /// this list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub identities: Vec<Identity>,
     /// The team it belongs to. Set either this or `customer`.
     pub team: Option<String>,
     /// The customer it belongs to. Set either this or `team`.
@@ -137,6 +143,18 @@ pub struct VirtualKey {
     /// list, or delete a key that has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedField>,
+}
+
+/// The tokens that authenticate as a virtual key. A token that matches several keys gets 401.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "KeyIdentity")]
+pub struct Identity {
+    /// The `name` of an entry of `governance.issuers`.
+    pub issuer: String,
+    /// The exact values that a token must have, by the name of the claim. A list must contain the value.
+    /// A name that begins with `/` is a JSON pointer, such as `/kubernetes.io/namespace`.
+    pub claims: BTreeMap<String, String>,
 }
 
 /// A field of a virtual key.

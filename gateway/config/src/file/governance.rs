@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::access::{Budget, RateLimit};
-use super::text::{AddressText, HEADER, MODEL_NAME};
+use super::text::{AddressText, HEADER, MODEL_NAME, NAME};
 
 /// Limits on all requests, on models and on end users.
 #[serde_with::skip_serializing_none]
@@ -21,6 +21,31 @@ pub struct Governance {
     pub models: Vec<ModelLimits>,
     /// How end users are identified, and the limits of each user.
     pub users: Option<Users>,
+    /// The issuers whose tokens workloads may present in place of a virtual key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    pub issuers: Vec<TokenIssuer>,
+}
+
+/// An issuer of JSON Web Tokens for workloads, such as a Kubernetes cluster.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TokenIssuer {
+    /// Its name in the `identities` of virtual keys.
+    #[schemars(regex(pattern = NAME))]
+    pub name: String,
+    /// The required value of the `iss` claim.
+    #[schemars(length(min = 1))]
+    pub issuer: String,
+    /// The value that the `aud` claim must contain. Choose one that no other service accepts.
+    #[schemars(length(min = 1))]
+    pub audience: String,
+    /// The keys that verify tokens: the URL of a JWKS, or `file.PATH` of one. A URL is fetched
+    /// every five minutes.
+    pub jwks: AddressText,
+    /// If true, the URL may have a loopback or private address.
+    #[serde(default)]
+    pub allow_private_addresses: bool,
 }
 
 /// Limits on all requests together.

@@ -27,8 +27,8 @@ mod telemetry;
 pub mod text;
 
 pub use access::{
-    AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, KeyMaterial, LockedField,
-    OnTight, Queue, RateLimit, Retiring, Team, VirtualKey, Window,
+    AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, Identity, KeyMaterial,
+    LockedField, OnTight, Queue, RateLimit, Retiring, Team, VirtualKey, Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{
@@ -43,7 +43,7 @@ pub use cluster::{
     Partition, StrictFallback,
 };
 pub use content::{Cache, Guardrail, GuardrailAction, GuardrailPattern, GuardrailType, Parameters};
-pub use governance::{Governance, Jwt, Limits, ModelLimits, Users};
+pub use governance::{Governance, Jwt, Limits, ModelLimits, TokenIssuer, Users};
 pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};
 pub use mcp_access::{McpAccess, McpApproval, McpChat, McpRedact};
 pub use price::{LongPromptPrice, PriceTable, TierPrice};

@@ -16,7 +16,7 @@ use super::auth::{AuthType, ProviderAuth};
 use super::price::PriceTable;
 use super::retry::Retries;
 use super::text::{
-    ASCII_NAME, AddressText, DurationText, MODEL_NAME, NAME, PROVIDER_NAME, SecretText,
+    ASCII_NAME, AddressText, DurationText, MODEL_NAME, Money, NAME, PROVIDER_NAME, SecretText,
 };
 use super::{everything, one};
 
@@ -69,6 +69,9 @@ pub struct Provider {
     /// site connects to. The sites that list it in `providers` receive it. The hub never calls it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub site_local: bool,
+    /// Multiplies every price of its models, whether it comes from the price list or from `price`.
+    /// `0.85` is a discount of 15 %. Above 0 and at most 10, with up to six decimals; default: 1.
+    pub price_multiplier: Option<Money>,
     /// The provider's region. Nodes in the same region prefer this provider.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,

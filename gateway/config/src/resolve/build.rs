@@ -22,16 +22,18 @@ use super::prices::PricePlan;
 use super::{BasePlan, ResolveContext, prices};
 use crate::entities::EntityIndex;
 use crate::file::{Cluster, ConfigFile};
+use crate::live::LiveConfig;
 use crate::load::Document;
 use crate::prices::Pricing;
 use crate::problem::{FieldPath, Problem};
-use crate::users::{JwksCache, TokenVerifier, UserResolver};
+use crate::users::{JwksCache, TokenVerifier, UserResolver, WorkloadIssuer, WorkloadResolver};
 
 /// The built parts of a base.
 pub(super) struct BuiltBase {
     pub(super) parts: BaseConfig,
     pub(super) upstreams: Arc<[Arc<Upstream>]>,
     pub(super) users: Arc<UserResolver>,
+    pub(super) workloads: Arc<WorkloadResolver>,
     pub(super) pricing: Pricing,
 }
 
@@ -65,6 +67,22 @@ pub(super) fn base(
         problems.push(document.problem(&at, message));
         UserResolver::default()
     });
+    let mut issuers = Vec::new();
+    for (index, issuer) in plan.governance.issuers.iter().enumerate() {
+        match token_rule(&issuer.token, into) {
+            Ok(verifier) => issuers.extend(verifier.map(|verifier| WorkloadIssuer {
+                name: Arc::clone(&issuer.name),
+                verifier,
+            })),
+            Err(message) => {
+                let at = FieldPath::root()
+                    .key("governance")
+                    .key("issuers")
+                    .index(index);
+                problems.push(document.problem(&at.key("jwks"), message));
+            }
+        }
+    }
     let pricing = prices::pricing(&plan.prices, into).unwrap_or_else(|message| {
         let at = FieldPath::root().key("catalogue").key("source");
         problems.push(document.problem(&at, message));
@@ -78,6 +96,7 @@ pub(super) fn base(
         parts,
         upstreams: upstreams.into(),
         users: Arc::new(users),
+        workloads: Arc::new(WorkloadResolver::new(issuers)),
         pricing: Pricing {
             delisted: delisted.into(),
             ..pricing
@@ -175,8 +194,8 @@ fn token_rule(
     let keys = match &plan.keys {
         KeysPlan::Known(keys) => Arc::clone(keys),
         KeysPlan::At { uri, allow_private } => {
-            let before = into.previous.and_then(|live| live.users.keys());
-            match before.filter(|keys| keys.is_from_url(uri, *allow_private)) {
+            let mut before = into.previous.into_iter().flat_map(LiveConfig::token_keys);
+            match before.find(|keys| keys.is_from_url(uri, *allow_private)) {
                 Some(keys) => keys,
                 None => JwksCache::from_url(uri, *allow_private, into.clients)
                     .map(Arc::new)
@@ -269,6 +288,9 @@ impl PolicyBuilder<'_> {
                 &prices.list,
                 self.into.now,
             );
+            if let Some(multiplier) = prices.multipliers[index] {
+                model.price = model.price.times(multiplier);
+            }
             if is_delisted {
                 delisted.push(format!("{}/{}", providers[index].name, model.name));
             }

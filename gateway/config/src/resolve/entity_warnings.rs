@@ -6,7 +6,7 @@
 use policy::Timestamp;
 
 use super::served::ListInUse;
-use super::{CheckSubject, Checks, base_plan, in_order, key, merge};
+use super::{CheckSubject, Checks, base_plan, identity, in_order, key, merge};
 use crate::encryption::KeyRing;
 use crate::entities::EntityKind;
 use crate::live::LiveConfig;
@@ -43,11 +43,12 @@ pub(crate) fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
     let place = api_place(EntityKind::VirtualKey.path(), name);
     let ring = KeyRing::default();
     let mut checks = Checks::new(CheckSubject::Api(&place), References::Skip, &ring);
-    key::plan(
+    let plan = key::plan(
         &mut checks,
         live.entries.names(),
         &FieldPath::root(),
         &stored,
     );
+    identity::check_overlaps(&mut checks, &live.policy, &plan);
     in_order(checks.warnings)
 }

@@ -8,11 +8,12 @@ use http::{HeaderName, Uri};
 use ipnet::IpNet;
 use policy::ScopeKind;
 
+use super::identity::{IssuerPlan, issuers};
 use super::limit::{ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::url::parse_url;
 use super::{Checks, unknown};
-use crate::file::{ConfigFile, Jwt, Users};
+use crate::file::{AddressText, ConfigFile, Jwt, Users};
 use crate::problem::FieldPath;
 use crate::reference::{TextSource, text_source};
 use crate::users::JwksCache;
@@ -28,6 +29,7 @@ pub(super) struct GovernancePlan {
     pub(super) global: ScopePlan,
     pub(super) models: Vec<ScopePlan>,
     pub(super) users: Option<UsersPlan>,
+    pub(super) issuers: Vec<IssuerPlan>,
 }
 
 /// How end users are identified, and the limits of each user.
@@ -43,7 +45,7 @@ pub(super) struct UsersPlan {
     pub(super) scope: ScopePlan,
 }
 
-/// JSON Web Tokens that name the user.
+/// The JSON Web Tokens of one issuer.
 pub(super) struct TokenPlan {
     pub(super) header: HeaderName,
     pub(super) issuer: String,
@@ -90,6 +92,7 @@ pub(super) fn governance(
         .extend(names.is_site.then(super::site::allowance));
     GovernancePlan {
         global,
+        issuers: issuers(checks, &at.key("issuers"), &governance.issuers),
         models: models(checks, names, &at.key("models"), file),
         users: governance
             .users
@@ -240,13 +243,23 @@ fn token(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> TokenPlan {
         issuer: jwt.issuer.clone(),
         audience: jwt.audience.clone(),
         claim: jwt.claim.clone(),
-        keys: signing_keys(checks, &at.key("jwks"), jwt),
+        keys: signing_keys(
+            checks,
+            &at.key("jwks"),
+            &jwt.jwks,
+            jwt.allow_private_addresses,
+        ),
     }
 }
 
-fn signing_keys(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> KeysPlan {
-    let in_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)));
-    let Some(text) = checks.read(at, &jwt.jwks.0) else {
+pub(super) fn signing_keys(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    jwks: &AddressText,
+    allow_private: bool,
+) -> KeysPlan {
+    let in_file = matches!(text_source(&jwks.0), Ok(TextSource::FilePath(_)));
+    let Some(text) = checks.read(at, &jwks.0) else {
         return KeysPlan::Unread;
     };
     // A hub sends the content of its file.
@@ -259,11 +272,8 @@ fn signing_keys(checks: &mut Checks<'_>, at: &FieldPath, jwt: &Jwt) -> KeysPlan 
             }
         };
     }
-    match parse_url(&text, jwt.allow_private_addresses) {
-        Ok(uri) => KeysPlan::At {
-            uri,
-            allow_private: jwt.allow_private_addresses,
-        },
+    match parse_url(&text, allow_private) {
+        Ok(uri) => KeysPlan::At { uri, allow_private },
         Err(message) => {
             checks.problem(at, message);
             KeysPlan::Unread

@@ -7,6 +7,7 @@ use gateway_telemetry::tags::{TagError, Tags};
 use policy::{AllowList, KeyHash, KeyOptions, ScopeKind, Timestamp, ToolList};
 
 use super::content::{ContentFields, settings};
+use super::identity::{check_duplicates, identities};
 use super::limit::{ScopePlan, check_models, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
@@ -78,6 +79,7 @@ pub(super) fn keys(
         }
         plans.push(plan);
     }
+    check_duplicates(checks, &all, &plans);
     plans
 }
 
@@ -124,6 +126,7 @@ pub(crate) fn plan(
         );
     }
     let options = KeyOptions {
+        identities: identities(checks, names, at, &key.identities),
         access_profile: key.access_profile.as_deref().map(Arc::from),
         content: settings(
             checks,
@@ -169,6 +172,9 @@ fn hash(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Option<Key
             Some(KeyHash::new(secret.expose().as_bytes()))
         }
         Some(KeyMaterial::Sha256(text)) => from_hex(checks, &at.key("sha256"), text),
+        None if key.value.is_none() && !key.identities.is_empty() => {
+            Some(KeyHash::without_value(&key.name))
+        }
         None => {
             checks.problem(at, "needs exactly one of `value`, `sha256`");
             None

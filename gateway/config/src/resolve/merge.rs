@@ -161,7 +161,18 @@ impl Merge<'_> {
             (Some(own), Some(limits)) => Some(own.with_limits_of(limits)),
             (own, of_hub) => own.or(of_hub),
         };
-        file.governance = Governance { users, ..hub };
+        // An issuer of the site replaces the hub's with the same name.
+        let mut issuers = std::mem::take(&mut file.governance.issuers);
+        for issuer in self.api.bundle().issuers() {
+            if issuers.iter().all(|own| own.name != issuer.name) {
+                issuers.push(issuer.clone());
+            }
+        }
+        file.governance = Governance {
+            users,
+            issuers,
+            ..hub
+        };
     }
 
     /// Adds the entities of a kind to their list, both typed and in the tree.

@@ -25,6 +25,7 @@ mod entity_warnings;
 mod exposure;
 mod governance;
 mod guardrail;
+mod identity;
 mod key;
 mod limit;
 mod lint;
@@ -401,6 +402,7 @@ fn base_plan(
         prompts: prompt::prompts(checks, &names, file),
         prices: prices::PricePlan {
             source: prices::source(checks, file),
+            multipliers: price::multipliers(checks, file),
             list: Arc::clone(&in_use.list),
             vendors,
         },

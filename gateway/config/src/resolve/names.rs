@@ -28,6 +28,7 @@ pub(crate) struct EntityNames {
     /// True if these are the names of a site's file together with those of its hub.
     pub(super) has_bundle: bool,
     pub(super) can_encrypt: bool,
+    pub(super) issuers: BTreeSet<Arc<str>>,
     pub(super) guardrails: BTreeSet<Arc<str>>,
     pub(super) exposures: super::exposure::Exposures,
     pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,
@@ -242,6 +243,12 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
             .collect(),
         is_site: file.site.is_some(),
         can_encrypt: file.site.is_some() || !file.encryption.keys.is_empty(),
+        issuers: file
+            .governance
+            .issuers
+            .iter()
+            .map(|issuer| text(&issuer.name))
+            .collect(),
         guardrails: file.guardrails.iter().map(|it| text(&it.name)).collect(),
         exposures: super::exposure::Exposures::new(file),
         access_profiles: file

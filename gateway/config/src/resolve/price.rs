@@ -1,15 +1,19 @@
 //! `models[].price`: converts a price table into a price.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier};
 
 use super::Checks;
-use crate::file::{LongPromptPrice, Money, PriceTable};
+use crate::file::{ConfigFile, LongPromptPrice, Money, PriceTable};
 use crate::problem::FieldPath;
 
 /// Prices are kept per million units.
 const MILLION: u64 = 1_000_000;
+
+/// A larger `price_multiplier` is most likely meant as a percentage.
+const MULTIPLIER_MAX: u64 = 10;
 
 /// Other names that providers use for the tiers `priority` and `batch`.
 const SYNONYMS: [(&str, &str); 2] = [("fast", "priority"), ("batches", "batch")];
@@ -148,4 +152,30 @@ fn factors(
         )
     });
     factors.collect()
+}
+
+/// Returns the `price_multiplier` of each provider.
+pub(super) fn multipliers(
+    checks: &mut Checks<'_>,
+    file: &ConfigFile,
+) -> Arc<[Option<PriceMultiplier>]> {
+    let multipliers = file.providers.iter().enumerate().map(|(index, provider)| {
+let written = provider.price_multiplier.as_ref()?;
+let multiplier = parse_multiplier(written);
+if multiplier.is_none() {
+let at = FieldPath::root().key("providers").index(index).key("price_multiplier");
+let message = format!("expected a factor above 0 and at most {MULTIPLIER_MAX} with up to six decimals, such as `0.85` for a discount of 15 %, found `{}`", written.0.escape_debug());
+checks.problem(&at, message);
+}
+multiplier
+});
+    multipliers.collect()
+}
+
+fn parse_multiplier(written: &Money) -> Option<PriceMultiplier> {
+    let billionths = PerMillion::from_decimal(&written.0).ok()?.0;
+    let millionths = billionths / 1_000;
+    let is_valid =
+        millionths * 1_000 == billionths && (1..=MULTIPLIER_MAX * MILLION).contains(&millionths);
+    is_valid.then_some(PriceMultiplier(millionths))
 }

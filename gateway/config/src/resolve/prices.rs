@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use policy::Timestamp;
+use policy::{PriceMultiplier, Timestamp};
 
 use super::model::PriceOrigin;
 use super::provider::Vendor;
@@ -29,6 +29,8 @@ pub(super) struct PricePlan {
     pub(super) list: Arc<PriceList>,
     /// By `ProviderId`.
     pub(super) vendors: Vec<Vendor>,
+    /// By `ProviderId`.
+    pub(super) multipliers: Arc<[Option<PriceMultiplier>]>,
 }
 
 /// A validated source that is not connected yet.
@@ -120,6 +122,7 @@ pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pri
         list: Arc::clone(&plan.list),
         applied_at: into.now,
         vendors: plan.vendors.iter().map(|vendor| vendor.name).collect(),
+        multipliers: Arc::clone(&plan.multipliers),
         delisted: Arc::default(),
     })
 }

@@ -22,6 +22,7 @@ struct RemovedNames {
     providers: Vec<Arc<str>>,
     /// (provider, model) pairs of providers that remain.
     models: Vec<(Arc<str>, Arc<str>)>,
+    issuers: BTreeSet<Arc<str>>,
     guardrails: BTreeSet<Arc<str>>,
     access_profiles: BTreeSet<Arc<str>>,
     mcp_servers: BTreeSet<Arc<str>>,
@@ -107,6 +108,7 @@ impl RemovedNames {
                 .map(own)
                 .collect(),
             models: Vec::new(),
+            issuers: &before.issuers - &after.issuers,
             guardrails: &before.guardrails - &after.guardrails,
             access_profiles: before
                 .access_profiles
@@ -131,6 +133,7 @@ impl RemovedNames {
             && self.providers.is_empty()
             && self.models.is_empty()
             && self.guardrails.is_empty()
+            && self.issuers.is_empty()
             && self.access_profiles.is_empty()
             && self.mcp_servers.is_empty()
             && self.mcp_tool_groups.is_empty()
@@ -157,6 +160,10 @@ impl RemovedNames {
         let mut guardrails = key.options.iter().flat_map(|it| &it.content.guardrails);
         if let Some(name) = guardrails.find(|name| self.guardrails.contains(*name)) {
             return Some(("/guardrails", format!("would lose its guardrail '{name}'")));
+        }
+        let mut issuers = key.identities().iter().map(|identity| &identity.issuer);
+        if let Some(name) = issuers.find(|name| self.issuers.contains(*name)) {
+            return Some(("/identities", format!("would lose its issuer '{name}'")));
         }
         for grant in &key.grants {
             if self.providers.contains(&grant.provider) {

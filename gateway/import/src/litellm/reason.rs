@@ -21,7 +21,7 @@ const SIGN_IN: &str = "not imported: the API key takes precedence, or a part of 
 
 const FACTS: &str = "not imported: the limits and capabilities of a model come from the price list";
 const HEALTH: &str = "not imported: Tyr sends no test prompts; set `health_check.path` of a provider that has such a path";
-const JWT: &str = "not imported: clients need virtual keys; `governance.users.jwt` verifies the tokens of end users";
+const JWT: &str = "not imported: `governance.issuers` and `identities` map tokens to virtual keys; `governance.users.jwt` verifies the tokens of end users";
 const LOGS: &str = "not imported: Tyr logs JSON lines without contents or keys";
 
 /// Notes by the path of the section.

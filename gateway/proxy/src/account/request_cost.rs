@@ -171,7 +171,9 @@ impl RequestCost {
             };
             let price = served.live.price_of(model.provider, name);
             bill.is_exact &= price.is_some();
-            let price = price.unwrap_or_else(|| assumed_price(served, terms, &usage));
+            let price = price
+                .as_deref()
+                .unwrap_or_else(|| assumed_price(served, terms, &usage));
             let mut terms = stated.of_other(name, price, terms.as_terms());
             if by == ServedBy::ImageTool {
                 // The tier is that of the text model.

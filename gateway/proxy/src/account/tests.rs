@@ -146,6 +146,7 @@ impl World {
                 qualified_name: None,
                 key: key.clone(),
                 sent_hash: key.hash,
+                token: None,
                 user: Some("ann".into()),
                 user_scope: None,
                 tags: Default::default(),

@@ -27,6 +27,7 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
     session.set_write_timeout(Some(ctx.live.bounds.write_stall));
     headers::drop_underscored(session.req_header_mut());
     auth::adopt_alias_headers(session.req_header_mut(), &ctx.live);
+    auth::drop_unused_tokens(session.req_header_mut(), &ctx.live);
     if let Some(uri) = azure::standard_uri(&session.req_header().uri) {
         session.req_header_mut().set_uri(uri);
     }

@@ -303,6 +303,10 @@ impl Planner<'_> {
         })?;
         if let Some(Value::String(value)) = remove_value(&mut body) {
             body["sha256"] = hash_of(&value).into();
+        } else if kind == EntityKind::VirtualKey && body["sha256"].is_null() {
+            // The key keeps its hash, so that a revocation still applies.
+            let hash = policy::KeyHash::without_value(&kind.name_of(&body));
+            body["sha256"] = hex::encode(hash.0).into();
         }
         Ok(validate(kind, body.clone(), Some(&body), &self.state.ring)?.body)
     }

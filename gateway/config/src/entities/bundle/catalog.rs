@@ -47,6 +47,8 @@ pub(super) struct BaseEntity {
 
 pub(super) struct CatalogKey {
     pub(super) entity: Arc<BundleEntity>,
+    /// For sites of 0.3.0, if the key has `identities`. They still accept its value.
+    pub(super) legacy: Option<Arc<BundleEntity>>,
     /// True if an administrator has locked its guardrails, and so approved those that a lead chose.
     pub(super) has_locked_guardrails: bool,
 }
@@ -140,8 +142,12 @@ impl Catalog {
         let mut body: Value = serde_json::from_str(body).unwrap_or_default();
         // Nobody edits keys at a site, and one of 0.3.0 would refuse the field.
         let locked = remove_field(&mut body, "locked");
+        let encode = |body: &Value| bundle_entity(EntityKind::VirtualKey, name, &body.to_string());
+        let entity = encode(&body);
+        let has_identities = !remove_field(&mut body, "identities").is_null();
         let key = CatalogKey {
-            entity: bundle_entity(EntityKind::VirtualKey, name, &body.to_string()),
+            entity,
+            legacy: has_identities.then(|| encode(&body)),
             has_locked_guardrails: locked
                 .as_array()
                 .is_some_and(|fields| fields.contains(&json!("guardrails"))),
@@ -194,6 +200,10 @@ impl BaseEntity {
         let mut legacy = Some(Arc::clone(&current));
         match (kind, body["subject"].as_str()) {
             (EntityKind::Prompt | EntityKind::PromptDeployment, _) => legacy = None,
+            (EntityKind::Provider, _) if sent.get("price_multiplier").is_some() => {
+                remove_field(&mut sent, "price_multiplier");
+                legacy = Some(encode(&sent));
+            }
             (EntityKind::Model, _) => {
                 legacy = legacy::with_hub_price(&body, live)
                     .as_ref()
@@ -286,6 +296,10 @@ fn governance_and_settings(
         ..HubSettings::default()
     };
     let mut governance = file.governance.clone();
+    settings.issuers = std::mem::take(&mut governance.issuers);
+    for issuer in &mut settings.issuers {
+        issuer.jwks.0 = environment.secret(&issuer.jwks.0).unwrap_or_default();
+    }
     if let Some(users) = &mut governance.users
         && let Some(mut jwt) = users.jwt.take()
     {

@@ -59,6 +59,7 @@ struct LimitAdjustments {
 /// The keys of a team with their records, and what they refer to.
 struct TeamExport {
     part: Arc<BundlePart>,
+    legacy_part: Arc<BundlePart>,
     references: BTreeSet<(EntityKind, Arc<str>)>,
     /// The guardrails that may bring credentials of their providers along.
     approved_guardrails: BTreeSet<Arc<str>>,
@@ -144,13 +145,13 @@ impl LastExport {
                     .filter_map(|team| teams.get(team))
                     .collect();
                 let own = select_for_site(catalog, site, &teams, &adjustments);
-                [(&shared_current, own.current), (&shared_legacy, own.legacy)].map(
-                    |(shared, own)| {
-                        let mut bundle = vec![Arc::clone(shared), parts.intern(own)];
-                        bundle.extend(teams.iter().map(|team| Arc::clone(&team.part)));
-                        Arc::new(SiteEntities::new(bundle))
-                    },
-                )
+                let mut current = vec![Arc::clone(&shared_current), parts.intern(own.current)];
+                let mut legacy = vec![Arc::clone(&shared_legacy), parts.intern(own.legacy)];
+                for team in teams {
+                    current.push(Arc::clone(&team.part));
+                    legacy.push(Arc::clone(&team.legacy_part));
+                }
+                [current, legacy].map(|bundle| Arc::new(SiteEntities::new(bundle)))
             });
             let mut export = earlier.remove(&site.terms.name).unwrap_or_default();
             export.advance(Arc::clone(current), Arc::clone(legacy));
@@ -234,12 +235,14 @@ fn select_for_team(
     parts: &mut PartPool,
 ) -> TeamExport {
     let mut entities = Vec::with_capacity(keys.len());
+    let mut legacy_keys = Vec::new();
     let mut references = BTreeSet::new();
     let mut approved_guardrails = BTreeSet::new();
     for (name, listed) in keys {
         let Some(key) = live.policy.seen_key(name) else {
             continue;
         };
+        legacy_keys.extend(listed.legacy.clone().map(|legacy| (entities.len(), legacy)));
         entities.push(Arc::clone(&listed.entity));
         entities.extend(stored_record(live, RecordKind::KeyGenerations, name));
         entities.extend(stored_record(
@@ -281,8 +284,17 @@ fn select_for_team(
             references.insert((EntityKind::Guardrail, guardrail));
         }
     }
+    let legacy_part = (!legacy_keys.is_empty()).then(|| {
+        let mut entities = entities.clone();
+        for (position, legacy) in legacy_keys {
+            entities[position] = legacy;
+        }
+        parts.intern(entities)
+    });
+    let part = parts.intern(entities);
     TeamExport {
-        part: parts.intern(entities),
+        legacy_part: legacy_part.unwrap_or_else(|| Arc::clone(&part)),
+        part,
         references,
         approved_guardrails,
     }
@@ -406,7 +418,13 @@ fn provider_for_guardrails(
         return None;
     }
     let mut body = provider.body.clone();
-    for field in ["models", "budgets", "rate_limits", "site_local"] {
+    for field in [
+        "models",
+        "budgets",
+        "rate_limits",
+        "site_local",
+        "price_multiplier",
+    ] {
         remove_field(&mut body, field);
     }
     if let Some(Value::Array(keys)) = body.get_mut("keys") {

@@ -1,6 +1,7 @@
 //! Gives the hub's prices to sites of 0.3.0, which cannot receive a price list.
 //!
-//! An entry with `price: catalogue` is sent with its price as a table. Models without an entry keep the
+//! An entry with `price: catalogue`, or of a provider with `price_multiplier`, is sent with its
+//! price as a table. Models without an entry keep the
 //! site's own prices: a new entry might have the name of an alias in the site's file, and would then
 //! keep that version from starting.
 
@@ -13,13 +14,15 @@ const MILLION: u64 = 1_000_000;
 
 /// Returns the entry of a model with the price that the hub charges; `None` if it needs no change.
 pub(super) fn with_hub_price(entry: &Value, live: &LiveConfig) -> Option<Value> {
-    if entry["price"] != "catalogue" || live.pricing.source.is_none() {
-        return None;
-    }
     let id = live
         .policy
         .model_of(entry["provider"].as_str()?, entry["name"].as_str()?)?;
     let model = live.policy.model(id);
+    let is_from_own_list = entry["price"] == "catalogue" && live.pricing.source.is_some();
+    let is_multiplied = live.price_multiplier(model.provider).is_some() && !model.price.is_free();
+    if !is_from_own_list && !is_multiplied {
+        return None;
+    }
     let mut entry = entry.clone();
     if model.price.is_known() {
         entry["price"] = price_table(&model.price);

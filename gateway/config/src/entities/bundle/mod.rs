@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use state::BundleState;
 
 use super::{EntityKind, RecordKind};
-use crate::file::Jwt;
+use crate::file::{Jwt, TokenIssuer};
 
 /// The kinds that only the hub changes. It also sends revocations, to which a site may add its own.
 pub(super) const HUB_KINDS: [RecordKind; 17] = [
@@ -64,6 +64,9 @@ pub(crate) struct HubSettings {
     expected_providers: BTreeSet<String>,
     /// `governance.users.jwt` if the hub reads its keys from a file. `jwks` has the keys themselves.
     jwt: Option<Jwt>,
+    /// `governance.issuers`. `jwks` has a URL, or the content of the hub's file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    issuers: Vec<TokenIssuer>,
 }
 
 impl EntityKind {

@@ -61,6 +61,10 @@ impl BundleState {
             .then_some(&self.prices.list)
     }
 
+    pub(crate) fn issuers(&self) -> &[file::TokenIssuer] {
+        &self.settings.issuers
+    }
+
     pub(crate) fn jwt(&self) -> Option<&file::Jwt> {
         self.settings.jwt.as_ref()
     }

@@ -219,7 +219,7 @@ impl Responses {
         let name = self.transcripts.model().to_owned();
         let session = self.served.model();
         let price = self.served.live.price_of(session.provider, &name);
-        let price = price.unwrap_or(&session.price).clone();
+        let price = price.as_deref().unwrap_or(&session.price).clone();
         // The price may be for another unit than the reported one.
         let (usage, basis) = RequestProfile::for_text(Endpoint::Transcriptions, 0).billed_usage(
             &Model::new(session.provider, name.as_str(), price),
