@@ -69,7 +69,7 @@ pub(crate) async fn rotate(
         false => body::parse(&body)?,
     };
     let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
-    let actor = caller.actor();
+    let actor = caller.actor_in(&scope);
     let (written, warnings) = shared
         .checked_write(serde_json::Value::Null, false, move |entities| {
             entities.rotate(&name, grace, &actor)
