@@ -18,6 +18,7 @@ import pytest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 import harness
 import shapes
+import token_issuer
 
 # Lower them with each improvement. Raise them only for a change that is worth its cost.
 EXPECTED = {
@@ -49,6 +50,7 @@ class Node:
         )
         config.write_text(edit(config.read_text()))
         self.model = "gpt-4o-mini"
+        self.key = harness.KEYS["load"]
         env = {
             "TYR_LOADTEST_ADMIN": "a" * 32,
             "TYR_LOADTEST_UPSTREAM": "sk-upstream",
@@ -80,7 +82,7 @@ class Node:
             capture_output=True,
         )
 
-    def request(self, shape: str, key: str = harness.KEYS["load"]) -> None:
+    def request(self, shape: str, key: str | None = None) -> None:
         body = {
             "model": self.model,
             "stream": shape == "stream",
@@ -88,7 +90,7 @@ class Node:
         }
         headers = {
             "content-type": "application/json",
-            "authorization": f"Bearer {key}",
+            "authorization": f"Bearer {key or self.key}",
         }
         path, payload = "/v1/chat/completions", json.dumps(body)
         if shape in shapes.SHAPES:
@@ -184,3 +186,22 @@ def test_fair_shares_of_many_teams_cost_little(tmp_path: pathlib.Path) -> None:
         without_shares = node.instructions("unary")
     print(f"fair: {with_shares:,.0f} instructions instead of {without_shares:,.0f}")
     assert with_shares <= without_shares * 1.05
+
+
+def add_workload(config: str) -> str:
+    """Lets a token authenticate as the key `load`."""
+    identities = json.dumps(token_issuer.identities("load"))
+    name = "  - name: load\n"
+    config = config.replace(name, f"{name}    identities: {identities}\n")
+    return f"{config}\ngovernance: {json.dumps({'issuers': [token_issuer.entry()]})}\n"
+
+
+def test_a_repeated_token_costs_little_more_than_a_key(tmp_path: pathlib.Path) -> None:
+    os.environ.setdefault("MOCK_LLM_BIN", os.environ.get("MOCK_BIN", ""))
+    with harness.Processes(tmp_path) as processes:
+        node = Node(processes, add_workload)
+        with_key = node.instructions("unary")
+        node.key = token_issuer.token("load")
+        with_token = node.instructions("unary")
+    print(f"token: {with_token:,.0f} instructions instead of {with_key:,.0f}")
+    assert with_token <= with_key * 1.05

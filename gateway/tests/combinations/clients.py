@@ -4,6 +4,7 @@ import json
 from dataclasses import dataclass
 
 import aiohttp
+import token_issuer
 import websockets
 from fleet import ADMIN
 
@@ -103,6 +104,8 @@ class Refused(Exception):
 
 
 def key_value(row_name):
+    if "workload_token" in row_name:
+        return token_issuer.token(row_name)
     return f"sk-tyr-{row_name}"
 
 

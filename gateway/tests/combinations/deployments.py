@@ -8,6 +8,7 @@ from pathlib import Path
 
 import fleet
 import harness
+import token_issuer
 from clients import key_value
 from provider import CREDENTIAL, FORBIDDEN, PRICE
 from rows import BUDGET
@@ -179,11 +180,16 @@ def configuration(rows, url):
             {"name": "restored-mail", "restore": True, **guardrail},
             {"name": "mail-elsewhere", "except_providers": exempt, **guardrail},
         ],
-        governance={"users": {"trusted_from": ["127.0.0.1/32"], "budgets": [BUDGET]}},
+        governance={
+            "users": {"trusted_from": ["127.0.0.1/32"], "budgets": [BUDGET]},
+            "issuers": [token_issuer.entry()],
+        },
         mcp_servers=[{"name": "notes", "url": f"{url}/mcp"}],
     )
     for row in rows:
-        config["providers"].append(provider(row.name, url, row.fault))
+        config["providers"].append(
+            provider(row.name, url, row.fault) | row.settings.provider
+        )
         config["models"] += [
             model(row.name) | row.settings.model,
             {"name": row.name, "choices": [f"{FORBIDDEN}/model", f"{row.name}/model"]},
@@ -198,10 +204,13 @@ def configuration(rows, url):
         if row.settings.in_profile:
             config["access_profiles"].append({"name": row.name, **access})
             access = {"access_profile": row.name}
+        if row.feature == "workload token":
+            access["identities"] = token_issuer.identities(row.name)
+        else:
+            access["value"] = key_value(row.name)
         config["applied_keys" if row.settings.in_store else "virtual_keys"].append(
             {
                 "name": row.name,
-                "value": key_value(row.name),
                 "team": "factory",
                 **access,
             }

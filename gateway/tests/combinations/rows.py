@@ -4,20 +4,24 @@ import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from clients import REQUEST_TYPES, private_address
+from clients import REQUEST_TYPES, key_value, private_address
+from provider import PRICE
 
 # A call costs a little over $1, so this budget pays for four.
 BUDGET = {"limit_usd": 4.25, "every": "never", "enforcement": "strict"}
 CALLS_IN_BUDGET = 4
+# Twice what the provider bills.
+LIST_PRICE = {unit: 2 * rate for unit, rate in PRICE.items()}
 
 
 @dataclass(frozen=True)
 class Feature:
     # Reads from a trial whether the feature has taken effect.
     is_applied: Callable
-    # Fields of the row's virtual key and model.
+    # Fields of the row's virtual key, model and provider.
     key: dict = field(default_factory=dict)
     model: dict = field(default_factory=dict)
+    provider: dict = field(default_factory=dict)
     # If true, the key gets its fields through an access profile.
     in_profile: bool = False
     # If true, the key comes from `tyr apply` instead of the file.
@@ -92,6 +96,21 @@ FEATURES = {
     "limit by model": Feature(
         refuses_the_last_call,
         key={"budgets": [BUDGET | {"models": ["model"]}]},
+        budget_of="key",
+    ),
+    "workload token": Feature(
+        lambda trial: (
+            refuses_the_last_call(trial)
+            and key_value(trial.row.name) not in trial.logs + trial.provider.received
+        ),
+        key={"budgets": [BUDGET]},
+        budget_of="key",
+    ),
+    "price multiplier": Feature(
+        refuses_the_last_call,
+        key={"budgets": [BUDGET]},
+        model={"price": {**LIST_PRICE, "tiers": {"batch": LIST_PRICE}}},
+        provider={"price_multiplier": 0.5},
         budget_of="key",
     ),
     "fair limit": Feature(

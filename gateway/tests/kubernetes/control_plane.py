@@ -12,6 +12,8 @@ from fleet import GATEWAY
 from programs import eventually
 
 TOKEN = "token-of-the-administrator"
+# The API server publishes its keys only if this is an HTTPS URL.
+ISSUER = "https://kubernetes.default.svc"
 CONTROLLERS = "deployment,replicaset,statefulset,job,horizontalpodautoscaling,garbagecollector,serviceaccount,root-ca-cert-publisher"
 
 Object = dict[str, Any]
@@ -53,7 +55,7 @@ class ControlPlane:
         spawn(
             f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address {GATEWAY} --secure-port 443
             --advertise-address {GATEWAY} --cert-dir . --token-auth-file tokens --authorization-mode RBAC
-            --service-account-issuer test --service-account-key-file key --service-account-signing-key-file key""",
+            --service-account-issuer {ISSUER} --service-account-key-file key --service-account-signing-key-file key""",
             folder,
         )
         eventually(

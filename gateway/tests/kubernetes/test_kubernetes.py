@@ -17,9 +17,9 @@ from pathlib import Path
 import containers
 import fleet
 import pytest
-from control_plane import ControlPlane, sh
+from control_plane import ISSUER, ControlPlane, sh
 from kubelet import Kubelet
-from programs import ROOT, binary, eventually, get
+from programs import ROOT, Program, binary, eventually, free_port, get
 
 CHART = ROOT / "docker/helm/tyr"
 BIFROST = f"{CHART} -f {Path(__file__).with_name('bifrost-values.yaml')}"
@@ -256,3 +256,65 @@ def test_the_manual_leads_from_an_installation_to_a_rehearsed_outage(
     print(summary)
     assert "served: mock-b/mock-model" in summary
     assert k6.returncode == 0
+
+
+def test_service_accounts_need_no_stored_secret(tmp_path: Path) -> None:
+    sh("""
+        kubectl get --raw /openid/v1/jwks >jwks.json
+        for name in nightly indexer stranger; do kubectl create serviceaccount $name; done""")
+    namespace = sh("kubectl config view --minify -o jsonpath={..namespace}")
+    claims = {
+        "nightly": {"sub": f"system:serviceaccount:{namespace}:nightly"},
+        "indexer": {
+            "/kubernetes.io/namespace": namespace,
+            "/kubernetes.io/serviceaccount/name": "indexer",
+        },
+    }
+    listen = f"127.0.0.1:{free_port()}"
+    admin = f"127.0.0.1:{free_port()}"
+    config = {
+        **fleet.ENTITIES,
+        "version": 1,
+        "server": {"listen": listen, "admin_listen": admin, "data_dir": "data"},
+        "store": {"path": "tyr.db"},
+        "governance": {
+            "issuers": [
+                {
+                    "name": "kubernetes",
+                    "issuer": ISSUER,
+                    "audience": "tyr",
+                    "jwks": "file.jwks.json",
+                }
+            ]
+        },
+        "virtual_keys": [
+            {
+                "name": name,
+                "identities": [{"issuer": "kubernetes", "claims": required}],
+                "providers": [{"name": "mock"}],
+            }
+            for name, required in claims.items()
+        ],
+    }
+    Path("tyr.yaml").write_text(json.dumps(config))
+    node = Program(tmp_path, binary("TYR_BIN", "tyr"), "serve", "--conf", "tyr.yaml")
+    node.await_ready(lambda: get(f"http://{admin}/readyz"))
+    body = json.dumps(
+        {"model": "model", "messages": [{"role": "user", "content": "hi"}]}
+    )
+    for arguments, status, text in [
+        ("nightly --audience tyr", 200, "choices"),
+        ("indexer --audience tyr", 200, "choices"),
+        ("stranger --audience tyr", 401, "no virtual key"),
+        # The token that every pod has is meant for the API server.
+        ("nightly", 401, "another audience"),
+    ]:
+        token = sh(f"kubectl create token {arguments}").strip()
+        connection = HTTPConnection(listen, timeout=30)
+        connection.request(
+            "POST", "/v1/chat/completions", body, {"authorization": f"Bearer {token}"}
+        )
+        response = connection.getresponse()
+        assert response.status == status, arguments
+        assert text in response.read().decode()
+    node.kill()

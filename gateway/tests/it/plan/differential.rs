@@ -51,6 +51,7 @@ const TRAFFIC: [(&str, &str, usize); 6] = [
 const MODELLED: &str = "\
 input: 1, => input: 7,
 output: 20 => output: 90
+name: main, kind: openai, => & price_multiplier: 0.5,
 input: 1, output: 2 => &, above: [{input_tokens: 500, input: 9, output: 9}]
 {input: 20, output: 20} => free
 provider: main, => & max_input_tokens: 400,

@@ -14,6 +14,7 @@ mod operations;
 mod previous_release;
 mod rejection;
 mod rotation;
+mod workloads;
 
 use std::path::PathBuf;
 use std::time::Duration;

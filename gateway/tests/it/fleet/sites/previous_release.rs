@@ -224,3 +224,14 @@ fn the_hub_upgrades_before_its_site() {
 fn a_site_upgrades_before_its_hub() {
     upgrade_in_order([Part::Site, Part::Hub]);
 }
+
+#[test]
+fn an_earlier_site_keeps_keys_with_identities_and_charges_negotiated_prices() {
+    let issuer = crate::workloads::FileIssuer::create();
+    let hub = super::workloads::start_hub(&issuer);
+    let site = start_previous(&hub.site_conf(&hub.create("--offline-allowance 10")));
+    eventually("the site serves", || {
+        (ask(&site, super::workloads::VALUE, "cent").status() == 200).then_some(())
+    });
+    assert_eq!(site.records_exactly(1)[0].cost_nano_usd, 5_000_000);
+}
