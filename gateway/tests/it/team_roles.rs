@@ -395,9 +395,17 @@ fn every_setting_of_a_key_can_be_locked() {
         .unwrap()
         .keys()
         .filter(|name| !lockable.contains(&json!(name)));
+    // A lead can never change `identities`.
     assert_eq!(
         Vec::from_iter(others),
-        ["locked", "name", "retiring", "sha256", "value"]
+        [
+            "identities",
+            "locked",
+            "name",
+            "retiring",
+            "sha256",
+            "value"
+        ]
     );
 }
 
