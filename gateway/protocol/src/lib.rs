@@ -32,6 +32,7 @@ mod prompt;
 pub mod provider_error;
 pub mod request;
 pub mod surrogates;
+pub mod token_count;
 pub mod translation;
 mod usage_accumulator;
 pub mod vendor;
@@ -175,6 +176,26 @@ impl Endpoint {
                 | Endpoint::GenerateContent
                 | Endpoint::Converse
         )
+    }
+
+    /// Returns true if some providers of another `kind` serve it.
+    pub fn crosses_protocols(self) -> bool {
+        self.is_translated()
+            || self.counts_tokens()
+            || matches!(
+                self,
+                Endpoint::Embeddings | Endpoint::EmbedContent | Endpoint::BatchEmbedContents
+            )
+    }
+
+    /// The endpoint whose prompts it counts, or else itself.
+    pub fn counted(self) -> Endpoint {
+        match self {
+            Endpoint::CountTokens => Endpoint::Messages,
+            Endpoint::InputTokens => Endpoint::Responses,
+            Endpoint::CountContentTokens => Endpoint::GenerateContent,
+            other => other,
+        }
     }
 
     /// Returns true if its requests only count the tokens of a prompt, which is free.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 const ESCAPE: usize = 6;
 
 /// Replaces each escape of half a pair with that of U+FFFD, the replacement character.
-pub(crate) fn replace_unpaired(json: &[u8]) -> Cow<'_, [u8]> {
+pub fn replace_unpaired(json: &[u8]) -> Cow<'_, [u8]> {
     let mut replaced = Cow::Borrowed(json);
     let mut at = 0;
     while let Some(next) = json.get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {

@@ -44,13 +44,18 @@ pub fn read_indexed_request(
     index: &JsonIndex,
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
+    if endpoint == Endpoint::CountContentTokens
+        && let Some(counted) = gemini::counted_request(body)
+    {
+        return read_request(Endpoint::GenerateContent, counted, notes);
+    }
     // A replacement has the same length, so the index stays valid.
     let repaired = index
         .has_unpaired
         .then(|| crate::surrogates::replace_unpaired(body));
     let body = index.root(repaired.as_deref().unwrap_or(body));
     let body = body.ok_or_else(|| TranslationError::invalid("body", "it is not JSON"))?;
-    let request = match endpoint {
+    let request = match endpoint.counted() {
         Endpoint::Responses => responses::read_request(body, notes),
         Endpoint::Messages => messages::read_request(body, notes),
         Endpoint::GenerateContent => gemini::read_request(body, notes),

@@ -231,6 +231,11 @@ impl UpstreamConfig {
             name: &self.name,
             dialect: self.dialect,
             hosts: hosts.map(Option::unwrap_or_default).collect(),
+            paths: self
+                .endpoints
+                .iter()
+                .map(|endpoint| endpoint.base_url.path())
+                .collect(),
             vendor: self.vendor,
             profile: self.profile,
         };

@@ -25,11 +25,22 @@ impl Upstream {
     pub fn request(
         &self,
         method: Method,
+        headers: HeaderMap,
+        credential: Option<&Secret>,
+        body: Bytes,
+    ) -> Result<Request<Full<Bytes>>, InvalidHeaderValue> {
+        self.request_in(self.config.dialect, method, headers, credential, body)
+    }
+
+    /// Like [`Self::request`], with the headers of `dialect`. A provider may have several APIs.
+    pub fn request_in(
+        &self,
+        dialect: Dialect,
+        method: Method,
         mut headers: HeaderMap,
         credential: Option<&Secret>,
         body: Bytes,
     ) -> Result<Request<Full<Bytes>>, InvalidHeaderValue> {
-        let dialect = self.config.dialect;
         if let Some(credential) = credential {
             let (name, mut value) = gateway_protocol::credential(dialect, credential.expose())?;
             value.set_sensitive(true);

@@ -6,6 +6,7 @@ pub(crate) mod messages;
 pub(crate) mod model;
 mod refusals;
 mod usage;
+pub mod vertex;
 
 use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 use policy::{Capabilities, Capability, Timestamp, VisibleModel};

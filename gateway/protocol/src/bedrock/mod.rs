@@ -19,7 +19,7 @@ mod write_request;
 
 pub(crate) use cache::place_cache_points;
 pub use event_stream::{EventStreamDecoder, InvalidFrame, StreamOperation};
-pub use model::hides_model;
+pub use model::{foundation_model, hides_model};
 pub(crate) use patterns::remove_lookaround;
 pub(crate) use read_response::Reader;
 pub use read_response::read_response;

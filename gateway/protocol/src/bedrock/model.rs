@@ -23,6 +23,18 @@ pub fn hides_model(id: &str) -> bool {
     id.starts_with("arn:") && after(id, "claude-").is_none() && !id.contains('.')
 }
 
+/// Returns the id of a model without the ARN and the geography of an inference profile.
+pub fn foundation_model(id: &str) -> &str {
+    const GEOGRAPHIES: [&str; 9] = [
+        "apac", "au", "ca", "eu", "global", "in", "jp", "us", "us-gov",
+    ];
+    let id = id.rsplit('/').next().unwrap_or(id);
+    match id.split_once('.') {
+        Some((geography, model)) if GEOGRAPHIES.contains(&geography) => model,
+        _ => id,
+    }
+}
+
 /// A model by its id at Bedrock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model<'a> {

@@ -28,7 +28,26 @@ pub fn endpoint_of_method(method: &str) -> Option<(Endpoint, bool)> {
 pub(crate) fn path(endpoint: Endpoint, model: &str, stream: bool) -> String {
     let found = METHODS.iter().find(|(_, it)| *it == (endpoint, stream));
     let method = found.map_or("", |(name, _)| name);
-    format!("/models/{}:{method}", percent_encoded(bare(model)))
+    model_path(model, method)
+}
+
+/// The path of a method of a model. The `@` before a version stays, as in the SDKs.
+pub fn model_path(model: &str, method: &str) -> String {
+    let model = percent_encoded(bare(model)).replace("%40", "@");
+    format!("/models/{model}:{method}")
+}
+
+/// The name of a model in a body.
+pub fn resource_name(model: &str) -> String {
+    format!("models/{}", bare(model))
+}
+
+/// Returns the request inside a body of `countTokens`, unless the body has the prompt itself.
+pub(crate) fn counted_request(body: &[u8]) -> Option<&[u8]> {
+    COUNTED
+        .iter()
+        .filter_map(|name| view::field(body, name.as_bytes()))
+        .find(|request| request.starts_with(b"{"))
 }
 
 fn bare(model: &str) -> &str {
@@ -40,7 +59,7 @@ fn bare(model: &str) -> &str {
 pub fn with_model(body: &[u8], model: &str) -> Result<Option<String>, TranslationError> {
     let text = String::from_utf8_lossy(body);
     let mut renamer = ModelRenamer {
-        name: json_text(&format!("models/{}", bare(model))),
+        name: json_text(&resource_name(model)),
         has_changed: false,
     };
     let mut object = renamer.rename("body", &text)?;

@@ -31,8 +31,8 @@ pub(crate) use adapt::{
 };
 pub(crate) use binary::is_marked;
 use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
-pub(crate) use method::path;
-pub use method::{endpoint_of_method, with_model};
+pub(crate) use method::{counted_request, path};
+pub use method::{endpoint_of_method, model_path, resource_name, with_model};
 use policy::VisibleModel;
 pub use read_request::read_request;
 pub(crate) use read_response::Reader;

@@ -1,0 +1,35 @@
+//! Claude on Vertex AI.
+//!
+//! Responses and streams are those of Anthropic's API. A request differs as in Anthropic's own SDK
+//! for Vertex AI: the path names the model, and the body has the version of the API.
+
+use crate::conversation::TranslationError;
+use crate::{Endpoint, JsonObject, gemini, json_text, lossy_text};
+
+const VERSION: &str = "vertex-2023-10-16";
+
+/// Returns the path and the body for a request in Anthropic's protocol.
+pub fn raw_predict(
+    endpoint: Endpoint,
+    model: &str,
+    stream: bool,
+    body: &[u8],
+) -> Result<(String, String), TranslationError> {
+    let text = lossy_text(body);
+    let mut request = JsonObject::parse(&text)
+        .map_err(|error| TranslationError::invalid("body", error.to_string()))?;
+    request.set("anthropic_version", json_text(VERSION));
+    let method = if stream {
+        "streamRawPredict"
+    } else {
+        "rawPredict"
+    };
+    let path = if endpoint.counts_tokens() {
+        // All models share this path, so the body keeps the name.
+        gemini::model_path("count-tokens", method)
+    } else {
+        request.take("model");
+        gemini::model_path(model, method)
+    };
+    Ok((path, request.to_string()))
+}
