@@ -425,8 +425,9 @@ fn dependencies(krate: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn crates_keep_to_their_purpose() {
-    let forbidden: [(&str, &[&str]); 5] = [
+    let forbidden: [(&str, &[&str]); 6] = [
         ("policy", NOT_IN_POLICY),
+        ("gateway/embeddings", &["tokio", "pingora", "hyper"]),
         ("cluster/core", &["tokio", "pingora", "gateway"]),
         ("cluster", &["pingora", "gateway"]),
         (

@@ -1,0 +1,15 @@
+//! Translates OpenAI's requests for embeddings for Bedrock, Vertex AI and Gemini, without I/O.
+//!
+//! OpenAI embeds up to 2,048 texts at once, and these providers between 1 and 250. [`split`]
+//! therefore turns one request into several parts. The caller sends them in any order, reads each
+//! response with a [`PartReader`], and passes all vectors in order to [`write_response`].
+//!
+//! The model's profile in `vendors.yaml` has the wire format and the size of a part.
+
+mod parts;
+mod request;
+mod response;
+
+pub use parts::{Part, SplitRequest, split};
+pub use request::has_more_texts;
+pub use response::{PartReader, PartResponse, write_response};
