@@ -27,6 +27,7 @@ use crate::explanation::{
 };
 use crate::limit_status::{amount, dollars};
 use crate::named_models::NamedModels;
+use crate::provider_api::keep_serving;
 use crate::route::{client_protocol, endpoint_at_path};
 use crate::route_lookup::route_error_reply;
 use crate::share_status::LimitShares;
@@ -207,7 +208,7 @@ fn route(
         model: &question.model,
         request_type: endpoint.as_str(),
         dialect: endpoint.dialect(),
-        is_translated: endpoint.is_translated(),
+        is_translated: endpoint.crosses_protocols(),
         unit: endpoint.unit(),
         headers: &headers,
         params: &params,
@@ -216,7 +217,11 @@ fn route(
         random: rand::rng().random(),
         now,
     };
-    policy::explain_route(&live.policy, key, &call)
+    let mut route = policy::explain_route(&live.policy, key, &call);
+    route.outcome = route
+        .outcome
+        .and_then(|choices| keep_serving(live, endpoint, choices));
+    route
 }
 
 /// Evaluates the limits for a routed request.

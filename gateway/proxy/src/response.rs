@@ -104,6 +104,9 @@ fn account_headers(
     if let Some(ignored) = &account.ignored {
         head.insert("x-tyr-ignored", HeaderValue::from_str(ignored).ok()?);
     }
+    if account.is_count_estimated {
+        head.insert("x-tyr-estimated", HeaderValue::from_static("true"));
+    }
     if let Some(cost) = account.known_cost() {
         head.insert(COST, cost.to_decimal().try_into().ok()?);
     }

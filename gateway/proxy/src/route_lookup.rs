@@ -6,6 +6,7 @@ use rand::RngExt;
 
 use crate::context::CallContext;
 use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::provider_api::keep_serving;
 use crate::rule_input::RuleInput;
 
 /// With `is_translated`, providers with another protocol are choices too.
@@ -37,7 +38,14 @@ pub(crate) fn configured_order(
     model: &str,
 ) -> Vec<Choice> {
     let endpoint = call.endpoint;
-    let routed = route(call, input, model, endpoint, endpoint.is_translated(), 0);
+    let routed = route(
+        call,
+        input,
+        model,
+        endpoint,
+        endpoint.crosses_protocols(),
+        0,
+    );
     routed.map(|routed| routed.choices).unwrap_or_default()
 }
 
@@ -63,7 +71,9 @@ fn route(
         random,
         now: call.services.clock.now(),
     };
-    policy::route(&call.live.policy, &call.caller.key, &request)
+    let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;
+    routed.choices = keep_serving(&call.live, endpoint, routed.choices)?;
+    Ok(routed)
 }
 
 /// Counts the matches of rules. Failures of a rule are logged once a minute.

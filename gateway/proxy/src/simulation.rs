@@ -21,6 +21,7 @@ use policy::{
 
 use crate::clamp;
 use crate::demand::RequestProfile;
+use crate::provider_api::serves;
 use crate::translate::is_prompt_too_long;
 
 /// The models of a sandbox learn no other ratio, so their estimate is the recorded number of tokens.
@@ -180,7 +181,7 @@ impl<'a> RoutedRequest<'a> {
             model: &record.model_requested,
             request_type: endpoint.as_str(),
             dialect: endpoint.dialect(),
-            is_translated: endpoint.is_translated(),
+            is_translated: endpoint.crosses_protocols(),
             unit: endpoint.unit(),
             headers: &[],
             params: &[],
@@ -189,7 +190,21 @@ impl<'a> RoutedRequest<'a> {
             random,
             now,
         };
-        let route = policy::route(policy, &key, &request).map_err(|_| SimulatedRefusal::Model)?;
+        let mut route =
+            policy::route(policy, &key, &request).map_err(|_| SimulatedRefusal::Model)?;
+        route.choices.retain(|choice| {
+            let model = policy.model(choice.model);
+            let upstream = sandbox.config.upstreams.get(usize::from(model.provider.0));
+            upstream.is_none_or(|upstream| {
+                let config = &upstream.config;
+                serves(endpoint, config.dialect, || {
+                    config.resolve_profile(&model.base_model, &model.upstream_name)
+                })
+            })
+        });
+        if route.choices.is_empty() {
+            return Err(SimulatedRefusal::Model);
+        }
         Ok(Self {
             policy,
             record,

@@ -3,6 +3,8 @@
 //! A provider with the caller's protocol gets the original body, with a few bytes replaced and without
 //! the parts of earlier responses that it refuses. For any other, or if the body has signatures of another
 //! protocol, the request is translated, and its response is translated back by `relay`.
+//!
+//! Token counts and embeddings differ: their attempts already return the client's format.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -15,19 +17,22 @@ use gateway_protocol::conversation::{
     limits, replace_tool_names,
 };
 use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
-use gateway_protocol::openai::{needs_responses_api, realtime, responses};
+use gateway_protocol::openai::{realtime, responses};
 use gateway_protocol::request::RequestFacts;
+use gateway_protocol::token_count::CountApi;
 use gateway_protocol::translation::{self, ResponseTranslation};
-use gateway_protocol::vendor::{Profile, ResponsesApi};
-use gateway_protocol::{Endpoint, gemini, request};
+use gateway_protocol::vendor::Profile;
+use gateway_protocol::{Endpoint, anthropic, gemini, request};
 use http::HeaderMap;
 use policy::{Capability, Choice, Dialect, Model};
 
 use crate::account::RequestAccount;
 use crate::clamp::Clamp;
 use crate::context::RequestContext;
+use crate::embedding_parts::EmbeddingParts;
 use crate::offload::Offload;
 use crate::output_bound::UnboundedBody;
+use crate::provider_api::{count_api, provider_dialect, provider_endpoint};
 
 /// Reads and writes large requests, which can take a second.
 static TRANSLATORS: Offload = Offload::new();
@@ -67,12 +72,25 @@ pub(crate) struct OutgoingRequest<'a> {
     pub parsed: ParsedRequest,
 }
 
+/// How an attempt gets the response to a request.
+pub(crate) enum Exchange {
+    /// It sends the body, and the provider's response is relayed.
+    Relayed,
+    /// It gets a token count from an API with another protocol.
+    Count(CountApi),
+    /// It sends nothing, because the provider cannot count tokens.
+    Estimate,
+    /// It sends these parts instead of the body.
+    Embeddings(Box<EmbeddingParts>),
+}
+
 /// A request as one provider gets it.
 pub(crate) struct ProviderRequest {
-    /// The provider's endpoint.
+    /// The endpoint whose format the response of an attempt has.
     pub(crate) endpoint: Endpoint,
-    /// Replaces the path of the provider's `base_url`.
-    pub(crate) prefix: Option<&'static str>,
+    /// The protocol of the provider's API.
+    pub(crate) dialect: Dialect,
+    pub(crate) exchange: Exchange,
     /// Relative to the provider's `base_url`.
     pub(crate) path: Cow<'static, str>,
     pub(crate) query: Option<String>,
@@ -151,7 +169,8 @@ impl ProviderRequest {
     fn new(endpoint: Endpoint, path: Cow<'static, str>, body: Bytes) -> Self {
         ProviderRequest {
             endpoint,
-            prefix: None,
+            dialect: endpoint.dialect(),
+            exchange: Exchange::Relayed,
             path,
             query: None,
             vertex_tier: None,
@@ -173,6 +192,67 @@ impl ProviderRequest {
         }
     }
 
+    /// Returns what replaces `base_path`, the path of one of the provider's base URLs.
+    pub(crate) fn prefix_at(
+        &self,
+        profile: &Profile,
+        base_path: &str,
+    ) -> Option<Cow<'static, str>> {
+        match &profile.second_api {
+            Some(api) if api.dialect() == self.dialect => Some(api.prefix(base_path).into()),
+            _ => profile.path_prefix.map(Cow::Borrowed),
+        }
+    }
+
+    /// Turns a translated conversation into a count of its prompt, for a client of `caller`.
+    fn adapt_to_count(
+        &mut self,
+        caller: Endpoint,
+        destination: Destination<'_>,
+    ) -> Result<(), TranslationError> {
+        if let Some(api) = count_api(self.endpoint, destination) {
+            self.exchange = Exchange::Count(api);
+            self.path = api.path(destination.model).into();
+            self.body = api.write_request(destination.model, &self.body)?.into();
+        } else {
+            self.exchange = Exchange::Estimate;
+        }
+        self.endpoint = caller;
+        if let Some(translation) = self.translation.take() {
+            self.ignored.extend(translation.notes.header());
+        }
+        Ok(())
+    }
+
+    /// Translates OpenAI's request for embeddings into the parts that the model takes.
+    async fn split_embeddings(
+        &mut self,
+        ctx: &RequestContext,
+        destination: Destination<'_>,
+    ) -> Result<(), TranslationError> {
+        let body = self.body.clone();
+        let name = destination.model.upstream_name.clone();
+        let profile = *destination.profile;
+        let split = move || gateway_embeddings::split(&body, &name, &profile);
+        let split = TRANSLATORS.run_if_large(self.body.len(), split).await?;
+        self.path = split.path.into();
+        self.ignored.extend(split.notes.header());
+        let parts = EmbeddingParts::new(split.parts, split.reader, &ctx.services);
+        self.exchange = Exchange::Embeddings(Box::new(parts));
+        Ok(())
+    }
+
+    /// Applies what Vertex AI needs for Claude.
+    fn adapt_to_raw_predict(&mut self, model: &str, stream: bool) -> Result<(), TranslationError> {
+        let (path, body) =
+            anthropic::vertex::raw_predict(self.endpoint, model, stream, &self.body)?;
+        self.path = path.into();
+        self.body = body.into();
+        // Anthropic's SDKs add `beta=true`, but not for Vertex AI.
+        self.query = None;
+        Ok(())
+    }
+
     /// Applies what Google needs in the query and the headers of `generateContent`.
     fn adapt_to_google(&mut self, upstream: &Upstream, stream: bool) {
         // It streams an array of JSON documents unless it is asked for events.
@@ -187,40 +267,16 @@ impl ProviderRequest {
     }
 }
 
-/// The endpoint at which a provider serves a request that was sent to `caller`.
-pub(crate) fn provider_endpoint(
-    caller: Endpoint,
-    body: &[u8],
-    destination: Destination<'_>,
-) -> Endpoint {
-    let Destination {
-        model,
-        upstream,
-        profile,
-        ..
-    } = destination;
-    let base = &*model.base_model;
-    if !caller.is_translated() {
-        return caller;
-    }
-    let can_stay_chat = || caller == Endpoint::ChatCompletions && !needs_responses_api(base, body);
-    match upstream.config.dialect {
-        Dialect::Anthropic => Endpoint::Messages,
-        Dialect::Gemini => Endpoint::GenerateContent,
-        Dialect::Bedrock => Endpoint::Converse,
-        Dialect::OpenAi => match profile.responses_api {
-            ResponsesApi::Missing => Endpoint::ChatCompletions,
-            _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
-            ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
-            _ => Endpoint::ChatCompletions,
-        },
-    }
-}
-
 impl OutgoingRequest<'_> {
-    /// The endpoint at which a provider serves this request.
-    pub(crate) fn provider_endpoint(&self, destination: Destination<'_>) -> Endpoint {
-        provider_endpoint(self.endpoint, self.body, destination)
+    /// The endpoint at which a provider serves this request, or the conversation that it counts.
+    fn provider_endpoint(&self, destination: Destination<'_>) -> Endpoint {
+        provider_endpoint(self.endpoint.counted(), self.body, destination)
+    }
+
+    /// Returns true if a provider's responses have another format than the client expects.
+    pub(crate) fn is_translated_for(&self, destination: Destination<'_>) -> bool {
+        self.provider_endpoint(destination) != self.endpoint.counted()
+            || provider_dialect(self.endpoint, self.body, destination) != self.endpoint.dialect()
     }
 
     /// Writes the request for a provider that has the model. It leaves out `omitted`.
@@ -243,16 +299,16 @@ impl OutgoingRequest<'_> {
             return Ok(ProviderRequest::for_session(name, self.query));
         }
         // A provider refuses the signatures of others from earlier in the conversation.
-        let is_native = endpoint == self.endpoint
+        let is_native = endpoint == self.endpoint.counted()
             && !(self.facts.may_have_marks
-                && translation::has_foreign_signature(endpoint, self.body));
+                && translation::has_foreign_signature(self.endpoint, self.body));
         let mut request = if is_native {
-            let path = endpoint.upstream_path(name, self.facts.stream);
+            let path = self.endpoint.upstream_path(name, self.facts.stream);
             ProviderRequest {
                 query: self.query.map(str::to_owned),
                 omitted,
                 hides_usage: self.facts.hides_usage(asks_for_usage(destination)),
-                ..ProviderRequest::new(endpoint, path, self.body_for(ctx, destination)?)
+                ..ProviderRequest::new(self.endpoint, path, self.body_for(ctx, destination)?)
             }
         } else {
             // Boxed, so that the futures of other requests stay small.
@@ -261,8 +317,19 @@ impl OutgoingRequest<'_> {
         if let Some(changes) = destination.changes {
             request.apply(changes, self.endpoint)?;
         }
-        request.prefix = profile.path_prefix;
-        if endpoint == Endpoint::GenerateContent {
+        if !is_native && self.endpoint.counts_tokens() {
+            request.adapt_to_count(self.endpoint, destination)?;
+        }
+        if endpoint == Endpoint::Embeddings {
+            request.dialect = provider_dialect(endpoint, self.body, destination);
+            if request.dialect != endpoint.dialect() {
+                Box::pin(request.split_embeddings(ctx, destination)).await?;
+            }
+        }
+        if profile.uses_raw_predict {
+            request.adapt_to_raw_predict(name, self.facts.stream)?;
+        }
+        if request.endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
         }
         // The client's index describes the body only if nothing has rewritten it.

@@ -32,9 +32,10 @@ impl RequestAccount {
         let Some(served) = &self.served else {
             return;
         };
-        let usage = match self.request.profile.endpoint.counts_tokens() {
-            true => Usage::default(),
-            false => self.abandoned_usage(served),
+        let usage = match self.parts_usage.as_deref() {
+            Some((usage, _)) => *usage,
+            None if self.request.profile.endpoint.counts_tokens() => Usage::default(),
+            None => self.abandoned_usage(served),
         };
         let Some(reservation) = &mut self.guard.reservation else {
             return;

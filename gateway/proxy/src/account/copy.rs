@@ -118,11 +118,12 @@ impl RequestAccount {
 
     /// Returns false for a response that shows a passing condition, which the cache would prolong: a
     /// limit that has shortened it, a failure of the model, a guardrail that could not check it, or a
-    /// fallback with other guardrails.
+    /// fallback with other guardrails. An estimated token count would also lose its header.
     fn is_reusable(&self) -> bool {
         let guardrails = self.guard.outcome.guardrails.as_ref();
         let reason = self.meter.as_ref().and_then(Meter::finish_reason);
         self.clamp().is_none()
+            && !self.is_count_estimated
             && reason.is_none_or(|reason| {
                 REGULAR_FINISH_REASONS.contains(&&*reason.to_ascii_lowercase())
             })

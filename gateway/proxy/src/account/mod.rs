@@ -125,6 +125,11 @@ pub(crate) struct RequestAccount {
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
     pub is_translated: bool,
+    /// The usage of the current attempt, if it has sent the request in parts. It replaces that of the
+    /// response, which includes parts that earlier attempts were charged for.
+    pub parts_usage: Option<Box<(Usage, Basis)>>,
+    /// The response is a token count that Tyr has estimated.
+    pub is_count_estimated: bool,
     /// The cost of the response, if it was known before the response was relayed.
     early_bill: Option<RequestCost>,
     /// The response is in the directory of stored objects.
@@ -176,6 +181,8 @@ impl RequestAccount {
             overhead: Duration::ZERO,
             ignored: None,
             is_translated: false,
+            parts_usage: None,
+            is_count_estimated: false,
             early_bill: None,
             is_noted: false,
             active: None,
@@ -225,6 +232,24 @@ impl RequestAccount {
     pub(crate) fn on_broken_response(&mut self) {
         self.on_failure(true);
         self.charge_abandoned(EndReason::UpstreamError);
+    }
+
+    /// Returns true if the provider bills parts of the current attempt, even if it has failed.
+    pub(crate) fn has_billed_parts(&self) -> bool {
+        self.parts_usage
+            .as_deref()
+            .is_some_and(|(usage, _)| !usage.is_zero())
+    }
+
+    /// Returns the estimated tokens of the prompt, and marks the response as an estimate.
+    pub(crate) fn estimate_count(&mut self) -> Tokens {
+        self.is_count_estimated = true;
+        let model = self
+            .guard
+            .live
+            .policy
+            .model(self.request.candidates[self.choice].model);
+        model.estimate.estimate(self.request.profile.prompt_bytes)
     }
 
     /// Records how an attempt ended, or that its response has begun.
@@ -337,6 +362,9 @@ impl RequestAccount {
 
     /// The usage, and how it is known. The text of an error never counts.
     fn usage(&self, end: EndReason) -> (Usage, Basis) {
+        if let Some(usage) = self.parts_usage.as_deref() {
+            return *usage;
+        }
         if self.is_media() {
             return self.media_usage(end);
         }
@@ -401,6 +429,8 @@ impl RequestAccount {
         let is_measured = basis == Basis::Reported || self.first_token().is_some();
         match end {
             EndReason::UpstreamError => active.broke_off(),
+            // The latency depends on the number of parts.
+            _ if self.parts_usage.is_some() => {}
             _ if is_measured && !self.is_media() => {
                 let model = &served.model().upstream_name;
                 active.compare_latency(model, self.request.stream, usage.answer());
@@ -416,7 +446,8 @@ impl RequestAccount {
         let model = served.model();
         // Further calls and searches have prompts that the client did not send.
         let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
-        if has_several_calls || usage.web_search > 0 || self.is_media() {
+        let may_lack_parts = self.parts_usage.is_some() && self.attempts > 1;
+        if has_several_calls || may_lack_parts || usage.web_search > 0 || self.is_media() {
             return;
         }
         model

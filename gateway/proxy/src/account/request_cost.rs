@@ -83,7 +83,9 @@ impl RequestAccount {
             fallback: None,
         };
         Some(match &self.meter {
-            Some(meter) if basis == Basis::Reported && !self.is_media() => {
+            Some(meter)
+                if basis == Basis::Reported && !self.is_media() && self.parts_usage.is_none() =>
+            {
                 let chosen = self.model_chosen_by_provider(meter);
                 let calls = meter.calls().map(|(by, usage)| match (by, chosen) {
                     (ServedBy::Requested, Some(name)) => (ServedBy::Named(name), usage),

@@ -60,7 +60,7 @@ pub(crate) async fn final_response(
         guardrails.set_destination(&upstream.config.name);
     }
     let endpoint = outgoing.endpoint;
-    let is_translated = outgoing.provider_endpoint(ctx.live.destination(model)) != endpoint;
+    let is_translated = outgoing.is_translated_for(ctx.live.destination(model));
     // The relay checks a stream that is passed on.
     if let AttemptError::ErrorResponse(error) = &mut failure
         && (is_translated || error.stream.is_none())

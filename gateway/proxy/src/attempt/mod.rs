@@ -10,6 +10,8 @@ pub(crate) mod availability;
 mod capacity;
 mod changed;
 mod choice_queue;
+mod document;
+mod embeddings;
 pub(crate) mod error;
 mod final_error;
 mod guarded;
@@ -17,6 +19,7 @@ mod opening;
 pub(crate) mod target;
 pub(crate) mod target_query;
 mod time_limits;
+mod token_count;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,11 +40,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::Full;
 use pingora_core::protocols::http::ServerSession;
-use policy::{BillingUnit, Choice, ModelId, RetryAction};
+use policy::{BillingUnit, Choice, Dialect, ModelId, RetryAction};
 
 use self::amend::AMENDMENTS_MAX;
 use self::availability::{SentAttempt, record_attempt, record_disconnect};
 use self::choice_queue::{ChoiceQueue, Priority};
+use self::embeddings::PartSender;
 use self::error::AttemptError;
 use self::final_error::{FailedChoice, final_response};
 use self::opening::Opening;
@@ -53,7 +57,7 @@ use crate::context::RequestContext;
 use crate::headers::{self, UpstreamHeaderOptions};
 use crate::provider_error::{self, ProviderError};
 use crate::request_error::{RequestError, until_cancel, until_disconnect};
-use crate::translate::{OutgoingRequest, ProviderRequest};
+use crate::translate::{Exchange, OutgoingRequest, ProviderRequest};
 use crate::upstream_response::{Body, UpstreamResponse};
 
 /// An upstream choice to try.
@@ -208,6 +212,9 @@ async fn try_choice(
         Err(error) => return Ok(Err(AttemptError::Untranslatable(error))),
     };
     account.overhead += preparing_since.elapsed();
+    if matches!(written.exchange, Exchange::Estimate) {
+        return Ok(Ok(token_count::without_provider(account, &target)));
+    }
     if written.body.as_ptr() != outgoing.body.as_ptr() {
         ctx.hold_bytes(written.body.len())?;
     }
@@ -339,7 +346,7 @@ async fn send_once(
     outgoing: &OutgoingRequest<'_>,
     choice: &ChoiceTarget<'_>,
     plan: PlannedAttempt<'_>,
-    written: &ProviderRequest,
+    written: &mut ProviderRequest,
 ) -> Result<AttemptResult, RequestError> {
     let PlannedAttempt { target, mut facts } = plan;
     let upstream = choice.upstream;
@@ -353,64 +360,68 @@ async fn send_once(
         return Ok(Err(AttemptError::timeout(is_total)));
     }
     account.begin_attempt(served(&ctx.live, choice.choice.model, upstream, target));
-    let send = &choice.progress;
     let has_own_credential = request.headers().values().any(HeaderValue::is_sensitive);
     let endpoint = &upstream.endpoints[target.endpoint];
     facts.credential = facts.credential.filter(|_| has_own_credential);
     let mut active = upstream.begin(endpoint, facts, now);
-    let query = written.query.as_deref();
-    let calling = endpoint.send_to(request, written.prefix, &written.path, query, send);
-    let sending = tokio::time::timeout_at(choice.time_limits.head_deadline(now).into(), calling);
+    let profile = ctx.live.destination(choice.choice.model).profile;
+    let prefix = written.prefix_at(profile, endpoint.config.base_url.path());
     let mut is_gone = false;
-    let must_complete = || send.started() && account.must_complete();
-    let on_disconnect = || {
-        if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
-            record_disconnect(attempt);
-        }
-        must_complete()
-    };
-    let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
-    let tried = match sent {
-        Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
-            if let Some((quota, left)) = gateway_protocol::read_rate_limits(response.headers()) {
-                active.note_rate_limit(quota, left);
+    let mut tried = if let Exchange::Embeddings(parts) = &mut written.exchange {
+        let sender = PartSender {
+            ctx,
+            choice,
+            endpoint,
+            template: request,
+            prefix,
+            path: &written.path,
+            has_own_credential,
+        };
+        Box::pin(sender.send(session, account, parts, &mut is_gone)).await?
+    } else {
+        let send = &choice.progress;
+        let query = written.query.as_deref();
+        let calling = endpoint.send_to(request, prefix.as_deref(), &written.path, query, send);
+        let sending =
+            tokio::time::timeout_at(choice.time_limits.head_deadline(now).into(), calling);
+        let must_complete = || send.started() && account.must_complete();
+        let on_disconnect = || {
+            if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
+                record_disconnect(attempt);
             }
+            must_complete()
+        };
+        let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
+        match sent {
+            Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
+                if let Some((quota, left)) = gateway_protocol::read_rate_limits(response.headers())
+                {
+                    active.note_rate_limit(quota, left);
+                }
 
-            let opening = pin!(open(
-                ctx,
-                account,
-                choice,
-                response,
-                written.endpoint,
-                has_own_credential
-            ));
-            until_cancel(session, &mut is_gone, must_complete, opening).await?
+                let opening = pin!(open(
+                    ctx,
+                    account,
+                    choice,
+                    response,
+                    written.endpoint,
+                    has_own_credential
+                ));
+                until_cancel(session, &mut is_gone, must_complete, opening).await?
+            }
+            Ok(Ok(response)) => {
+                Err(error_response(ctx, upstream, response, has_own_credential).await)
+            }
+            Ok(Err(error)) => Err(AttemptError::Send(error)),
+            Err(_) => Err(on_timeout(endpoint, send, now, is_total)),
         }
-        Ok(Ok(response)) => {
-            let now = ctx.services.clock.now();
-            let error = Box::pin(ProviderError::read(
-                response,
-                upstream,
-                has_own_credential,
-                now,
-            ))
-            .await;
-            Err(AttemptError::ErrorResponse(Box::new(error)))
-        }
-        Ok(Err(error)) => Err(AttemptError::Send(error)),
-        Err(_) => Err(on_timeout(endpoint, send, now, is_total)),
     };
-    let failure = tried.as_ref().err();
-    let outcome = failure.map_or("answered", AttemptError::label);
-    ctx.services.metrics.attempt(&upstream.config.name, outcome);
-    account.end_attempt(outcome, failure.and_then(AttemptError::provider_error));
+    if outgoing.endpoint.counts_tokens() {
+        tried = Box::pin(token_count::for_client(account, written, tried)).await;
+    }
     account.is_client_gone = is_gone;
-    if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
-        record_attempt(attempt, failure);
-    }
-    if let Some(failure) = failure {
-        on_failure(ctx, account, upstream, failure);
-    }
+    let failure = tried.as_ref().err();
+    end_attempt(ctx, account, upstream, target, &active, failure);
     active.latency = now.elapsed();
     Ok(tried.map(|(parts, body)| UpstreamResponse {
         parts,
@@ -423,6 +434,38 @@ async fn send_once(
         deadline,
         head_at: clock::monotonic(),
     }))
+}
+
+/// Records the outcome of an attempt in the metrics, the account and the provider's health.
+fn end_attempt(
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
+    upstream: &Upstream,
+    target: Target,
+    active: &ActiveRequest,
+    failure: Option<&AttemptError>,
+) {
+    let outcome = failure.map_or("answered", AttemptError::label);
+    ctx.services.metrics.attempt(&upstream.config.name, outcome);
+    account.end_attempt(outcome, failure.and_then(AttemptError::provider_error));
+    if let Some(attempt) = sent_attempt(account, upstream, target, active) {
+        record_attempt(attempt, failure);
+    }
+    if let Some(failure) = failure {
+        on_failure(ctx, account, upstream, failure);
+    }
+}
+
+/// Reads an unsuccessful response.
+async fn error_response(
+    ctx: &RequestContext,
+    upstream: &Upstream,
+    response: Response<ResponseBody>,
+    has_own_credential: bool,
+) -> AttemptError {
+    let now = ctx.services.clock.now();
+    let reading = ProviderError::read(response, upstream, has_own_credential, now);
+    AttemptError::ErrorResponse(Box::new(Box::pin(reading).await))
 }
 
 /// Returns the failure of an attempt whose time is over. Its connection may be broken, like the others.
@@ -532,8 +575,10 @@ fn on_failure(
             account.on_timeout();
         }
         AttemptError::StreamLost(_) => account.on_broken_response(),
+        _ if account.has_billed_parts() => account.on_broken_response(),
         other => account.on_failure(!other.is_before_sending()),
     }
+    account.parts_usage = None;
     let credential = account.served.as_ref().map(|served| &*served.credential);
     failure.report(
         &ctx.services.metrics,
@@ -554,13 +599,22 @@ fn prepare(
     let upstream = choice.upstream;
     let secret = upstream.config.credentials.get(target.credential)?;
     let sender = UpstreamHeaderOptions {
-        is_translated: written.translation.is_some(),
+        is_translated: written.translation.is_some()
+            || written.dialect != outgoing.endpoint.dialect(),
         ..UpstreamHeaderOptions::new(&upstream.config, &ctx.origin.request_id, &ctx.live.users)
     };
     let forwarded = headers::towards_provider(outgoing.client_headers, sender).ok()?;
     let secret = (!forwarded.has_client_credential).then_some(secret);
+    // Vertex AI takes a bearer token, as OpenAI does, and none of Anthropic's headers.
+    let profile = ctx.live.destination(choice.choice.model).profile;
+    let header_dialect = if profile.uses_raw_predict {
+        Dialect::OpenAi
+    } else {
+        written.dialect
+    };
     let mut request = upstream
-        .request(
+        .request_in(
+            header_dialect,
             Method::POST,
             forwarded.headers,
             secret,

@@ -26,9 +26,10 @@ use crate::demand::RequestProfile;
 use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
 use crate::named_models::NamedModels;
+use crate::provider_api::provider_endpoint;
 use crate::request::{ModelRequest, ProxyRequest};
 use crate::request_error::{RequestError, until_disconnect};
-use crate::translate::{UpstreamPlan, provider_endpoint};
+use crate::translate::UpstreamPlan;
 use crate::{clamp, demand, limit_headers, message_thread, named_models, parameters};
 
 /// Admits the request and opens its account.

@@ -52,7 +52,7 @@ pub(super) fn route(
         &input,
         &facts.model,
         endpoint,
-        endpoint.is_translated(),
+        endpoint.crosses_protocols(),
     )?;
     if let Some(holder) = &request.holder {
         holder.keep_account(&call.live, &mut route.choices)?;

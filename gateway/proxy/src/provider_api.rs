@@ -1,0 +1,98 @@
+//! Decides which API of a provider serves a request.
+//!
+//! A request keeps the client's protocol if the provider has it, as its `kind` or as the second API
+//! of its vendor. Otherwise it is translated into the protocol of the `kind`. That works for every
+//! conversation and token count, and for embeddings if the model's profile names their format.
+
+use gateway_config::live::{Destination, LiveConfig};
+use gateway_protocol::Endpoint;
+use gateway_protocol::openai::needs_responses_api;
+use gateway_protocol::token_count::CountApi;
+use gateway_protocol::vendor::{Profile, ResponsesApi, SecondApi};
+use policy::{Choice, Dialect, RouteRefusal};
+
+/// Removes the choices that cannot serve an endpoint. `policy::route` knows only the `kind` of each
+/// provider, and not the profile of each model.
+pub(crate) fn keep_serving(
+    live: &LiveConfig,
+    endpoint: Endpoint,
+    mut choices: Vec<Choice>,
+) -> Result<Vec<Choice>, RouteRefusal> {
+    choices.retain(|choice| {
+        let destination = live.destination(choice.model);
+        serves(endpoint, destination.upstream.config.dialect, || {
+            *destination.profile
+        })
+    });
+    if choices.is_empty() {
+        return Err(RouteRefusal::NoCompatibleProvider);
+    }
+    Ok(choices)
+}
+
+/// Returns true if a model at a provider of this `kind` serves an endpoint. Few need its profile.
+pub(crate) fn serves(endpoint: Endpoint, kind: Dialect, profile: impl FnOnce() -> Profile) -> bool {
+    if kind == endpoint.dialect() || endpoint.counted().is_translated() {
+        return true;
+    }
+    let profile = profile();
+    profile.second_api.map(SecondApi::dialect) == Some(endpoint.dialect())
+        || endpoint == Endpoint::Embeddings && profile.embedding_api.is_some()
+}
+
+/// The protocol in which a provider gets a request that was sent to `caller`.
+pub(crate) fn provider_dialect(
+    caller: Endpoint,
+    body: &[u8],
+    destination: Destination<'_>,
+) -> Dialect {
+    let profile = destination.profile;
+    // A compatible API has the batch size of the vendor's own, and only translation splits requests.
+    let needs_parts = || {
+        caller == Endpoint::Embeddings
+            && profile.embedding_api.is_some()
+            && gateway_embeddings::has_more_texts(body, profile.embedding_batch)
+    };
+    profile
+        .second_api
+        .map(SecondApi::dialect)
+        .filter(|second| *second == caller.dialect() || needs_parts())
+        .unwrap_or(destination.upstream.config.dialect)
+}
+
+/// The endpoint at which a provider serves a request that was sent to `caller`.
+pub(crate) fn provider_endpoint(
+    caller: Endpoint,
+    body: &[u8],
+    destination: Destination<'_>,
+) -> Endpoint {
+    let Destination { model, profile, .. } = destination;
+    let base = &*model.base_model;
+    if !caller.is_translated() {
+        return caller;
+    }
+    let can_stay_chat = || caller == Endpoint::ChatCompletions && !needs_responses_api(base, body);
+    match provider_dialect(caller, body, destination) {
+        Dialect::Anthropic => Endpoint::Messages,
+        Dialect::Gemini => Endpoint::GenerateContent,
+        Dialect::Bedrock => Endpoint::Converse,
+        Dialect::OpenAi => match profile.responses_api {
+            ResponsesApi::Missing => Endpoint::ChatCompletions,
+            _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
+            ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
+            _ => Endpoint::ChatCompletions,
+        },
+    }
+}
+
+/// The API that counts the prompts of the provider's endpoint `conversation`, if there is one.
+pub(crate) fn count_api(conversation: Endpoint, destination: Destination<'_>) -> Option<CountApi> {
+    match conversation {
+        Endpoint::Responses => Some(CountApi::OpenAi),
+        Endpoint::Messages => Some(CountApi::Anthropic),
+        Endpoint::GenerateContent if destination.upstream.is_vertex() => Some(CountApi::Vertex),
+        Endpoint::GenerateContent => Some(CountApi::Gemini),
+        Endpoint::Converse if destination.profile.counts_converse_tokens => Some(CountApi::Bedrock),
+        _ => None,
+    }
+}

@@ -1,0 +1,143 @@
+//! Embeddings that a provider gets in parts: failures, usage and warnings.
+//!
+//! `gateway/tests/sdk/translation/test_clouds.py` checks the wire formats against the SDKs.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::harness::conf::{self, KEY};
+use crate::harness::upstream::Exchange;
+use crate::harness::{Conf, Node, Upstream};
+
+fn start(script: impl Fn(&mut Exchange) + Send + Sync + 'static) -> (Upstream, Node) {
+    let upstream = Upstream::start(script);
+    let mut conf = Conf::empty();
+    conf.providers = conf::provider(
+        "aws",
+        "bedrock",
+        upstream.address,
+        "secret",
+        "retries: {max: 1}",
+    );
+    conf.models = [
+        ("titan", "amazon.titan-embed-text-v2:0"),
+        ("older", "amazon.titan-embed-text-v1"),
+        ("nova", "amazon.nova-lite-v1:0"),
+    ]
+    .map(|(name, id)| {
+        let price = "{input: 1, output: 0}";
+        format!("  - {{name: {name}, provider: aws, upstream_name: '{id}', price: {price}}}\n")
+    })
+    .concat();
+    conf.models += "  - {name: mixed, choices: [aws/titan, aws/older]}\n";
+    conf.keys = format!("  - {{name: app, value: {KEY}, providers: [{{name: aws}}]}}\n");
+    (upstream, Node::start(&conf))
+}
+
+/// A text is a number, and its vector has that number. Any other text is refused.
+fn titan(exchange: &mut Exchange) {
+    let body = exchange.seen.json();
+    match body["inputText"].as_str().unwrap().parse::<u32>() {
+        Ok(number) => exchange.json(
+            200,
+            &json!({"embedding": [number], "inputTextTokenCount": 4}),
+        ),
+        Err(_) => exchange.json(400, &json!({"message": "Malformed input request"})),
+    }
+}
+
+fn numbers(model: &str, count: usize) -> Value {
+    let texts: Vec<String> = (0..count).map(|number| number.to_string()).collect();
+    json!({"model": model, "input": texts})
+}
+
+#[test]
+fn a_retry_sends_only_the_missing_parts_and_each_is_charged_once() {
+    let has_failed = AtomicBool::new(false);
+    let (upstream, node) = start(move |exchange| {
+        if exchange.seen.json()["inputText"] == "3" && !has_failed.swap(true, Ordering::SeqCst) {
+            return exchange.fail(500, &[]);
+        }
+        titan(exchange);
+    });
+    let response = node.post("/v1/embeddings", &numbers("titan", 30));
+    assert_eq!(response.status(), 200, "{}", response.text());
+    let body = response.json();
+    for index in 0..30_usize {
+        let expected = json!({"object": "embedding", "index": index, "embedding": [index]});
+        assert_eq!(body["data"][index], expected);
+    }
+    assert_eq!(body["usage"]["prompt_tokens"], 120);
+    assert_eq!(upstream.count(), 31);
+    let records = node.records_exactly(2);
+    assert_eq!(records[0].cost_nano_usd + records[1].cost_nano_usd, 120_000);
+}
+
+#[test]
+fn a_failed_request_is_charged_for_the_parts_that_succeeded() {
+    let (_upstream, node) = start(titan);
+    let response = node.post(
+        "/v1/embeddings",
+        &json!({"model": "titan", "input": ["1", "bad", "2"]}),
+    );
+    assert_eq!(response.status(), 400);
+    assert!(
+        response.json()["error"]["message"]
+            .to_string()
+            .contains("Malformed")
+    );
+    assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 8_000);
+}
+
+#[test]
+fn eight_parts_start_at_once_and_none_after_a_failure() {
+    let (upstream, node) = start(titan);
+    let response = node.post(
+        "/v1/embeddings",
+        &json!({"model": "titan", "input": vec!["bad"; 50]}),
+    );
+    assert_eq!((response.status(), upstream.count()), (400, 8));
+    assert_eq!(node.records_exactly(1)[0].cost_nano_usd, 0);
+}
+
+#[test]
+fn another_model_embeds_all_texts_again() {
+    let (_upstream, node) = start(|exchange| {
+        if exchange.seen.path.contains("text-v1") {
+            exchange.json(200, &json!({"embedding": [-1], "inputTextTokenCount": 4}));
+        } else if exchange.seen.json()["inputText"] == "1" {
+            exchange.json(200, &json!({"embedding": []}));
+        } else {
+            titan(exchange);
+        }
+    });
+    let body = node.post("/v1/embeddings", &numbers("mixed", 3)).json();
+    for index in 0..3_usize {
+        assert_eq!(body["data"][index]["embedding"], json!([-1]), "{body}");
+    }
+    node.await_log(&["'mixed' mixes embedding models"]);
+}
+
+#[test]
+fn a_request_that_cannot_succeed_is_refused_before_any_part_is_sent() {
+    let (upstream, node) = start(titan);
+    for (field, value, cause) in [
+        ("input", json!([[1, 2]]), "not token ids"),
+        ("input", json!([]), "it is empty"),
+        ("input", json!(["1", ""]), "index 1"),
+        ("input", json!(["1", {}]), "array of strings"),
+        ("input", json!(vec!["1"; 2_049]), "more than 2048"),
+        ("dimensions", json!(256), "always have 1536"),
+        ("dimensions", json!(0), "positive integer"),
+        ("encoding_format", json!("int8"), "base64"),
+        ("model", json!("nova"), "serves this endpoint"),
+    ] {
+        let mut body = numbers("older", 1);
+        body[field] = value;
+        let response = node.post("/v1/embeddings", &body);
+        assert_eq!(response.status(), 400, "{cause}");
+        assert!(response.text().contains(cause), "{}", response.text());
+    }
+    assert_eq!(upstream.count(), 0);
+}
