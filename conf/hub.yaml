@@ -13,7 +13,7 @@ hub:
   tls: {cert: hub.crt, key: hub.key}
 
 providers:
-  - {name: openai, base_url: "http://127.0.0.1:9001/v1", allow_private_addresses: true, keys: [{value: any-value-for-the-mock}]}
+  - {name: openai, kind: openai, base_url: "http://127.0.0.1:9001/v1", allow_private_addresses: true, keys: [{value: any-value-for-the-mock}]}
   - name: local
     site_local: true                  # each site runs this server; the hub never calls it
     profile: ollama                   # or llama-cpp, vllm

@@ -24,11 +24,12 @@ pub(super) const REDUCED_MAX: usize = cluster::OUTCOME_BYTES;
 pub(super) const NAME_MAX: usize = 256;
 
 /// Vendors with a second name in LiteLLM's list, for some of their models.
-const VENDOR_PARTS: [(&str, &str); 4] = [
+const VENDOR_PARTS: [(&str, &str); 5] = [
     ("openai", "text-completion-openai"),
     ("cohere", "cohere_chat"),
     ("fireworks_ai", "fireworks_ai-embedding-models"),
     ("vertex_ai", "vertex_ai-language-models"),
+    ("vertex_ai", "vertex_ai-embedding-models"),
 ];
 
 /// The version of the format that [`PriceList::to_bytes`] writes.

@@ -33,6 +33,7 @@ mod mcp;
 mod mcp_access;
 mod merge;
 mod model;
+mod model_warnings;
 mod names;
 mod outbound;
 mod price;
@@ -383,7 +384,7 @@ fn base_plan(
     served::limit_prompts(&mut models, file, in_use);
     let private = server::private_networks(checks, file);
     access_profile::check_all(checks, &names, file);
-    BasePlan {
+    let plan = BasePlan {
         content: content::content(checks, &names, file, &models, &private),
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
@@ -408,7 +409,10 @@ fn base_plan(
         },
         names,
         dangling: std::mem::take(&mut checks.dangling),
-    }
+    };
+    model_warnings::mixed_embeddings(checks, file, &plan);
+    model_warnings::lost_vendor_defaults(checks, file, &plan);
+    plan
 }
 
 /// Sorts problems by file and line, and removes duplicates.

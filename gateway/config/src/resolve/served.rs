@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_protocol::vendor::MANTLE;
+use gateway_protocol::vendor::embeds_at_bedrock;
 use policy::{Dialect, Model, Price, ProviderId, ScopeKind, Timestamp};
 
 use super::Checks;
@@ -110,7 +111,14 @@ impl ListInUse {
             }
             _ => None,
         };
-        vendor.map_or_else(Listed::new, |vendor| list.models_of(vendor))
+        let mut models = vendor.map_or_else(Listed::new, |vendor| list.models_of(vendor));
+        if dialect(provider) == Dialect::Bedrock {
+            // The list has the models of InvokeModel under another vendor, and again for some regions.
+            let invoked = list.models_of("bedrock").into_iter();
+            models
+                .extend(invoked.filter(|(name, _)| !name.contains('/') && embeds_at_bedrock(name)));
+        }
+        models
     }
 
     /// Returns the models of a cloud that has Claude in Anthropic's protocol and the others in OpenAI's.
@@ -124,6 +132,14 @@ impl ListInUse {
         // Later lists win. That of Mantle may lack the newest models.
         let lists: &[&str] = match vendor.name? {
             _ if vendor.is_mantle => &["bedrock_converse", MANTLE],
+            "vertex_ai" if is_anthropic => {
+                let claude = list.models_of("vertex_ai-anthropic_models").into_iter();
+                return Some(
+                    claude
+                        .map(|(name, model)| (name.trim_start_matches("vertex_ai/"), model))
+                        .collect(),
+                );
+            }
             "azure" if is_anthropic || provider.name == "azure_ai" => &["azure_ai", "azure"],
             _ => return None,
         };
