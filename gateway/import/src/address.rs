@@ -27,6 +27,8 @@ pub(crate) enum Layout {
     Bedrock,
     /// `/models` below the address.
     Gemini,
+    /// The same with Anthropic's protocol.
+    VertexAnthropic,
     /// The source gateway uses the provider's own protocol. Only the public
     /// endpoint also has an OpenAI-compatible API.
     Translated,
@@ -55,7 +57,9 @@ pub(crate) fn base_url(url: &str, layout: Layout) -> Option<String> {
     let path = match layout {
         Layout::OpenAi | Layout::Translated | Layout::Bedrock => path.to_owned(),
         // LiteLLM's address of Vertex AI includes the model.
-        Layout::Gemini => path.split("/models/").next().unwrap_or(path).to_owned(),
+        Layout::Gemini | Layout::VertexAnthropic => {
+            path.split("/models/").next().unwrap_or(path).to_owned()
+        }
         Layout::Versioned => format!("{}/v1", without(path, "/v1").unwrap_or(path)),
         Layout::Anthropic => {
             let path = without(path, "/messages").unwrap_or(path);
@@ -88,7 +92,7 @@ pub(crate) fn base_url(url: &str, layout: Layout) -> Option<String> {
 pub(crate) fn condition(layout: Layout) -> Option<&'static str> {
     match layout {
         Layout::OpenAi | Layout::Translated | Layout::Bedrock => None,
-        Layout::Gemini => Some("must end before `/models`"),
+        Layout::Gemini | Layout::VertexAnthropic => Some("must end before `/models`"),
         Layout::Versioned | Layout::Ollama => Some("must end in `/v1`"),
         Layout::Anthropic => Some("must not end in `/v1` or `/v1/messages`"),
         Layout::AzureAnthropic => {

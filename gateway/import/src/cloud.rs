@@ -121,6 +121,7 @@ pub(crate) fn bedrock_url(layout: Layout, region: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VertexEndpoint {
     Gemini,
+    Anthropic,
     OpenAi,
 }
 
@@ -132,17 +133,18 @@ impl VertexEndpoint {
         }
         let has_text =
             |model: &str| matches!(mode("vertex_ai", model), None | Some(ModelMode::Chat));
-        if model == "*" || (model.starts_with("gemini-") && has_text(model)) {
+        let is_embedding = [
+            "gemini-embedding",
+            "text-embedding",
+            "text-multilingual-embedding",
+        ]
+        .iter()
+        .any(|prefix| model.starts_with(prefix));
+        if model == "*" || is_embedding || (model.starts_with("gemini-") && has_text(model)) {
             return Ok(VertexEndpoint::Gemini);
         }
         if model.contains("claude") {
-            return Err(
-                "Tyr reaches Claude on Google Cloud at \
-                 https://claude.googleapis.com/v1/projects/PROJECT/locations/global/workspaces/WORKSPACE/invoke, \
-                 and the file does not name the workspace; add a provider of `kind: anthropic` \
-                 with this address and `auth: {type: google}`"
-                    .to_owned(),
-            );
+            return Ok(VertexEndpoint::Anthropic);
         }
         Err(format!(
             "Tyr does not support the endpoint of Vertex AI for `{model}`"
@@ -158,6 +160,7 @@ impl VertexEndpoint {
         };
         let path = match self {
             VertexEndpoint::Gemini => "publishers/google",
+            VertexEndpoint::Anthropic => "publishers/anthropic",
             VertexEndpoint::OpenAi => "endpoints/openapi",
         };
         format!("https://{host}/v1/projects/{project}/locations/{location}/{path}")
@@ -166,12 +169,13 @@ impl VertexEndpoint {
     pub(crate) fn layout(self) -> Layout {
         match self {
             VertexEndpoint::Gemini => Layout::Gemini,
+            VertexEndpoint::Anthropic => Layout::VertexAnthropic,
             VertexEndpoint::OpenAi => Layout::OpenAi,
         }
     }
 }
 
-/// Returns why Tyr cannot reach a model of Bedrock, which it does through Converse.
+/// Returns why Tyr cannot reach a model of Bedrock, which it does through Converse except for embeddings.
 pub(crate) fn not_in_converse(model: &str) -> Option<String> {
     let is_other = [
         "agent/",
@@ -187,7 +191,8 @@ pub(crate) fn not_in_converse(model: &str) -> Option<String> {
         None | Some(ModelMode::Chat | ModelMode::Responses)
     );
     let is_text = is_text && !model.contains(".rerank-") && !model.starts_with("stability.");
-    (is_other || !is_text).then(|| {
+    let is_embedding = gateway_protocol::vendor::embeds_at_bedrock(model);
+    (is_other || !(is_text || is_embedding)).then(|| {
         format!("Tyr reaches Bedrock's models through Converse, which does not serve `{model}`")
     })
 }

@@ -23,7 +23,7 @@ impl Vendor {
     /// The protocol, as `kind` of a provider.
     pub(crate) fn kind(&self) -> &'static str {
         match self.layout {
-            Layout::Anthropic | Layout::AzureAnthropic => "anthropic",
+            Layout::Anthropic | Layout::AzureAnthropic | Layout::VertexAnthropic => "anthropic",
             Layout::Bedrock => "bedrock",
             Layout::Gemini => "gemini",
             _ => "openai",

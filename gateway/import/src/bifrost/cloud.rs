@@ -85,6 +85,11 @@ impl<'a> BifrostImport<'a> {
             "bedrock" => not_in_converse(model),
             "gemini" => match VertexEndpoint::of(model) {
                 Ok(VertexEndpoint::Gemini) => None,
+                Ok(VertexEndpoint::Anthropic) => Some(
+                    "add a provider of `kind: anthropic` with the address \
+                     https://aiplatform.googleapis.com/v1/projects/PROJECT/locations/LOCATION/publishers/anthropic"
+                        .to_owned(),
+                ),
                 Ok(VertexEndpoint::OpenAi) => Some(
                     "add a provider of `kind: openai` with the address \
                      https://aiplatform.googleapis.com/v1/projects/PROJECT/locations/LOCATION/endpoints/openapi"

@@ -210,6 +210,7 @@ impl<'a> LiteLlmImport<'a> {
         Ok(Target {
             source: match endpoint {
                 VertexEndpoint::Gemini => "vertex_ai".to_owned(),
+                VertexEndpoint::Anthropic => "vertex_ai-anthropic".to_owned(),
                 VertexEndpoint::OpenAi => "vertex_ai-openai".to_owned(),
             },
             vendor,
@@ -236,7 +237,7 @@ impl<'a> LiteLlmImport<'a> {
         let project = part(["vertex_project", "vertex_ai_project"], PROJECT);
         let location = part(["vertex_location", "vertex_ai_location"], LOCATION);
         let location = location.unwrap_or_else(|| {
-            let is_older = ["gemini-1", "gemini-2"]
+            let is_older = ["gemini-1", "gemini-2", "gemini-embedding-001", "text-"]
                 .iter()
                 .any(|it| model.starts_with(it));
             let usual = if is_older { "us-central1" } else { "global" };

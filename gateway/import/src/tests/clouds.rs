@@ -125,15 +125,11 @@ fn vertex_ai_has_an_address_for_each_location() {
 fn what_tyr_cannot_reach_has_a_note() {
     for (model, why) in [
         (
-            "vertex_ai/claude-haiku-4-5",
-            "Tyr reaches Claude on Google Cloud at",
-        ),
-        (
-            "vertex_ai/text-embedding-005",
+            "vertex_ai/multimodalembedding",
             "Tyr does not support the endpoint of Vertex AI for",
         ),
         (
-            "bedrock/cohere.embed-english-v3",
+            "bedrock/amazon.nova-2-multimodal-embeddings-v1:0",
             "Tyr reaches Bedrock's models through Converse, which does not serve",
         ),
         (

@@ -38,6 +38,10 @@ providers:
     kind: openai
     base_url: https://us-south1-aiplatform.googleapis.com/v1/projects/acme-ai/locations/us-south1/endpoints/openapi
     auth: {type: google, credentials: env.TYR_VERTEX_AI_OPENAI_CREDENTIALS}
+  - name: vertex_ai-anthropic
+    kind: anthropic
+    base_url: https://aiplatform.googleapis.com/v1/projects/acme-ai/locations/global/publishers/anthropic
+    auth: {type: google}
 models:
   - name: claude
     provider: bedrock-2
@@ -68,6 +72,10 @@ models:
     provider: bedrock_mantle
     upstream_name: openai.gpt-oss-120b
     price: catalogue
+  - name: vectors
+    provider: bedrock
+    upstream_name: amazon.titan-embed-text-v2:0
+    price: catalogue
   - name: gemini
     provider: vertex_ai
     upstream_name: gemini-2.5-flash
@@ -80,6 +88,10 @@ models:
   - name: qwen
     provider: vertex_ai-openai
     upstream_name: qwen/qwen3-235b-a22b-instruct-2507-maas
+    price: catalogue
+  - name: claude-vertex
+    provider: vertex_ai-anthropic
+    upstream_name: "claude-haiku-4-5@20251001"
     price: catalogue
 virtual_keys:
   # Shared by all clients. Replace it by one key for each client.
@@ -105,6 +117,8 @@ virtual_keys:
       - name: vertex_ai-2
         models: ["*"]
       - name: vertex_ai-openai
+        models: ["*"]
+      - name: vertex_ai-anthropic
         models: ["*"]
 governance:
   users:
