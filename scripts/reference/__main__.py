@@ -9,6 +9,7 @@ from pathlib import Path
 import admin_endpoints
 import cli
 import configuration
+import endpoints
 import vendors
 from page import ROOT
 
@@ -16,6 +17,7 @@ PAGES = {
     "admin-endpoints.md": admin_endpoints.page,
     "cli.md": cli.page,
     "configuration.md": configuration.page,
+    "endpoints.md": endpoints.page,
     "vendors.md": vendors.page,
 }
 
