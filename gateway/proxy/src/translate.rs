@@ -243,9 +243,14 @@ impl ProviderRequest {
     }
 
     /// Applies what Vertex AI needs for Claude.
-    fn adapt_to_raw_predict(&mut self, model: &str, stream: bool) -> Result<(), TranslationError> {
+    fn adapt_to_raw_predict(
+        &mut self,
+        model: &str,
+        stream: bool,
+        version: Option<&str>,
+    ) -> Result<(), TranslationError> {
         let (path, body) =
-            anthropic::vertex::raw_predict(self.endpoint, model, stream, &self.body)?;
+            anthropic::vertex::raw_predict(self.endpoint, model, stream, version, &self.body)?;
         self.path = path.into();
         self.body = body.into();
         // Anthropic's SDKs add `beta=true`, but not for Vertex AI.
@@ -327,7 +332,12 @@ impl OutgoingRequest<'_> {
             }
         }
         if profile.uses_raw_predict {
-            request.adapt_to_raw_predict(name, self.facts.stream)?;
+            let version = self
+                .client_headers
+                .get(anthropic::VERSION_HEADER)
+                .filter(|_| is_native)
+                .and_then(|version| version.to_str().ok());
+            request.adapt_to_raw_predict(name, self.facts.stream, version)?;
         }
         if request.endpoint == Endpoint::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);

@@ -3,22 +3,29 @@
 //! Responses and streams are those of Anthropic's API. A request differs as in Anthropic's own SDK
 //! for Vertex AI: the path names the model, and the body has the version of the API.
 
+use super::DEFAULT_VERSION;
 use crate::conversation::TranslationError;
 use crate::{Endpoint, JsonObject, gemini, json_text, lossy_text};
 
-const VERSION: &str = "vertex-2023-10-16";
+/// Vertex AI's name for [`DEFAULT_VERSION`]. Later versions have the same name as at Anthropic.
+const FIRST_VERSION: &str = "vertex-2023-10-16";
 
-/// Returns the path and the body for a request in Anthropic's protocol.
+/// Returns the path and the body for a request in Anthropic's protocol. `version` is the client's
+/// `anthropic-version`, which decides the format of the response.
 pub fn raw_predict(
     endpoint: Endpoint,
     model: &str,
     stream: bool,
+    version: Option<&str>,
     body: &[u8],
 ) -> Result<(String, String), TranslationError> {
     let text = lossy_text(body);
     let mut request = JsonObject::parse(&text)
         .map_err(|error| TranslationError::invalid("body", error.to_string()))?;
-    request.set("anthropic_version", json_text(VERSION));
+    let version = version
+        .filter(|version| *version != DEFAULT_VERSION)
+        .unwrap_or(FIRST_VERSION);
+    request.set("anthropic_version", json_text(version));
     let method = if stream {
         "streamRawPredict"
     } else {
