@@ -365,6 +365,13 @@ impl PriceList {
 
     /// Looks up a model under the other vendor that the list has for a cloud.
     fn find_in_same_cloud(&self, wanted: &PriceQuery<'_>) -> Option<&ListedModel> {
+        // The list has Bedrock's embedding models apart from those of Converse.
+        if wanted.dialect == policy::Dialect::Bedrock
+            && wanted.catalogue_name.is_none()
+            && wanted.upstream_name.contains("embed")
+        {
+            return self.of("bedrock", wanted.upstream_name);
+        }
         match (wanted.catalogue_name, wanted.vendor?) {
             // Azure writes `DeepSeek-V3.2` and `Kimi-K2.6`, and the list has them in lower case.
             (None, "azure" | "azure_ai") => {
