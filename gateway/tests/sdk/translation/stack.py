@@ -3,6 +3,7 @@
 import json
 import tempfile
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -94,7 +95,13 @@ def configuration(
 class Stack:
     """The processes; `end` must be called."""
 
-    def __init__(self, clients: list[str], keep_alive: str = "15s") -> None:
+    def __init__(
+        self,
+        clients: list[str],
+        keep_alive: str = "15s",
+        overrides: Callable[[str], dict[str, Any]] = lambda _: {},
+    ) -> None:
+        """`overrides` gets the provider's URL, and returns sections of the configuration."""
         self.folder = tempfile.TemporaryDirectory(prefix="tyr-translation-")
         folder = Path(self.folder.name)
         self.provider = Provider()
@@ -105,6 +112,7 @@ class Stack:
         path.write_text(
             json.dumps(
                 configuration(folder, ports, self.provider.url, clients, keep_alive)
+                | overrides(self.provider.url)
             )
         )
         self.log = folder / "tyr.log"

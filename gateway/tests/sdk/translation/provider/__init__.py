@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
-from provider import chat, converse, gemini, messages, responses
+from provider import chat, clouds, converse, gemini, messages, responses
 from provider.http import PATIENCE, Reply, Request, Server
 from provider.refusal import Refusal
 from provider.story import Answer, Json, Question, answer
@@ -57,6 +57,7 @@ class Provider:
 
     def __init__(self) -> None:
         self.served: list[Served] = []
+        self.last_request: Request | None = None
         self.refused: list[str] = []
         # Streams that are told to wait do so until the event of their session is set.
         self.goes_on: defaultdict[str, threading.Event] = defaultdict(threading.Event)
@@ -73,6 +74,13 @@ class Provider:
         self.server.end()
 
     async def reply(self, request: Request) -> Reply:
+        self.last_request = request
+        try:
+            request = clouds.from_raw_predict(request)
+            if reply := clouds.reply(request):
+                return reply
+        except Refusal as refusal:
+            return refusal_of(chat, 400, str(refusal))
         dialect = next(
             (it for path, it in PATHS.items() if re.fullmatch(path, request.path)), None
         )
