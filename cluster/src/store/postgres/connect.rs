@@ -135,6 +135,16 @@ impl Connector {
         })
     }
 
+    /// Also accepts servers and roles that cannot write.
+    pub(super) fn accepting_standbys(mut self) -> Self {
+        for server in &mut self.servers {
+            server
+                .settings
+                .target_session_attrs(TargetSessionAttrs::Any);
+        }
+        self
+    }
+
     /// Returns the time limit that callers must apply to a connection attempt.
     pub(super) fn time_limit(&self) -> Duration {
         self.servers.iter().map(|_| CONNECT_TIMEOUT).sum()

@@ -12,6 +12,7 @@ mod config;
 mod connect;
 mod entities;
 mod fleet;
+mod foreign_tables;
 mod leases;
 mod link;
 mod listener;
