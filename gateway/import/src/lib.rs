@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 
 pub use address::is_loopback;
 use gateway_config::{Problem, References};
+pub use litellm::{LiteLlmDatabase, OpeningBalance};
 use plan::ImportPlan;
 use source::Notes;
 pub use vendor::{PublicProvider, public_providers};
@@ -51,7 +52,7 @@ pub enum Format {
 /// The result of an import.
 #[derive(Debug)]
 pub struct Imported {
-    /// The configuration, as a file for `conf/`.
+    /// The configuration, as a file for `conf/` or `tyr apply`.
     pub yaml: String,
     /// In the order of the source.
     pub notes: Vec<Note>,
@@ -129,6 +130,11 @@ pub enum ImportError {
     /// `include` leads to too many files.
     #[error("more than {0} files are included")]
     TooManyFiles(usize),
+    /// The database belongs to another program, or its tables are in another schema.
+    #[error(
+        "the table {0} does not exist; check the database's name, or add `?schema=NAME` to the URL"
+    )]
+    MissingTable(&'static str),
 }
 
 /// Converts a configuration file of another gateway. Included files are relative to its `path`.
@@ -168,8 +174,12 @@ pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, Impo
 
 /// Returns the problems that `tyr check` finds in the result.
 fn judge(plan: &ImportPlan) -> Vec<Problem> {
-    let text = [(PathBuf::from("imported.yaml"), plan.to_yaml())];
-    let judged = gateway_config::parse_all(&text)
+    problems_of(&[(PathBuf::from("imported.yaml"), plan.to_yaml())])
+}
+
+/// Returns the problems that `tyr check` finds in files with these names and texts.
+fn problems_of(files: &[(PathBuf, String)]) -> Vec<Problem> {
+    let judged = gateway_config::parse_all(files)
         .and_then(|document| gateway_config::check(&document, References::Skip).map(|_| ()));
     judged.err().unwrap_or_default()
 }

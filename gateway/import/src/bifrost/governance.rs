@@ -48,6 +48,7 @@ impl<'a> BifrostImport<'a> {
                 comment: node.text("description").unwrap_or_default().to_owned(),
                 customer,
                 limits: self.limits(owner),
+                ..plan::Owner::default()
             };
             match kind {
                 "team" => self.plan.teams.push(owner),

@@ -103,7 +103,8 @@ impl<'a> LiteLlmImport<'a> {
 
     fn guardrail(&mut self, node: &'a SourceNode, names: &mut NameAllocator) -> Option<()> {
         let options = node.field("litellm_params")?;
-        let name = names.fit(node.text("guardrail_name")?, Alphabet::Any, |_| true);
+        let source_name = node.text("guardrail_name")?;
+        let name = names.fit(source_name, Alphabet::Any, |_| true);
         let modes = options
             .texts("mode")
             .or_else(|| Some(vec![options.text("mode")?]))?;
@@ -167,6 +168,7 @@ impl<'a> LiteLlmImport<'a> {
             is_global,
             fields,
         );
+        self.guardrail_names.insert(source_name.to_owned(), name);
         Some(())
     }
 

@@ -3,7 +3,7 @@
 //! An entry of `model_list` is a model at an address with a credential. Entries with
 //! the same address become one provider. Entries with the same name and address
 //! become one model with several credentials. Keys, teams and budgets are in
-//! LiteLLM's database, not in the file.
+//! LiteLLM's database, which `database` converts.
 //!
 //! Stages: `entry` reads an entry of `model_list`, `deployment` adds its provider,
 //! credential and model, `cloud` reads those of AWS and Google Cloud, `wildcard` does so for all
@@ -11,6 +11,7 @@
 
 mod cloud;
 mod content;
+mod database;
 mod deployment;
 mod entry;
 mod fallback;
@@ -26,6 +27,7 @@ mod wildcard;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use database::{LiteLlmDatabase, OpeningBalance};
 use deployment::ProviderOrigin;
 use group::Member;
 pub(crate) use reason::reason;
@@ -54,6 +56,8 @@ struct LiteLlmImport<'a> {
     aliases: Vec<(&'a str, &'a str)>,
     /// All model names and aliases that clients can request.
     names: BTreeSet<&'a str>,
+    /// Tyr's name of each imported guardrail.
+    guardrail_names: BTreeMap<String, String>,
     /// Default addresses that already have a note.
     assumed: BTreeSet<&'static str>,
     /// `litellm_settings`.
@@ -107,6 +111,10 @@ pub(crate) fn resolve_variables(root: &mut SourceNode) {
 }
 
 pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
+    convert(root, notes).plan
+}
+
+fn convert<'a>(root: &'a SourceNode, notes: &'a mut Notes) -> LiteLlmImport<'a> {
     let router = root.field("router_settings");
     let mut import = LiteLlmImport {
         notes,
@@ -119,6 +127,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
         order: Vec::new(),
         aliases: Vec::new(),
         names: BTreeSet::new(),
+        guardrail_names: BTreeMap::new(),
         assumed: BTreeSet::new(),
         settings: root.field("litellm_settings"),
         credentials: root.items("credential_list"),
@@ -131,7 +140,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     };
     import.plan.head = vec![
         "Imported from LiteLLM. Settings that are absent have Tyr's defaults.".to_owned(),
-        "LiteLLM's database (keys, teams, spend) is not imported.".to_owned(),
+        "To import keys, teams and spend, run the command again with --database.".to_owned(),
     ];
     import.general(root);
     import.router(router);
@@ -160,7 +169,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     }
     import.default_key(root);
     import.content(root);
-    import.plan
+    import
 }
 
 impl<'a> LiteLlmImport<'a> {

@@ -14,8 +14,8 @@ use crate::plan::vendor_of;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wildcard<'a> {
     /// As clients write it: `openai/*`, `claude-*` or `*`.
-    public: &'a str,
-    provider: usize,
+    pub(super) public: &'a str,
+    pub(super) provider: usize,
 }
 
 impl<'a> LiteLlmImport<'a> {

@@ -14,6 +14,7 @@ pub(super) struct Limit {
     pub(super) unit: &'static str,
     pub(super) amount: String,
     pub(super) every: Option<String>,
+    pub(super) name: Option<String>,
     pub(super) strict: bool,
     /// Further fields, such as `fiscal_start`.
     pub(super) options: Vec<(&'static str, YamlValue)>,
@@ -47,7 +48,6 @@ impl Limits {
         let Some(every) = budget_period(notes, budget) else {
             return;
         };
-        let zero = is_zero(number);
         let mut options = Vec::new();
         if matches!(every.as_str(), "1Q" | "1Y") {
             options.extend(
@@ -60,7 +60,19 @@ impl Limits {
             let zone = budget.timezone.and_then(SourceNode::as_text);
             options.extend(zone.map(|zone| ("timezone", text(zone))));
         }
+        self.budget_of(amount, every, options);
+    }
+
+    /// Adds a budget of a known amount and period.
+    pub(crate) fn budget_of(
+        &mut self,
+        amount: String,
+        every: String,
+        options: Vec<(&'static str, YamlValue)>,
+    ) {
+        let zero = is_zero(&amount);
         self.0.push(Limit {
+            name: None,
             unit: "limit_usd",
             amount: if zero {
                 "0.000000001".to_owned()
@@ -111,6 +123,7 @@ impl Limits {
                 every
             },
             strict: zero,
+            name: None,
             options: Vec::new(),
             comment: if zero { REFUSES_ALL } else { "" },
         });
@@ -138,6 +151,13 @@ impl Limits {
     pub(crate) fn set_option(&mut self, name: &'static str, value: &YamlValue) {
         for limit in &mut self.0 {
             limit.options.push((name, value.clone()));
+        }
+    }
+
+    /// Names each of these limits.
+    pub(crate) fn set_name(&mut self, name: Option<&str>) {
+        for limit in &mut self.0 {
+            limit.name = name.map(str::to_owned);
         }
     }
 

@@ -173,6 +173,9 @@ pub(crate) struct Owner {
     pub(crate) name: String,
     pub(crate) comment: String,
     pub(crate) customer: Option<String>,
+    /// What its keys may use at most; `None` allows everything.
+    pub(crate) providers: Option<Vec<Grant>>,
+    pub(crate) guardrails: Vec<String>,
     pub(crate) limits: Limits,
 }
 
@@ -181,6 +184,9 @@ pub(crate) struct VirtualKey {
     pub(crate) name: String,
     pub(crate) comment: String,
     pub(crate) value: String,
+    /// Replaces `value` if the source has only the hash.
+    pub(crate) sha256: Option<String>,
+    pub(crate) guardrails: Vec<String>,
     pub(crate) team: Option<String>,
     pub(crate) customer: Option<String>,
     pub(crate) active: bool,

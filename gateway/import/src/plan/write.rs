@@ -18,7 +18,9 @@ impl Limits {
         let mut rates = Vec::new();
         let mut budgets = Vec::new();
         for (index, limit) in self.0.iter().enumerate() {
-            let twin = |other: &&Limit| other.unit == limit.unit && other.every == limit.every;
+            let twin = |other: &&Limit| {
+                other.unit == limit.unit && other.every == limit.every && other.name == limit.name
+            };
             let twins = self.0.iter().take(index).filter(twin).count();
             let mut pairs = vec![(limit.unit, plain(&limit.amount))];
             pairs.extend(limit.every.as_ref().map(|every| ("every", plain(every))));
@@ -28,7 +30,10 @@ impl Limits {
             }
             if twins > 0 {
                 // Limits with the same unit and period need different names.
-                pairs.push(("name", plain(format!("n{}", twins + 1))));
+                let stem = limit.name.as_deref().unwrap_or("n");
+                pairs.push(("name", text(format!("{stem}{}", twins + 1))));
+            } else if let Some(name) = &limit.name {
+                pairs.push(("name", text(name)));
             }
             let mut item = YamlValue::Pairs(pairs);
             if !limit.comment.is_empty() {
@@ -329,6 +334,13 @@ impl Owner {
         let mut block = Block::default();
         block.put("name", text(&self.name)).above(&self.comment);
         block.put_some("customer", self.customer.as_ref().map(text));
+        let providers = self.providers.as_deref().map(|grants| match grants {
+            [] => YamlValue::Line(Vec::new()),
+            _ => YamlValue::Items(grants.iter().map(Grant::write).collect()),
+        });
+        block
+            .put_some("providers", providers)
+            .put_line("guardrails", &self.guardrails);
         self.limits.write(&mut block);
         YamlValue::Block(block)
     }
@@ -338,7 +350,10 @@ impl VirtualKey {
     fn write(&self) -> YamlValue {
         let mut block = Block::default();
         block.put("name", text(&self.name)).above(&self.comment);
-        block.put("value", text(&self.value));
+        match &self.sha256 {
+            Some(hash) => block.put("sha256", text(hash)),
+            None => block.put("value", text(&self.value)),
+        };
         block.put_some("team", self.team.as_ref().map(text));
         block.put_some("customer", self.customer.as_ref().map(text));
         if !self.active {
@@ -352,6 +367,7 @@ impl VirtualKey {
                 .as_ref()
                 .map(|ttl| YamlValue::Pairs(vec![("ttl", plain(ttl))])),
         );
+        block.put_line("guardrails", &self.guardrails);
         block.put_some("log_content", self.log_content.then(|| plain(true)));
         block.put_items("providers", self.grants.iter().map(Grant::write).collect());
         if !self.tools.is_empty() {

@@ -1,5 +1,5 @@
 # Imported from LiteLLM. Settings that are absent have Tyr's defaults.
-# LiteLLM's database (keys, teams, spend) is not imported.
+# To import keys, teams and spend, run the command again with --database.
 version: 1
 store:
   type: postgres
