@@ -1,12 +1,22 @@
 //! `tyr import bifrost|litellm FILE`.
+//!
+//! The result goes to stdout, and the notes go to stderr. With `--database`, the result is a second file
+//! with LiteLLM's keys and teams, because `tyr apply` stores these while settings stay in a node's file.
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ::cluster::PostgresConfig;
 use clap::Subcommand;
-use gateway_import::{Format, import};
+use gateway_config::Environment;
+use gateway_import::{Format, ImportError, Imported, LiteLlmDatabase, import};
+use gateway_net::clock::SystemClock;
+use policy::Clock;
 
-use super::{print, print_error};
+use super::{CommandError, opening_balances, print, print_error, print_outcome};
+
+const DATABASE_FLAG: &str = "--database";
 
 /// A configuration of another gateway.
 #[derive(Debug, Subcommand)]
@@ -16,29 +26,99 @@ pub enum ImportSource {
         /// The file.
         file: PathBuf,
     },
-    /// LiteLLM's `config.yaml`.
+    /// LiteLLM's `config.yaml`, or the keys, teams and spend in its database.
     Litellm {
         /// The file.
         file: PathBuf,
+        /// Print the keys and teams of this Postgres database instead, for `tyr apply`. It is only read.
+        /// `env.NAME` or `file.PATH` keeps the password out of the command line.
+        #[arg(long, value_name = "URL")]
+        database: Option<String>,
+        /// Write the current spend to this file, for `tyr limits opening-balance --from`.
+        #[arg(long, value_name = "PATH", requires = "database")]
+        balances_to: Option<PathBuf>,
+        /// Keep keys active without this restriction, named as in the notes. May be repeated.
+        #[arg(
+            long,
+            value_name = "RESTRICTION",
+            requires = "database",
+            value_delimiter = ','
+        )]
+        ignore: Vec<String>,
     },
 }
 
 /// Converts the configuration and prints the result; notes go to stderr.
 pub fn import_configuration(source: &ImportSource) -> ExitCode {
-    let (format, file) = match source {
-        ImportSource::Bifrost { file } => (Format::Bifrost, file),
-        ImportSource::Litellm { file } => (Format::LiteLlm, file),
+    let imported = match source {
+        ImportSource::Bifrost { file } => import_file(Format::Bifrost, file),
+        ImportSource::Litellm {
+            file,
+            database: None,
+            ..
+        } => import_file(Format::LiteLlm, file),
+        ImportSource::Litellm {
+            file,
+            database: Some(url),
+            balances_to,
+            ignore,
+        } => import_database(file, url, balances_to.as_deref(), ignore),
     };
-    let imported = std::fs::read(file)
-        .map_err(|error| error.to_string())
-        .and_then(|bytes| import(format, &bytes, file).map_err(|error| error.to_string()));
-    let imported = match imported {
-        Ok(imported) => imported,
-        Err(error) => {
-            print_error(&format!("tyr: {}: {error}", file.display()));
-            return ExitCode::FAILURE;
-        }
-    };
+    match imported {
+        Ok(imported) => print_result(&imported),
+        Err(error) => print_outcome(Err(error)),
+    }
+}
+
+fn unreadable(input: impl Display, reason: impl Display) -> CommandError {
+    CommandError::Import {
+        input: input.to_string(),
+        reason: reason.to_string(),
+    }
+}
+
+fn import_file(format: Format, file: &Path) -> Result<Imported, CommandError> {
+    let bytes = std::fs::read(file).map_err(|error| unreadable(file.display(), error))?;
+    import(format, &bytes, file).map_err(|error| unreadable(file.display(), error))
+}
+
+fn import_database(
+    file: &Path,
+    url: &str,
+    balances_to: Option<&Path>,
+    ignored: &[String],
+) -> Result<Imported, CommandError> {
+    let bytes = std::fs::read(file).map_err(|error| unreadable(file.display(), error))?;
+    let (imported, balances) =
+        read_database(url)?
+            .import(&bytes, file, ignored)
+            .map_err(|error| match error {
+                ImportError::MissingTable(_) | ImportError::Json(_) => {
+                    unreadable(DATABASE_FLAG, error)
+                }
+                _ => unreadable(file.display(), error),
+            })?;
+    if let Some(path) = balances_to {
+        opening_balances::write_file(path, &balances)?;
+    } else if !balances.is_empty() {
+        print_error("warning: budgets will start at zero; pass --balances-to to keep their spend");
+    }
+    Ok(imported)
+}
+
+fn read_database(url: &str) -> Result<LiteLlmDatabase, CommandError> {
+    let url = Environment::of_process()
+        .secret(url)
+        .map_err(|error| unreadable(DATABASE_FLAG, error))?;
+    let read_at = SystemClock.now();
+    let rows = PostgresConfig::from_url(&url)
+        .map_err(|error| unreadable(DATABASE_FLAG, error))?
+        .read_tables(&LiteLlmDatabase::tables(), &LiteLlmDatabase::SECRET_COLUMNS)
+        .map_err(|error| unreadable(DATABASE_FLAG, error))?;
+    Ok(LiteLlmDatabase { rows, read_at })
+}
+
+fn print_result(imported: &Imported) -> ExitCode {
     for line in imported.report() {
         print_error(&line);
     }

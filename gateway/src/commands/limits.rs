@@ -1,5 +1,7 @@
 //! `tyr limits list`, `shares`, `raise`, `opening-balance` and `reset`.
 
+use std::path::PathBuf;
+
 use gateway_admin::client::{AdminClient, limit_override};
 use gateway_admin::display;
 use gateway_config::file::DurationText;
@@ -12,8 +14,8 @@ use policy::{Clock, Timestamp};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::CommandError;
 use super::node::{NodeArgs, list, table};
+use super::{CommandError, opening_balances};
 
 const SHARES_HINT: &str = "`tyr limits shares` shows demand, share and use of the fair limits.\n";
 
@@ -50,9 +52,13 @@ pub enum LimitsCommand {
     /// Make a budget count what was spent in its period before it existed.
     OpeningBalance {
         /// As `tyr limits list` shows it.
-        id: String,
+        #[arg(required_unless_present = "from")]
+        id: Option<String>,
         /// Dollars; replaces an earlier opening balance [default: the recorded spend]
         amount: Option<String>,
+        /// Set the balances of a CSV file with the columns `limit` and `amount_usd`, as `tyr import` writes it.
+        #[arg(long, value_name = "PATH", conflicts_with = "id")]
+        from: Option<PathBuf>,
     },
     /// Set the usage of a limit to zero.
     Reset {
@@ -116,11 +122,12 @@ pub(super) fn run(
                 Some(&body),
             )?
         }
-        LimitsCommand::OpeningBalance { id, amount } => client.send(
-            Method::POST,
-            "/api/limits/opening-balance",
-            Some(&json!({"limit": id, "amount_usd": amount})),
-        )?,
+        LimitsCommand::OpeningBalance {
+            from: Some(path), ..
+        } => return opening_balances::book_file(path, node, client),
+        LimitsCommand::OpeningBalance { id, amount, .. } => {
+            opening_balances::book(client, id.as_deref().unwrap_or_default(), amount.as_deref())?
+        }
         LimitsCommand::Reset { id } => client.send(
             Method::POST,
             "/api/limits/reset",

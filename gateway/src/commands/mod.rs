@@ -19,6 +19,7 @@ mod local_servers;
 mod login;
 mod migrate;
 mod node;
+mod opening_balances;
 mod plan;
 pub mod prompts;
 mod providers;
@@ -199,6 +200,14 @@ pub(crate) enum CommandError {
         /// The file.
         file: PathBuf,
         /// What is wrong with it.
+        reason: String,
+    },
+    /// The file or database of another gateway cannot be read.
+    #[error("{input}: {reason}")]
+    Import {
+        /// The file, or the flag that names the database.
+        input: String,
+        /// The cause.
         reason: String,
     },
     /// A file cannot be written.
