@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use crate::harness::api::chat;
 use crate::harness::{Ask, Conf, Node, Upstream, tyr_binary};
 
-fn golden(name: &str) -> PathBuf {
+pub(crate) fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden/import")
         .join(name)
@@ -65,7 +65,7 @@ fn imported_files_are_accepted_by_check() {
 }
 
 /// An imported configuration, with all providers at one address.
-fn at_upstream(yaml: &str, upstream: SocketAddr) -> Conf {
+pub(crate) fn at_upstream(yaml: &str, upstream: SocketAddr) -> Conf {
     let mut conf = conf(yaml);
     let mut providers = String::new();
     for line in conf.providers.lines() {
@@ -108,7 +108,7 @@ pub(crate) fn conf(yaml: &str) -> Conf {
     conf.customers = take("customers:");
     conf.teams = take("teams:");
     conf.keys = take("virtual_keys:");
-    for name in ["routing_rules:", "governance:"] {
+    for name in ["routing_rules:", "governance:", "guardrails:"] {
         let lines = take(name);
         if !lines.is_empty() {
             conf.more += &format!("{name}\n{lines}");

@@ -65,6 +65,7 @@ mod guided_forms;
 mod handover;
 mod image_tool;
 mod import;
+mod import_database;
 mod key_names;
 mod keys_state;
 mod large_events;
