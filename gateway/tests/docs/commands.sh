@@ -61,7 +61,15 @@ stop() {
     kill -INT "$pid" 2>/dev/null || return 0
 }
 
+# The reader's LiteLLM has a database with one key.
+create_litellm_database() {
+    sudo -u postgres createdb litellm
+    sudo -u postgres psql -d litellm -c "CREATE TABLE \"LiteLLM_VerificationToken\" AS
+        SELECT repeat('a', 64) AS token, 10 AS max_budget, 4 AS spend"
+}
+
 tyr() {
+    case "$*" in "import litellm "*" --database "*) create_litellm_database >&2 ;; esac
     if [ "$1" != serve ]; then
         "$TYR_BIN" "$@"
         return
