@@ -65,7 +65,7 @@ pub(crate) async fn rollout(
     revision: Result<Path<u64>, PathRejection>,
 ) -> Result<Json<Rollout>, ApiError> {
     let Path(revision) =
-        revision.map_err(|_| ApiError::invalid("the revision must be a number"))?;
+        revision.map_err(|_| ApiError::not_found("the revision must be a number"))?;
     let mut nodes = nodes(&shared, revision);
     let is_applied_here = nodes
         .iter()

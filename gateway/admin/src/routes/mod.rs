@@ -183,7 +183,7 @@ fn apply_routes() -> impl IntoIterator<Item = ApiRoute> {
         ApiRoute::new(Method::GET, "/rollouts/{revision}", cluster::rollout)
             .with_summary("The nodes and sites that run or reject a revision.")
             .with_response(200, schema_of::<cluster::Rollout>)
-            .with_errors(&[400]),
+            .with_errors(&[404]),
         ApiRoute::new(Method::GET, "/export", apply::export)
             .with_summary("The stored entities that the caller may read, without secrets.")
             .with_parameters(&[&SOURCE])
