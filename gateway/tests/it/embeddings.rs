@@ -11,6 +11,13 @@ use crate::harness::upstream::Exchange;
 use crate::harness::{Conf, Node, Upstream};
 
 fn start(script: impl Fn(&mut Exchange) + Send + Sync + 'static) -> (Upstream, Node) {
+    start_with_key("", script)
+}
+
+fn start_with_key(
+    key_fields: &str,
+    script: impl Fn(&mut Exchange) + Send + Sync + 'static,
+) -> (Upstream, Node) {
     let upstream = Upstream::start(script);
     let mut conf = Conf::empty();
     conf.providers = conf::provider(
@@ -31,7 +38,9 @@ fn start(script: impl Fn(&mut Exchange) + Send + Sync + 'static) -> (Upstream, N
     })
     .concat();
     conf.models += "  - {name: mixed, choices: [aws/titan, aws/older]}\n";
-    conf.keys = format!("  - {{name: app, value: {KEY}, providers: [{{name: aws}}]}}\n");
+    conf.keys =
+        format!("  - {{name: app, value: {KEY}, providers: [{{name: aws}}], {key_fields}}}\n");
+    conf.more += "guardrails: [{name: mail, type: builtin, detect: [email], action: mask}]\n";
     (upstream, Node::start(&conf))
 }
 
@@ -140,4 +149,26 @@ fn a_request_that_cannot_succeed_is_refused_before_any_part_is_sent() {
         assert!(response.text().contains(cause), "{}", response.text());
     }
     assert_eq!(upstream.count(), 0);
+}
+
+#[test]
+fn guardrails_the_cache_and_a_strict_limit_apply_to_all_parts() {
+    let fields = "guardrails: [mail], cache: {ttl: 1h}, rate_limits: [{tokens: 500, every: 1h, enforcement: strict}]";
+    let (upstream, node) = start_with_key(fields, |exchange| {
+        exchange.json(200, &json!({"embedding": [1], "inputTextTokenCount": 4}));
+    });
+    let request = json!({"model": "titan", "input": ["to ann@mail.org", "to bob@mail.org"]});
+    for _ in 0..2 {
+        let body = node.post("/v1/embeddings", &request).json();
+        assert_eq!(body["data"][1]["embedding"], json!([1]), "{body}");
+    }
+    assert_eq!(
+        node.post("/v1/embeddings", &numbers("titan", 1_000))
+            .status(),
+        429
+    );
+    assert_eq!(upstream.count(), 2);
+    for part in upstream.seen() {
+        assert!(part.json()["inputText"].to_string().contains("[EMAIL_"));
+    }
 }
