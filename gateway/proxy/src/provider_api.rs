@@ -19,9 +19,9 @@ pub(crate) fn keep_serving(
     mut choices: Vec<Choice>,
 ) -> Result<Vec<Choice>, RouteRefusal> {
     choices.retain(|choice| {
-        let destination = live.destination(choice.model);
-        serves(endpoint, destination.upstream.config.dialect, || {
-            *destination.profile
+        let provider = live.policy.model(choice.model).provider;
+        serves(endpoint, live.policy.provider(provider).dialect, || {
+            live.profiles[choice.model.0 as usize]
         })
     });
     if choices.is_empty() {
