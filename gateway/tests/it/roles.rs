@@ -46,9 +46,10 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 42] = [
+const ROUTES: [(&str, &str, May); 43] = [
     ("GET", "/api/applies", [true; 5]),
     ("GET", "/api/export", [true; 5]),
+    ("GET", "/api/rollouts/1", [true; 5]),
     ("GET", "/api/me", [true; 5]),
     ("GET", "/api/status", [true; 5]),
     ("GET", "/api/key-choices", KEYS),

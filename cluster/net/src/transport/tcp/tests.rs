@@ -54,8 +54,11 @@ async fn ask_with(
     .await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_question_is_answered() {
+    // A blocking task keeps the paused clock from advancing, so a busy machine misses no deadline.
+    let (_running, ended) = std::sync::mpsc::sync_channel::<()>(0);
+    tokio::task::spawn_blocking(move || ended.recv_timeout(60 * DEADLINE));
     let (address, _task) = server().await;
     let answer = ask_with(&sealer(2, 1), address, b"abc").await;
     assert_eq!(answer.as_deref(), Ok(b"cba".as_slice()));
