@@ -121,7 +121,7 @@ async fn a_request_that_gets_nowhere_says_where_it_stops() {
         (json!({"key": "zeta", "model": "fast"}), "inactive", 403),
         (json!({"key": "demo", "model": "other"}), "active", 404),
         (
-            json!({"key": "demo", "model": "fast", "endpoint": "/v1/messages/count_tokens"}),
+            json!({"key": "demo", "model": "fast", "endpoint": "embed_content"}),
             "active",
             400,
         ),
