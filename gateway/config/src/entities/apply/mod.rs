@@ -170,7 +170,7 @@ fn general_problem(message: String) -> PointerProblem {
     }
 }
 
-/// The permissions of whoever proposes a change.
+/// The permissions of the author of a change.
 pub trait ApplyAuthority {
     /// Returns the author for the audit log and the history.
     fn actor(&self) -> Actor;

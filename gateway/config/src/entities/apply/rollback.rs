@@ -1,7 +1,7 @@
 //! Returns the steps that undo an apply.
 //!
 //! A rollback is a three-way merge: a field gets its earlier value only if it still has the one that
-//! the apply gave it. It never makes a credential valid again that somebody has ended or replaced.
+//! the apply gave it. It never restores a revoked or replaced credential.
 //! Whatever it cannot undo is left and named, so that one such entity does not keep the rest of a
 //! harmful change in place.
 

@@ -157,7 +157,7 @@ fn first_set<'r>(rows: &[&'r Row], column: &str) -> Option<(String, &'r Value)> 
 }
 
 impl DatabaseImport<'_> {
-    /// Reads the limits of `owner` from `rows`, of which the first takes precedence.
+    /// Reads the limits of `owner` from `rows`. The first row takes precedence.
     pub(super) fn read_limits(&self, owner: &Row, rows: &[&Row], found: &mut Restrictions) {
         for (column, unit, every) in RATES {
             if let Some((path, amount)) = first_set(rows, column) {
