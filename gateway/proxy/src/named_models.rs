@@ -241,7 +241,12 @@ fn escapes_limits(live: &LiveConfig, main: &Model, name: &str) -> bool {
 }
 
 /// Returns true if a limit with `models` covers the named model, but not `main`.
-fn escapes_limit_by_model(live: &LiveConfig, key: &VirtualKey, main: ModelId, name: &str) -> bool {
+pub(crate) fn escapes_limit_by_model(
+    live: &LiveConfig,
+    key: &VirtualKey,
+    main: ModelId,
+    name: &str,
+) -> bool {
     let policy = &live.policy;
     let model = policy.model(main);
     let provider = &policy.provider(model.provider).name;

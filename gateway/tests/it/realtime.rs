@@ -161,6 +161,29 @@ fn transcripts_are_charged_at_the_price_of_their_model() {
 }
 
 #[test]
+fn transcripts_cannot_bypass_a_limit_on_their_model() {
+    for (models, code) in [
+        ("whisper-1", "permission_denied"),
+        ("whisper-1, gpt-4o-mini", "insufficient_quota"),
+    ] {
+        let limit = format!("budgets: [{{limit_usd: 0.005, every: 1Y, models: [{models}]}}]");
+        let (_mock, node) = node(&limit);
+        let mut client = Client::open_with(&node, &handshake());
+        let session = json!({"input_audio_transcription": {"model": "whisper-1"}});
+        send(
+            &mut client,
+            &json!({"type": "session.update", "session": session}),
+        );
+        for _ in 0..3 {
+            send(&mut client, &json!({"type": "input_audio_buffer.commit"}));
+        }
+        let error = await_event(&mut client, "error");
+        assert_eq!(error["error"]["code"], code, "{models}: {error}");
+        assert_eq!(client.event(), Err(Some(1008)));
+    }
+}
+
+#[test]
 fn a_transcript_without_usage_is_estimated_when_the_session_ends() {
     let (_mock, node) = node("");
     let mut client = Client::open_with(&node, &handshake());

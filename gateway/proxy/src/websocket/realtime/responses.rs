@@ -25,7 +25,8 @@ use crate::account::{AdmittedRequest, AttemptTarget, RequestAccount};
 use crate::admission::{Reserved, conclude, with_leases};
 use crate::context::CallContext;
 use crate::demand::{self, RequestProfile};
-use crate::error_reply::{ErrorReason, ErrorReply};
+use crate::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::named_models::escapes_limit_by_model;
 
 /// Most responses at the same time.
 const RUNNING_MAX: usize = 16;
@@ -165,8 +166,10 @@ impl Responses {
     /// Reads an event of the provider. Returns the refusal if a response may not run.
     pub(super) fn on_event(&mut self, event: &[u8]) -> Option<Box<ErrorReply>> {
         let Some((stage, id)) = response_of_event(event) else {
-            let ended = self.transcripts.on_event(transcript_event(event)?)?;
-            return self.charge_transcript(&ended);
+            return match self.transcripts.on_event(transcript_event(event)?) {
+                Some(ended) => self.charge_transcript(&ended),
+                None => self.check_transcription_model(),
+            };
         };
         let place = self
             .running
@@ -212,6 +215,20 @@ impl Responses {
             self.finish(place, end);
         }
         refusal
+    }
+
+    /// Transcripts count as the session's model, so they would escape a limit on their own one.
+    fn check_transcription_model(&self) -> Option<Box<ErrorReply>> {
+        let name = self.transcripts.active_model()?;
+        let key = &self.call.caller.key;
+        escapes_limit_by_model(&self.served.live, key, self.served.model, name).then(|| {
+            let message = format!(
+                "a limit of this key names the transcription model '{}', and cannot count this \
+                 session; add the session's model to that limit",
+                truncated_name(name)
+            );
+            ErrorReply::new(ErrorReason::Forbidden, message).into()
+        })
     }
 
     /// Charges a transcript. Returns the refusal if a limit was used up before.

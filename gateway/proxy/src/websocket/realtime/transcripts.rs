@@ -37,6 +37,11 @@ impl Transcripts {
         self.model.as_deref().unwrap_or("unknown")
     }
 
+    /// Returns the model while transcription is turned on.
+    pub(super) fn active_model(&self) -> Option<&str> {
+        self.model.as_deref().filter(|_| self.is_on)
+    }
+
     /// Returns true if the usage of one is still to come.
     pub(super) fn are_pending(&self) -> bool {
         !self.pending.is_empty()
