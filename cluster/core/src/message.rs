@@ -197,6 +197,8 @@ pub struct EntityBatch {
     pub(crate) after: u64,
     /// Ordered by revision. A revision is never split over two batches.
     pub(crate) entities: Vec<Entity>,
+    /// True if this is not the last page of requested changes. Nodes of version 0.3 never set it.
+    pub(crate) has_more: bool,
 }
 
 /// The revocation of a virtual key.

@@ -21,6 +21,11 @@ const LARGEST: u64 = i64::MAX as u64;
 const MOST: usize = 8_192;
 const MOST_BYTES: usize = 16 << 20;
 
+/// Number of entities per response to a peer, and their approximate size. A revision is never
+/// split.
+pub const PEER_PAGE: u32 = 512;
+pub const PEER_BYTES: usize = 2 << 20;
+
 /// The waiting changes. Locked briefly.
 #[derive(Debug, Default)]
 pub struct PeerEntityChanges {
@@ -32,8 +37,12 @@ pub struct PeerEntityChanges {
 
 impl PeerEntityChanges {
     /// Keeps all changes after a revision up to the last of `entities`. Returns false if they are
-    /// not usable.
-    pub fn put(&mut self, after: u64, entities: Vec<Entity>) -> bool {
+    /// not usable. The size limit applies only to changes that must wait, because they do not
+    /// follow the revision `seen`.
+    pub fn put(&mut self, seen: u64, after: u64, entities: Vec<Entity>) -> bool {
+        if last(&entities) <= seen {
+            return false;
+        }
         let bytes: usize = entities.iter().map(bytes_of).sum();
         let is_news = match self.waiting.get(&after) {
             Some(known) => last(known) < last(&entities),
@@ -43,7 +52,8 @@ impl PeerEntityChanges {
             return false;
         }
         self.remove(after);
-        if self.count + entities.len() > MOST || self.bytes + bytes > MOST_BYTES {
+        let is_full = self.count + entities.len() > MOST || self.bytes + bytes > MOST_BYTES;
+        if is_full && after > seen {
             return false;
         }
         self.count += entities.len();
@@ -96,4 +106,9 @@ fn is_sound(after: u64, entities: &[Entity]) -> bool {
 pub fn bytes_of(entity: &Entity) -> usize {
     let body = entity.body.as_ref().map_or(0, |body| body.len());
     64 + entity.kind.len() + entity.name.len() + body
+}
+
+/// Returns true if later changes may have been left out of this page for a peer.
+pub fn is_full_page(page: &[Entity]) -> bool {
+    page.len() >= PEER_PAGE as usize || page.iter().map(bytes_of).sum::<usize>() > PEER_BYTES
 }

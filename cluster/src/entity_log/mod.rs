@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
-use cluster_core::peer_entity_changes::{self, PeerEntityChanges};
+use cluster_core::peer_entity_changes::{self, PEER_BYTES, PEER_PAGE, PeerEntityChanges};
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
@@ -32,11 +32,6 @@ use crate::store::{Store, WrittenEntities};
 
 /// Number of entities per read from the store.
 const PAGE: u32 = 4_096;
-
-/// Number of entities per response to a peer, and their approximate size. A revision is never
-/// split.
-const PEER_PAGE: u32 = 512;
-const PEER_BYTES: usize = 2 << 20;
 
 /// The entities of a node. Cheap to clone. Calls block on disk and store: do not use them on
 /// threads that serve requests.
@@ -226,9 +221,9 @@ impl EntityLog {
                     self.read_to_end(seen.revision)?
                 }
             };
-            // Without the store, the pages of a peer are all that there is.
+            // A peer of version 0.3 does not say that more pages follow.
             if is_offered
-                && is_full_peer_page(&page)
+                && peer_entity_changes::is_full_page(&page)
                 && let Some(last) = page.last()
                 && let Ok(rest) = self.read_to_end(last.revision)
             {
@@ -278,8 +273,7 @@ impl EntityLog {
     /// complete revisions, in order. The next poll uses them if it has seen everything up to
     /// `after`. Returns true if a poll is worthwhile. Does not block.
     pub fn offer(&self, after: u64, entities: Vec<Entity>) -> bool {
-        let last = entities.last().map_or(0, |entity| entity.revision);
-        last > self.revision() && lock(&self.shared.peer_changes).put(after, entities)
+        lock(&self.shared.peer_changes).put(self.revision(), after, entities)
     }
 
     /// Records that a peer has applied a revision that this node lacks. Does not block.
@@ -397,16 +391,6 @@ impl EntityReadProgress {
             self.revision += 1;
         }
     }
-}
-
-/// Returns true if [`EntityLog::since`] may have left later changes out of this page.
-fn is_full_peer_page(page: &[Entity]) -> bool {
-    page.len() >= PEER_PAGE as usize
-        || page
-            .iter()
-            .map(peer_entity_changes::bytes_of)
-            .sum::<usize>()
-            > PEER_BYTES
 }
 
 /// Logs the audit row, as evidence outside of the database.

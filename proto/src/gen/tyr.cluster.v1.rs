@@ -175,6 +175,9 @@ pub struct EntityBatch {
     /// all changes after this revision, up to the last one here
     #[prost(uint64, tag = "3")]
     pub after: u64,
+    /// later changes may replace parts of these: request them first
+    #[prost(bool, tag = "4")]
+    pub has_more: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Entity {

@@ -143,6 +143,7 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         Frame::Entities(batch) => Body::Entities(wire::EntityBatch {
             id: id_to(batch.id),
             after: batch.after,
+            has_more: batch.has_more,
             entities: batch.entities.into_iter().map(values::entity_to).collect(),
         }),
         Frame::EntitiesWanted { after } => Body::EntitiesWanted(wire::EntitiesWanted { after }),
@@ -244,6 +245,7 @@ impl FrameDecoder {
             Body::Entities(batch) => Frame::Entities(EntityBatch {
                 id: id_from(&batch.id)?,
                 after: batch.after,
+                has_more: batch.has_more,
                 entities: few(batch.entities, MOST_ITEMS, "entities")?
                     .into_iter()
                     .map(values::entity_from)

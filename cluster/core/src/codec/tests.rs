@@ -174,11 +174,14 @@ fn frame() -> impl Strategy<Value = Frame> {
         Just(Frame::CaughtUp),
         cells().prop_map(Frame::Cells),
         seen().prop_map(Frame::Ack),
-        entities.prop_map(|(id, after, entities)| Frame::Entities(EntityBatch {
-            id,
-            after,
-            entities
-        })),
+        (entities, any::<bool>()).prop_map(|((id, after, entities), has_more)| {
+            Frame::Entities(EntityBatch {
+                id,
+                after,
+                entities,
+                has_more,
+            })
+        }),
         any::<u64>().prop_map(|after| Frame::EntitiesWanted { after }),
         (id(), vec(revocation(), 0..4))
             .prop_map(|(id, revocations)| Frame::Revocations { id, revocations }),

@@ -47,8 +47,7 @@ impl EntityReplica {
 
     /// A peer pushed all changes after a revision; whether it is worth a look.
     pub(super) fn offer(&mut self, after: u64, entities: Vec<Entity>) -> bool {
-        let last = entities.last().map_or(0, |entity| entity.revision);
-        last > self.revision && self.offers.put(after, entities)
+        self.offers.put(self.revision, after, entities)
     }
 
     /// Uses what was pushed, as far as nothing before it is missing.

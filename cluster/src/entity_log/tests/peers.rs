@@ -127,6 +127,10 @@ fn what_cannot_be_right_is_dropped() {
     let body = "x".repeat(1 << 20);
     let kept = (30..60_u64).filter(|at| log.offer(*at, vec![entity("b", at + 1, Some(&body))]));
     assert_eq!(kept.count(), 15);
+    // Changes that need not wait are used whatever their number.
+    let all = (1..=9_000).map(|at| entity(&at.to_string(), at, None));
+    assert!(log.offer(0, all.collect()));
+    assert_eq!(log.poll().unwrap().len(), 9_000);
 }
 
 #[test]

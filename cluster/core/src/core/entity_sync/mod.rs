@@ -3,17 +3,19 @@
 //!
 //! The store remains the authority. This path is faster, and works while the store is unreachable.
 
+mod catch_up;
 pub(super) mod state;
 
-use crate::peer_entity_changes::bytes_of;
 use std::time::Duration;
 
 use rand::RngExt;
 
+use self::catch_up::CatchUp;
 use super::{ClusterEvent, Effect, EntitySync, LocalNode, Now, StoreRequest};
 use crate::entity::Entity;
 use crate::message::{ConfigurationMark, EntityBatch, Frame, MessageId};
 use crate::origin::NodeKey;
+use crate::peer_entity_changes::{bytes_of, is_full_page};
 
 /// How long a peer may be ahead before its entities are requested: the store usually delivers them
 /// sooner.
@@ -29,18 +31,38 @@ const FRAME_BYTES: usize = 1 << 20;
 const MOST_BYTES: usize = 3 << 20;
 
 impl EntitySync {
-    pub(super) fn on_entities(&mut self, from: NodeKey, batch: EntityBatch, local: &mut LocalNode) {
+    pub(super) fn on_entities(
+        &mut self,
+        from: NodeKey,
+        batch: EntityBatch,
+        now: Now,
+        local: &mut LocalNode,
+    ) {
         local.figures.entities_received += batch.entities.len() as u64;
         local.send(from, Frame::Received(batch.id));
-        if let Some(last) = batch.entities.last() {
-            self.brought = self.brought.max(Some(last.revision));
-            local.effects.push(Effect::Offer {
-                after: batch.after,
-                entities: batch.entities,
-            });
+        let mut changes = self
+            .catch_up
+            .take_if(|pages| pages.is_continued_by(from, &batch))
+            .unwrap_or_else(|| CatchUp::new(from, batch.after));
+        changes.extend(batch.entities);
+        let after = changes.after;
+        let last = changes.last_revision();
+        if last == after {
+            return;
+        }
+        if !batch.has_more {
+            self.brought = self.brought.max(Some(last));
+            let entities = changes.into_entities();
+            local.effects.push(Effect::Offer { after, entities });
             local
                 .effects
                 .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
+        } else if changes.is_too_large() {
+            tracing::error!(after, "too many entity changes to take from a peer");
+        } else {
+            self.catch_up = Some(changes);
+            self.next_ask = now.mono + ASK_EVERY;
+            local.send(from, Frame::EntitiesWanted { after: last });
         }
     }
 
@@ -85,7 +107,7 @@ impl EntitySync {
                     .map(|_| *node)
             })
             .collect();
-        for batch in batches(after, found.unwrap_or_default(), local) {
+        if let Some(batch) = found.ok().and_then(|page| response(after, page, local)) {
             for node in &asked {
                 local.send(*node, Frame::Entities(batch.clone()));
             }
@@ -106,6 +128,9 @@ impl EntitySync {
     /// nothing newer, a peer that is still ahead is asked for more at once.
     pub(super) fn entities_read(&mut self, revision: u64) {
         self.read = self.read.max(revision);
+        // The store was faster.
+        self.catch_up
+            .take_if(|pages| pages.last_revision() <= revision);
         if self.brought.take_if(|last| *last <= revision).is_some() {
             self.next_ask = Duration::ZERO;
         }
@@ -180,6 +205,28 @@ pub(super) fn announce(entities: Vec<Entity>, local: &mut LocalNode) {
     }
 }
 
+/// Returns the first batch of a page of requested changes, unless that is too large. An empty batch
+/// says that the previous page was the last one.
+fn response(after: u64, page: Vec<Entity>, local: &mut LocalNode) -> Option<EntityBatch> {
+    let page_length = page.len();
+    if page_length == 0 {
+        return Some(batch(after, page, local));
+    }
+    let is_full = is_full_page(&page);
+    let mut first = batches(after, page, local).into_iter().next()?;
+    first.has_more = is_full || first.entities.len() < page_length;
+    Some(first)
+}
+
+fn batch(after: u64, entities: Vec<Entity>, local: &mut LocalNode) -> EntityBatch {
+    EntityBatch {
+        id: MessageId(local.rng.random()),
+        after,
+        entities,
+        has_more: false,
+    }
+}
+
 /// Splits the changes after a revision into consecutive batches.
 fn batches(mut after: u64, entities: Vec<Entity>, local: &mut LocalNode) -> Vec<EntityBatch> {
     let mut batches = Vec::new();
@@ -193,12 +240,7 @@ fn batches(mut after: u64, entities: Vec<Entity>, local: &mut LocalNode) -> Vec<
     }
     for entities in frames {
         let last = entities.last().map_or(after, |entity| entity.revision);
-        let id = MessageId(local.rng.random());
-        batches.push(EntityBatch {
-            id,
-            after,
-            entities,
-        });
+        batches.push(batch(after, entities, local));
         after = last;
     }
     batches

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::catch_up::CatchUp;
 use crate::message::ConfigurationMark;
 
 /// The entities and the configuration of this node.
@@ -14,6 +15,8 @@ pub(crate) struct EntitySync {
     pub(super) read: u64,
     /// The last revision that peers have sent and that is not read yet.
     pub(super) brought: Option<u64>,
+    /// The pages of requested changes that have arrived so far.
+    pub(super) catch_up: Option<CatchUp>,
     pub(super) next_ask: Duration,
     /// True while the store reads entities for peers.
     pub(super) asking: bool,

@@ -80,7 +80,10 @@ impl Core {
                 self.on_lease_input(LeaseInput::Message { from, message }, now);
             }
             Frame::Demand(report) => self.fair_balancer.merge(node.0, report, now.wall, now.mono),
-            Frame::Entities(batch) => self.entity_sync.on_entities(node, batch, &mut self.local),
+            Frame::Entities(batch) => {
+                self.entity_sync
+                    .on_entities(node, batch, now, &mut self.local);
+            }
             Frame::EntitiesWanted { after } => {
                 self.entity_sync
                     .on_entities_requested(node, after, &mut self.local)

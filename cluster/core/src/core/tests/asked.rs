@@ -37,6 +37,7 @@ fn page(after: u64, last: u64) -> Frame {
         id: MessageId(u128::from(last)),
         after,
         entities: vec![entity(last)],
+        has_more: false,
     })
 }
 

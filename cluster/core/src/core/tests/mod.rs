@@ -1,6 +1,7 @@
 mod alone;
 mod apart;
 mod asked;
+mod catch_up;
 mod clocks;
 mod diagnosing;
 mod fleet;
