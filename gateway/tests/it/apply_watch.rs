@@ -113,6 +113,39 @@ fn a_harmful_apply_is_undone_and_reported() {
 }
 
 #[test]
+fn the_role_of_a_team_can_watch_its_own_apply() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    node.made("teams", &json!({"name": "web"}));
+    let permissions = json!([{"resource": "virtual-keys", "operations": ["*"]}]);
+    let role = json!({"name": "lead", "teams": ["web"], "permissions": permissions});
+    node.made("roles", &role);
+    let token = node.made("admin-tokens", &json!({"name": "lead", "role": "lead"}));
+    let apply_as_lead = |file: &Value, options: &str| {
+        write_file(&node, file);
+        let command = format!("{APPLY} {options}");
+        node.command_as(token["value"].as_str().unwrap(), &command)
+    };
+    let key = json!({"name": "cart", "team": "web", "providers": [{"name": "openai"}]});
+    let mut file = json!({"version": 1, "virtual_keys": [key]});
+    let created = apply_as_lead(&file, "--values-to values");
+    assert_eq!(created.code, 0, "{created:?}");
+    let values = std::fs::read_to_string(node.folder().join("values")).unwrap();
+    let value = values[values.find("sk-tyr-").unwrap()..].trim_end();
+    let request = Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5)).bearer(value);
+    let _clients = Clients::start(vec![(node.data, request.clone())]);
+
+    file["virtual_keys"][0]["rate_limits"] = json!([{"requests": 1, "every": "1h"}]);
+    let watched = apply_as_lead(&file, "--watch 2m");
+    assert_eq!(watched.code, 1, "{watched:?}");
+    assert_contains(
+        &(watched.stdout + &watched.stderr),
+        &["Apply 2 is undone", "key cart"],
+    );
+    assert_eq!(node.ask(&request).status(), 200);
+}
+
+#[test]
 fn announced_refusals_undo_nothing() {
     let mock = Mock::start();
     let node = Node::start(&Conf::for_upstream(mock.address));

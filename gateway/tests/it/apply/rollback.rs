@@ -146,3 +146,22 @@ fn a_busy_source_does_not_push_others_out_of_the_history() {
     assert_eq!(history["data"].as_array().unwrap().len(), 100);
     assert_eq!(history["data"][0]["id"], 103);
 }
+
+#[test]
+fn a_backup_keeps_the_history_and_the_sources() {
+    let mock = Mock::start();
+    let mut node = Node::start(&conf(&mock));
+    let first = entities(&mock);
+    apply(&node, "--source shop", &first);
+    apply(&node, "--source shop", &first.replace("10.5", "20"));
+    node.printed("backup saved.db");
+    apply(&node, "--source shop", &first.replace("10.5", "30"));
+    node.process.kill();
+    node.printed("restore saved.db");
+    node.start_again();
+
+    assert_eq!(node.shown("/api/applies")["data"][0]["id"], 2);
+    node.printed("rollback --yes");
+    assert_contains(&apply(&node, "--source shop", &first), &["No changes"]);
+    assert_eq!(status(&node, SHOP), 200);
+}

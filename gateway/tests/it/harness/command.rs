@@ -15,11 +15,16 @@ pub struct Finished {
 impl Node {
     /// Runs `tyr` in the node's directory. Spaces separate the arguments.
     pub fn command(&self, arguments: &str) -> Finished {
+        self.command_as(ADMIN, arguments)
+    }
+
+    /// The same with another admin token.
+    pub fn command_as(&self, token: &str, arguments: &str) -> Finished {
         let output = Command::new(tyr_binary())
             .args(arguments.split(' '))
             .current_dir(self.folder())
             .env("TYR_ADMIN_URL", format!("http://{}", self.admin))
-            .env("TYR_ADMIN_TOKEN", ADMIN)
+            .env("TYR_ADMIN_TOKEN", token)
             .output()
             .expect("tyr starts");
         let [stdout, stderr] =

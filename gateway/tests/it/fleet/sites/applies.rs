@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::Hub;
+use super::{Hub, await_state};
 use crate::apply_watch::{APPLY, Clients, apply, request, value_of, write_file};
 use crate::harness::command::assert_contains;
 use crate::harness::conf::ADMIN;
@@ -226,6 +226,26 @@ fn a_node_that_rejects_an_apply_is_listed_and_serves_none_of_it() {
     assert_eq!(odd.ask(&request("k0", "gift")).status(), 401);
     assert_eq!(hub.node().ask(&request("k0", "gift")).status(), 200);
     hub.node().printed("rollback 1 --yes");
+}
+
+#[test]
+fn a_site_that_rejects_an_apply_is_listed_with_its_reason() {
+    let hub = Hub::start(1);
+    let url = &hub.node().shown("/api/providers/openai")["base_url"];
+    let mut file = factory_keys(1);
+    file["providers"] = json!([provider("late", url)]);
+    apply(hub.node(), &file, "", 0);
+    // This model lacks a price, which shows only once the hub sends its provider.
+    let mut conf = hub.site_conf(&hub.create("--provider late"));
+    conf.models += "  - {name: flawed, provider: late}\n";
+    let _site = Node::start(&conf);
+    await_state(hub.node(), "rejected");
+
+    file["providers"][0]["timeouts"] = json!({"first_byte": "10s"});
+    let output = apply(hub.node(), &file, "", 1);
+    let line = output.lines().find(|line| line.contains("site plant-7"));
+    assert_contains(line.expect(&output), &["rejects it", "provider 'late'"]);
+    assert_contains(&output, &["node n1 runs it"]);
 }
 
 #[test]
