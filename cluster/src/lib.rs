@@ -83,8 +83,6 @@ pub use cluster_core::view::{
 };
 pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
 pub use cluster_net::broker::{BrokerConfig, BrokerError, serve_broker};
-pub use cluster_net::outbound_proxy::{InvalidProxy, OutboundProxy, ProxyRules};
-pub use cluster_net::tls_advice::with_tls_advice;
 pub use cluster_net::transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use cluster_net::transport::tls::TlsError;
 pub use data_dir::replace_file;

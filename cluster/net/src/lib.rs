@@ -4,9 +4,6 @@
 
 pub mod broker;
 pub mod discovery;
-pub mod outbound_proxy;
-pub mod root_certificates;
 #[cfg(test)]
 mod testing;
-pub mod tls_advice;
 pub mod transport;

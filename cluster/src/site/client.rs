@@ -10,11 +10,12 @@ use std::time::Duration;
 use cluster_net::transport::goaway::GoawayDetector;
 use cluster_net::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
 use cluster_net::transport::network::SingleUseConnector;
-use cluster_net::transport::outbound;
+use cluster_net::transport::outbound::connect;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::Uri;
 use http_body_util::{BodyExt, StreamBody};
+use outbound::with_tls_advice;
 use proto::site::hub_client;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,8 +27,6 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tower_service::Service;
-
-use crate::with_tls_advice;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// Pings also keep the entries of NAT devices alive.
@@ -96,8 +95,7 @@ impl HubAccess {
         let has_goaway = detector.subscribe();
         // Boxed, because the state of the handshakes would enlarge the future of every call.
         let connecting = Box::pin(async {
-            let stream =
-                outbound::connect(&self.url, self.ca_pem.as_deref(), CONNECT_WITHIN).await?;
+            let stream = connect(&self.url, self.ca_pem.as_deref(), CONNECT_WITHIN).await?;
             let stream = MonitoredStream::new(stream, SILENCE_LIMIT, detector);
             endpoint
                 .connect_with_connector(SingleUseConnector::new(stream))

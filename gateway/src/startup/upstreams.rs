@@ -7,13 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use cluster::{ClusterHandle, Notice, ProxyRules};
+use cluster::{ClusterHandle, Notice};
 use gateway_config::Environment;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{CooldownSharing, Upstream};
 use gateway_proxy::Services;
 use gateway_telemetry::process::resident_bytes;
+use outbound::ProxyRules;
 use tokio::time::MissedTickBehavior;
 
 /// The other nodes hear of a cooldown after this time at the latest.

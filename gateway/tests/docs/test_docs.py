@@ -328,7 +328,7 @@ def wrong_call(words: list[str]) -> str | None:
     return None
 
 
-FOLDERS = "cluster|conf|docs|gateway|loadtest|policy|proto|scripts"
+FOLDERS = "cluster|conf|docs|gateway|loadtest|outbound|policy|proto|scripts"
 SCHEMA: dict[str, Any] = json.loads((ROOT / "conf/tyr.schema.json").read_text())
 TARGETS = set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
 METRICS = set(

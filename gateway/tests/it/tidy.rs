@@ -265,6 +265,7 @@ fn policy_reads_no_clock_and_does_no_io() {
             ("cluster/", ""),
             ("gateway/", ""),
             ("loadtest/", ""),
+            ("outbound/", ""),
             ("proto/", ""),
         ],
     );
@@ -425,11 +426,12 @@ fn dependencies(krate: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn crates_keep_to_their_purpose() {
-    let forbidden: [(&str, &[&str]); 6] = [
+    let forbidden: [(&str, &[&str]); 7] = [
         ("policy", NOT_IN_POLICY),
         ("gateway/embeddings", &["tokio", "pingora", "hyper"]),
         ("cluster/core", &["tokio", "pingora", "gateway"]),
         ("cluster", &["pingora", "gateway"]),
+        ("gateway/net", &["cluster"]),
         (
             "gateway/protocol",
             &["tokio", "pingora", "hyper", "cluster"],

@@ -12,11 +12,10 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use outbound::{RootCertificatesError, root_certificates};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-
-use crate::root_certificates::{RootCertificatesError, root_certificates};
 
 /// Largest reply in bytes. A pod takes about 15 kB.
 const LARGEST: usize = 32 << 20;

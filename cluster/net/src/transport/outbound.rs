@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
+use outbound::{OutboundProxy, root_certificates};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::network::Connection;
-use crate::outbound_proxy::OutboundProxy;
-use crate::root_certificates::root_certificates;
 
 /// Connects through the proxy of the process, if there is one. `ca_pem` replaces the public CAs.
 pub async fn connect(

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use outbound::with_tls_advice;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
@@ -25,7 +26,6 @@ use super::config::{PasswordSource, PostgresConfig, TlsMode};
 use super::{pooler, tls};
 use crate::error::StoreError;
 use crate::store::{EntityChangeNotifier, damage};
-use crate::with_tls_advice;
 
 /// Time limit for a complete connection to one host: address, TLS, password, session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

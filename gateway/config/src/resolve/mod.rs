@@ -133,7 +133,7 @@ pub struct StartupConfig {
     /// True if their connections begin with a PROXY header.
     pub proxy_protocol: bool,
     /// The proxies for outbound calls, if the file mentions any.
-    pub outbound_proxy: Option<::cluster::ProxyRules>,
+    pub outbound_proxy: Option<::outbound::ProxyRules>,
     /// How long requests in flight may continue during a shutdown.
     pub drain_grace: Duration,
     /// The node's name: `cluster.node_id`, else the host's.

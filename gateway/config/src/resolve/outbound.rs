@@ -1,7 +1,7 @@
 //! Outbound proxies, and the TLS settings of providers and MCP servers.
 
-use cluster::{OutboundProxy, ProxyRules};
 use gateway_net::upstream::{ClientIdentity, ClientTls, ProxyChoice, Secret, UpstreamError};
+use outbound::{OutboundProxy, ProxyRules};
 
 use super::Checks;
 use super::url::PrivateNetworks;

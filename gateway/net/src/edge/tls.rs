@@ -174,10 +174,9 @@ fn read(
         )
     })?;
     CertifiedKey::from_der(chain, secret, provider).map_err(|error| match error {
-        rustls::Error::InvalidCertificate(_) => invalid(
-            certificate,
-            cluster_net::tls_advice::with_tls_advice(error.to_string()),
-        ),
+        rustls::Error::InvalidCertificate(_) => {
+            invalid(certificate, outbound::with_tls_advice(error.to_string()))
+        }
         other => other.into(),
     })
 }

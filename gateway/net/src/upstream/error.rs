@@ -204,7 +204,7 @@ impl fmt::Display for Causes<'_> {
                 all = format!("{all}: {text}");
             }
         }
-        f.write_str(&cluster_net::tls_advice::with_tls_advice(all))?;
+        f.write_str(&outbound::with_tls_advice(all))?;
         let no_record = rustls::InvalidMessage::InvalidContentType;
         if find::<rustls::Error>(self.0) == Some(&no_record.into()) {
             f.write_str(" (the server does not use TLS: its URL may need http://)")?;

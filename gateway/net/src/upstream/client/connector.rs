@@ -46,7 +46,7 @@ pub(in crate::upstream) struct Transport {
 pub(super) enum Protocol {
     Http1,
     /// HTTP/1.1 that this proxy forwards. Proxies commonly allow tunnels only to port 443.
-    Forwarded(cluster_net::outbound_proxy::OutboundProxy),
+    Forwarded(outbound::OutboundProxy),
     Http2,
 }
 

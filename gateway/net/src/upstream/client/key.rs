@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_net::outbound_proxy::OutboundProxy;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
+use outbound::OutboundProxy;
 
 use super::ClientTls;
 use crate::upstream::{EgressRule, Http2, Timeouts, UpstreamError};

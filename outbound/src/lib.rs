@@ -1,0 +1,12 @@
+//! What all outbound connections share: the HTTP proxy, the trusted CAs and advice for TLS errors.
+//!
+//! The clients for providers, the store, discovery and the hub are in different crates, which depend
+//! on this one rather than on each other.
+
+mod proxy;
+mod root_certificates;
+mod tls_advice;
+
+pub use proxy::{InvalidProxy, OutboundProxy, ProxyRules};
+pub use root_certificates::{RootCertificatesError, root_certificates};
+pub use tls_advice::with_tls_advice;
