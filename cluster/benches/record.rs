@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster::audit::AuditKey;
-use cluster::{Basis, EndReason, NodeConfig, Recorder, StoreConfig, UsageRecord};
+use cluster::{NodeConfig, Recorder, StoreConfig};
+use cluster_store::audit::AuditKey;
+use cluster_store::{Basis, EndReason, UsageRecord};
 use policy::{Charge, Clock, NanoUsd, Timestamp, Usage};
 
 // As the binary has it.

@@ -7,8 +7,8 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use cluster::audit::AuditKey;
 use cluster::{Change, EntityWrite, Expect, StoreConfig, open_store};
+use cluster_store::audit::AuditKey;
 use policy::Timestamp;
 use sha2::{Digest, Sha256};
 

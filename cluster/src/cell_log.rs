@@ -15,10 +15,10 @@ use std::sync::Arc;
 use cluster_core::cell::is_expired;
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_store::replace_file;
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::replace_file;
 use crate::frame;
 
 const PREFIX: &str = "cluster-";

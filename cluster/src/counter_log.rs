@@ -22,12 +22,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_store::{ALL_ORIGINS, CellSums, replace_file};
 use policy::{Cell, Charge, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::replace_file;
 use crate::frame;
-use crate::store::{ALL_ORIGINS, CellSums};
 
 const FILE: &str = "cells.log";
 const ASIDE: &str = "cells.log.new";

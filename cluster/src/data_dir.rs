@@ -11,12 +11,13 @@
 //! which usage files it must not touch. Both locks end with their process.
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_store::replace_file;
 use policy::Timestamp;
 
 use crate::error::StartError;
@@ -273,33 +274,6 @@ fn replace(path: &Path, text: &str) -> Result<(), StartError> {
     let write = |file: &mut dyn Write| writeln!(file, "{text}");
     let replaced = replace_file(path, &path.with_extension("new"), write);
     replaced.map(drop).map_err(failed("write", path))
-}
-
-/// Replaces a file atomically: a crash leaves the old content or the new one. `temporary` is in the
-/// same folder. Returns the new file, open at its end.
-pub fn replace_file(
-    path: &Path,
-    temporary: &Path,
-    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<File> {
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(temporary)?;
-    let mut writer = BufWriter::with_capacity(256 * 1024, file);
-    write(&mut writer)?;
-    let file = writer.into_inner()?;
-    file.sync_all()?;
-    std::fs::rename(temporary, path)?;
-    sync_dir(path.parent().unwrap_or(Path::new(".")))?;
-    Ok(file)
-}
-
-/// Makes created, renamed and removed names in a folder durable.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError {

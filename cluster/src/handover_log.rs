@@ -136,7 +136,7 @@ impl Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::origin;
+    use cluster_store::testing::origin;
 
     fn batch(versions: std::ops::RangeInclusive<u64>) -> HandoverBatch {
         let cell = |ver| WireCell {

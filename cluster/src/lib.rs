@@ -28,13 +28,11 @@
 //! ([`Predecessor`]).
 //!
 //! Entities that were created through the API are in the store too ([`EntityLog`]), with an audit
-//! log of all changes ([`audit`]). A node keeps a copy in `data_dir` as a fallback.
+//! log of all changes ([`cluster_store::audit`]). A node keeps a copy in `data_dir` as a fallback.
 //!
 //! This crate reads the clock only to pace its threads. It parses no configuration, and knows
 //! neither HTTP nor providers.
 
-mod archive;
-pub mod audit;
 mod cell_log;
 mod counter_log;
 mod data_dir;
@@ -47,23 +45,14 @@ pub mod hub;
 mod journal;
 mod log_throttle;
 mod node;
-mod record;
-mod refusal_log;
 mod restore;
 mod retention;
 pub mod site;
-mod site_contact;
-pub mod site_overview;
 mod status;
-mod store;
-mod stored_objects;
 #[cfg(test)]
 mod testing;
-mod usage_log;
 mod worker;
-mod yielding;
 
-pub use archive::Archive;
 pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
     KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,
@@ -85,37 +74,13 @@ pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
 pub use cluster_net::broker::{BrokerConfig, BrokerError, serve_broker};
 pub use cluster_net::transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use cluster_net::transport::tls::TlsError;
-pub use data_dir::replace_file;
 pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
 pub use entity_log::{EntityLog, Persisted};
-pub use error::{ClusterError, FlushError, RestoreError, StartError, StoreError, WriteError};
+pub use error::{ClusterError, FlushError, RestoreError, StartError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
-pub use record::RefusingLimit;
-pub use record::{
-    AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, StoredObject, UnknownWord,
-    UsageDetails, UsageRecord,
-};
-pub use refusal_log::RefusalLog;
 pub use restore::Restore;
-pub use retention::Retention;
 pub use status::{NodeStatus, StatusSnapshot};
-pub use store::content::{ContentBlob, ContentStore};
-pub use store::coverage::UsageCoverage;
-pub use store::erasure::{ErasedUser, ErasureScope, new_pseudonym};
-pub use store::expiry::RetainedData;
-pub use store::key_usage::{KeyMeasure, KeyUsageQuery};
-pub use store::refusal_summary::{RefusalCount, RefusalRow, RefusalSummary, RefusedCaller};
-pub use store::search::{LatencySample, RequestFilter};
-pub use store::traffic::{Traffic, TrafficResult, TrafficRow};
-pub use store::{
-    CounterFilter, CounterPeriod, CounterUsage, ObjectQuery, PasswordSource, PostgresConfig,
-    PostgresUrlError, ReconciliationQuery, RestoreSummary, StoreCopySummary, StoredUsage,
-    SummaryOrder, SummaryQuery, SummaryRow, TlsMode, UsageGroup, UsagePage, UsageSummary,
-    UsageTotals, back_up_sqlite,
-};
-pub use stored_objects::StoredObjects;
-pub use usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
 pub use worker::Worker;

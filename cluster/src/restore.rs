@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_store::audit::AuditKey;
+use cluster_store::{RestoreSummary, SqliteRestore, StoreError};
 
-use crate::audit::AuditKey;
 use crate::data_dir::exclude_nodes;
 use crate::entity_log::{LastGoodContents, LastGoodFile};
-use crate::error::{RestoreError, StartError, StoreError};
-use crate::store::{RestoreSummary, SqliteRestore};
+use crate::error::{RestoreError, StartError};
 
 /// The inputs of a restore.
 #[derive(Debug)]

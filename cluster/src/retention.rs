@@ -9,15 +9,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use cluster_store::{
+    Archive, RetainedData, Retention, SqlStore, Store, StoreError, content, expiry,
+};
 use policy::{Clock, Timestamp};
 use tokio::time::sleep;
 
-use crate::archive::Archive;
 use crate::entity_log::EntityLog;
-use crate::error::{StartError, StoreError};
+use crate::error::StartError;
 use crate::status::NodeStatus;
-use crate::store::expiry::{self, RetainedData};
-use crate::store::{SqlStore, Store, content};
 use crate::worker::Worker;
 
 /// The time between the starts of two passes, and so the longest pass.
@@ -34,17 +34,6 @@ const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How far a clock may be ahead while rows are removed, and the time to correct one that has jumped.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-
-/// How long rows are kept in the store; `None` keeps them for ever.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
-    pub usage: Option<Duration>,
-    pub daily_sums: Option<Duration>,
-    pub audit: Option<Duration>,
-    pub content: Option<Duration>,
-    /// Keeps the removed rows.
-    pub archive: Option<Archive>,
-}
 
 /// Pauses the retention while a clock may be far ahead, because removed rows do not come back.
 #[derive(Debug, Default)]
@@ -82,17 +71,6 @@ impl RetentionGuard {
         match self.jumped_at.is_some_and(|jump| at < jump + DAY) {
             true => Err(RetentionPause::Jumped),
             false => Ok(()),
-        }
-    }
-}
-
-impl Retention {
-    fn of(&self, data: RetainedData) -> Option<Duration> {
-        match data {
-            RetainedData::Usage => self.usage,
-            RetainedData::DailySums => self.daily_sums,
-            RetainedData::Audit => self.audit,
-            RetainedData::Content => self.content,
         }
     }
 }

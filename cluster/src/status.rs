@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::store::expiry::RetainedData;
+use cluster_store::RetainedData;
 
 /// Live status of one node, shared by `Arc`.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ impl NodeStatus {
         let read = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
         StatusSnapshot {
             store_ok: self.store_ok(),
-            store_damaged: crate::store::damage::is_damaged(),
+            store_damaged: cluster_store::damage::is_damaged(),
             journal_ok: self.journal_ok(),
             taking_over: self.taking_over(),
             last_error: self.last_error_slot().clone(),

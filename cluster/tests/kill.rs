@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
 
-use cluster::audit::AuditKey;
-use cluster::{Basis, EndReason, Node, NodeConfig, StoreConfig, UsageRecord};
+use cluster::{Node, NodeConfig, StoreConfig};
+use cluster_store::audit::AuditKey;
+use cluster_store::{Basis, EndReason, UsageRecord};
 use policy::{Charge, Clock, NanoUsd, Timestamp, Usage};
 
 const DATA_DIR: &str = "TYR_TEST_KILL_DATA_DIR";

@@ -1,6 +1,7 @@
+use cluster_store::sums;
+use cluster_store::testing::{EXPIRY, amount, charge, origin};
+
 use super::*;
-use crate::store::sums;
-use crate::testing::{EXPIRY, amount, charge, origin};
 
 const NOW: Timestamp = Timestamp(1_000);
 

@@ -7,11 +7,9 @@ use std::time::Duration;
 use cluster_core::lease::LeaseInput;
 use cluster_core::lease_message::SiteTotal;
 use cluster_core::view::ForgottenLeases;
+use cluster_store::{Store, StoreError};
 use policy::{Clock, LeaseDenial, LeaseNeed};
 use tokio::sync::{mpsc, oneshot};
-
-use crate::error::StoreError;
-use crate::store::Store;
 
 /// The cluster thread ends each wait with its cause. A request gives up this much later if it hangs.
 const GRACE: Duration = Duration::from_millis(100);

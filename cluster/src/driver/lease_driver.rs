@@ -12,16 +12,15 @@ use std::time::{Duration, Instant};
 
 use cluster_core::lease::{Caller, LeaseEffect, LeaseInput};
 use cluster_core::lease_message::{LeaseCall, LedgerCursor, SavedLeases};
+use cluster_store::{Store, replace_file};
 use policy::Clock;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::lease_client::{LeaseClient, Waker};
 use super::store_worker::FailureLog;
-use crate::data_dir::replace_file;
 use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
-use crate::store::Store;
 
 const THREAD: &str = "tyr-leases";
 

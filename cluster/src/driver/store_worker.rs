@@ -18,14 +18,16 @@ use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::{StoreReply, StoreRequest};
 use cluster_net::transport::keys::ClusterKeys;
+use cluster_store::{
+    SEAL_AFTER_MS, SEALED_KEPT_MS, Store, StoreError, WindowSealRequest, WindowSealResult,
+};
 use policy::{Cell, Clock, Timestamp};
 use tokio::sync::mpsc::Sender;
 
 use crate::entity_log::EntityLog;
-use crate::error::{StartError, StoreError};
+use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
-use crate::store::{SEAL_AFTER_MS, SEALED_KEPT_MS, Store, WindowSealRequest, WindowSealResult};
 
 const THREAD: &str = "tyr-cluster-store";
 

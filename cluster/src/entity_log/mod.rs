@@ -20,15 +20,14 @@ use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
 use cluster_core::peer_entity_changes::{self, PEER_BYTES, PEER_PAGE, PeerEntityChanges};
+use cluster_store::audit::{AuditKey, AuditRow, Verified, VerifyError};
+use cluster_store::{Archive, Store, StoreError, WriteError, WrittenEntities};
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
-use crate::archive::Archive;
-use crate::audit::{AuditKey, AuditRow, Verified, VerifyError};
-use crate::error::{StartError, StoreError, WriteError};
-use crate::store::{Store, WrittenEntities};
+use crate::error::StartError;
 
 /// Number of entities per read from the store.
 const PAGE: u32 = 4_096;
@@ -348,7 +347,7 @@ impl EntityLog {
 
     /// Verifies the complete audit log. `keys` are all keys that it was ever signed with.
     pub fn verify_audit(&self, keys: &[AuditKey]) -> Result<Verified, VerifyError> {
-        crate::store::verify_store(&*self.shared.store, keys)
+        cluster_store::verify_store(&*self.shared.store, keys)
     }
 
     /// Sets the key for new audit rows, after a change of the configuration.

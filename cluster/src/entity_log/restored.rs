@@ -18,11 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
+use cluster_store::{REVISION_GAP, StoreError, WriteError};
 use policy::Timestamp;
 
 use crate::entity_log::{EntityLog, EntityReadProgress, PAGE};
-use crate::error::{StoreError, WriteError};
-use crate::store::REVISION_GAP;
 
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;

@@ -5,14 +5,13 @@
 //! none, so it is stored once even if a response was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
+use cluster_store::WriteError;
 
 use crate::entity_log::last_good::LastGoodLine;
 use crate::entity_log::{EntityLog, lock};
-use crate::error::WriteError;
 
 /// Maximum number of pending revocations.
 const MOST_WAITING: usize = 65_536;

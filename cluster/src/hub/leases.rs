@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_core::site::{CLAIMS_PER_ROUND, PermittedClaim};
+use cluster_store::StoreError;
 use proto::site as wire;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{Hub, SiteScope};
-use crate::{Origin, StoreError};
+use crate::Origin;
 
 /// Requests wait for recalls.
 const RECALLS_EVERY: Duration = Duration::from_millis(100);

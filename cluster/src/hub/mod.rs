@@ -21,6 +21,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use cluster_core::site::{SiteScope, Sites};
+use cluster_store::site_contact::Report;
+pub use cluster_store::site_contact::SiteStatus;
+use cluster_store::{PostgresStore, Store, StoreError};
 use policy::{KeyHash, Snapshot, Timestamp};
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::task::spawn_blocking;
@@ -28,10 +31,7 @@ use tokio::time::sleep;
 
 pub use self::bundles::SiteExport;
 use self::overview::FleetCopy;
-use crate::site_contact::Report;
-pub use crate::site_contact::SiteStatus;
-use crate::store::{PostgresStore, Store};
-use crate::{ClusterHandle, Command, Node, Origin, StartError, StoreError, Worker};
+use crate::{ClusterHandle, Command, Node, Origin, StartError, Worker};
 
 /// How soon a change of the configuration is noticed.
 const CONFIG_EVERY: Duration = Duration::from_millis(100);

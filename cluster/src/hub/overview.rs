@@ -13,14 +13,16 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use cluster_core::origin::NodeKey;
+use cluster_store::StoreError;
+use cluster_store::site_contact::{InstallationRow, TokenId, installation_of};
+use cluster_store::site_overview::{
+    BudgetLeases, Installation, LeaseSum, SiteOverview, TokenState,
+};
 use policy::CounterId;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{Hub, POLL_EVERY, SiteScope};
-use crate::StoreError;
-use crate::site_contact::{InstallationRow, TokenId, installation_of};
-use crate::site_overview::{BudgetLeases, Installation, LeaseSum, SiteOverview, TokenState};
 
 /// A row has about 170 bytes, so this reads 3 kB a second.
 const PAUSE_PER_ROW: Duration = Duration::from_millis(60);

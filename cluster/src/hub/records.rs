@@ -4,11 +4,11 @@
 //! offline. It is booked on the site itself, and counts only against the limits that still apply there.
 
 use cluster_core::is_ahead;
+use cluster_store::UsageRecord;
 use policy::{Charge, CounterId, Enforcement, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
 use proto::site::RefusalTotal;
 
 use super::SiteScope;
-use crate::UsageRecord;
 use crate::site::mark_record_id;
 
 /// Bounds that no real request reaches, so that the sums of reports cannot overflow.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_core::site::CLAIMS_MAX;
+use cluster_store::{StoreError, UsageRecord, traffic};
 use policy::KeyHash;
 use proto::site as wire;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -12,9 +13,8 @@ use tonic::{Request, Response, Status};
 
 use super::listener::Peer;
 use super::{Hub, Report, SiteScope, records, session};
+use crate::Origin;
 use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
-use crate::store::traffic;
-use crate::{Origin, StoreError, UsageRecord};
 
 /// Concurrent calls of one token. A site makes three, and those of a broken connection linger.
 const CALLS_MAX: usize = 16;

@@ -13,13 +13,13 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use cluster_store::UsageRecord;
 use policy::Timestamp;
 
 use super::segment::{CHUNK_RECORDS, SegmentId};
 use crate::counter_log::SegmentOffset;
 use crate::error::FlushError;
 use crate::log_throttle::LogThrottle;
-use crate::record::UsageRecord;
 use crate::status::NodeStatus;
 
 /// The channel for the result of one flush.
@@ -470,7 +470,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::record;
+    use cluster_store::testing::record;
 
     const FIRST: SegmentId = SegmentId { boot: 1, number: 1 };
     const SECOND: SegmentId = SegmentId { boot: 1, number: 2 };

@@ -10,9 +10,10 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use cluster_store::UsageRecord;
+
 use super::recorder::{JournalShared, Overflow};
 use super::writer::{self, BatchWriter};
-use crate::record::UsageRecord;
 
 /// Minimum time between two syncs of the usage file. A crash can lose records that are younger. A
 /// flush or an almost full queue syncs at once.

@@ -1,7 +1,8 @@
 //! One record as one line of a usage file.
 
+use cluster_store::{UsageRecord, append_json};
+
 use crate::frame;
-use crate::record::{UsageRecord, append_json};
 
 /// Appends the record's line to `buffer`.
 pub(super) fn encode(record: &UsageRecord, buffer: &mut Vec<u8>) {
@@ -19,7 +20,7 @@ mod tests {
 
     #[test]
     fn every_torn_or_changed_line_is_told_apart() {
-        let record = crate::testing::record(3);
+        let record = cluster_store::testing::record(3);
         let mut line = Vec::new();
         encode(&record, &mut line);
         assert_eq!(line.pop(), Some(b'\n'));

@@ -37,6 +37,7 @@ use std::sync::mpsc::sync_channel;
 use std::thread::{self, JoinHandle};
 
 use cluster_core::origin::Origin;
+use cluster_store::Store;
 
 use self::backlog::Backlog;
 pub use self::committer::COMMIT_INTERVAL;
@@ -53,7 +54,6 @@ use crate::data_dir::DataDir;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::status::NodeStatus;
-use crate::store::Store;
 
 const JOURNAL_THREAD: &str = "tyr-journal";
 const STORE_THREAD: &str = "tyr-store";

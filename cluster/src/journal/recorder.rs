@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cluster_store::UsageRecord;
 use policy::Timestamp;
 
 use super::backlog::{Backlog, FlushReply};
@@ -18,7 +19,6 @@ use super::segment::{SegmentDir, SegmentWriter};
 use super::waker::ThreadWaker;
 use crate::data_dir::DataDir;
 use crate::error::FlushError;
-use crate::record::UsageRecord;
 use crate::status::NodeStatus;
 
 /// Records settled requests. Cheap to clone; usable from any thread.

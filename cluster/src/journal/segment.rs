@@ -10,9 +10,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster_store::{UsageRecord, sync_dir};
+
 use super::line;
-use crate::data_dir::sync_dir;
-use crate::record::UsageRecord;
 
 /// Maximum number of records read for one transaction.
 pub(super) const CHUNK_RECORDS: usize = 4_096;

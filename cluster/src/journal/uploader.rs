@@ -11,6 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_store::{
+    CellCursor, CellLoadOptions, LoadedCells, Store, StoreError, UsageRecord, WriteError,
+};
 use policy::Timestamp;
 
 use super::StoreMaintenance;
@@ -18,11 +21,9 @@ use super::backlog::{Backlog, PendingWork, RecordSource, SegmentDisposal};
 use super::segment::{CHUNK_RECORDS, SegmentDir, SegmentId};
 use super::takeover::DataDirTakeover;
 use crate::counter_log::SegmentOffset;
-use crate::error::{FlushError, StartError, StoreError, WriteError};
+use crate::error::{FlushError, StartError};
 use crate::log_throttle::LogThrottle;
-use crate::record::UsageRecord;
 use crate::status::NodeStatus;
-use crate::store::{CellCursor, CellLoadOptions, LoadedCells, Store};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

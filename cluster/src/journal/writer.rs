@@ -9,13 +9,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster_store::{UsageRecord, yielding};
+
 use super::backlog::{Backlog, DurableBatch};
 use super::line;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
 use crate::log_throttle::LogThrottle;
-use crate::record::UsageRecord;
 use crate::status::NodeStatus;
-use crate::yielding::yielding;
 
 /// Pause between attempts while the disk fails.
 pub(super) const RETRY: Duration = Duration::from_secs(1);

@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use cluster_core::config::ClusterConfig;
 use cluster_core::origin::Origin;
+use cluster_store::{EntityChangeNotifier, Store};
 use policy::{Clock, CounterTable};
 use tokio::sync::mpsc;
 
 use super::startup::LocalCells;
-use crate::driver::ClusterHandle;
-use crate::driver::{ClusterClock, LeaseDriver, Mesh, MeshParts, keys_of};
-use crate::driver::{StoreWorker, StoreWorkerConfig};
+use crate::driver::{
+    ClusterClock, ClusterHandle, LeaseDriver, Mesh, MeshParts, StoreWorker, StoreWorkerConfig,
+    keys_of,
+};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::status::NodeStatus;
-use crate::store::{EntityChangeNotifier, Store};
 
 /// Capacity of the queue of store responses for the driver.
 const ANSWERS: usize = 64;

@@ -7,10 +7,8 @@ use std::time::{Duration, Instant};
 
 use cluster_core::message::{BATCH_CELLS, WireCell};
 use cluster_core::origin::Origin;
+use cluster_store::{Store, StoreError};
 use policy::{CounterTable, Timestamp};
-
-use crate::error::StoreError;
-use crate::store::Store;
 
 /// No further batch is begun after this time.
 const STORED_WITHIN: Duration = Duration::from_secs(5);

@@ -11,24 +11,22 @@ use std::sync::{Arc, OnceLock};
 
 use cluster_core::config::ClusterConfig;
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_store::audit::AuditKey;
+use cluster_store::{CellLoadOptions, PostgresConfig, Retention, Store, StoredObjects, UsageLog};
 use policy::{Cell, Clock, CounterTable, Timestamp};
 
 use self::joining::{ClusterJoin, ClusterJoinContext};
 pub use self::open_store::{StandaloneStore, copy_store, open_store};
 pub use self::predecessor::Predecessor;
 use self::startup::{InitialCells, OpenedStore};
-use crate::audit::AuditKey;
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
-use crate::retention::{Purger, Retention};
+use crate::retention::Purger;
 use crate::status::NodeStatus;
-use crate::store::{CellLoadOptions, PostgresConfig, Store};
-use crate::stored_objects::StoredObjects;
-use crate::usage_log::UsageLog;
 use crate::worker::Worker;
 
 /// The configuration of a node.

@@ -6,12 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
+use cluster_store::audit::{AuditKey, AuditRow, Verified, VerifyError};
+use cluster_store::{
+    PostgresConfig, PostgresStore, SqliteSnapshot, Store, StoreCopySummary, StoreError, WriteError,
+};
 
 use super::StoreConfig;
-use crate::audit::{AuditKey, AuditRow, Verified, VerifyError};
 use crate::entity_log::log_audit_row;
-use crate::error::{StartError, StoreError, WriteError};
-use crate::store::{PostgresConfig, PostgresStore, SqliteSnapshot, Store, StoreCopySummary};
+use crate::error::StartError;
 
 /// Number of entities per read.
 const PAGE: u32 = 4_096;
@@ -79,6 +81,6 @@ impl StandaloneStore {
 
     /// Verifies the complete audit log. `keys` are all keys that it was ever signed with.
     pub fn verify_audit(&self, keys: &[AuditKey]) -> Result<Verified, VerifyError> {
-        crate::store::verify_store(&*self.store, keys)
+        cluster_store::verify_store(&*self.store, keys)
     }
 }

@@ -9,12 +9,11 @@
 use std::sync::Arc;
 
 use cluster_core::origin::Origin;
+use cluster_store::{RecordPosition, Store, StoreError};
 use policy::Cell;
 
 use crate::counter_log::CounterLog;
-use crate::error::StoreError;
 use crate::status::NodeStatus;
-use crate::store::{RecordPosition, Store};
 
 /// Number of records per page, and of pages per call.
 const PAGE: u32 = 1_024;

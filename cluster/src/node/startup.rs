@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use cluster_core::is_ahead;
 use cluster_core::origin::Origin;
+use cluster_store::audit::AuditKey;
+use cluster_store::{
+    CellLoadOptions, PostgresStore, RecordPosition, SqliteStore, Store, StoreError, sums,
+};
 use policy::{Cell, CounterId, Timestamp};
 
 use super::StoreConfig;
-use crate::audit::AuditKey;
 use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::entity_log::{EntityLog, LastGoodFile};
-use crate::error::{StartError, StoreError};
+use crate::error::StartError;
 use crate::journal::{StoreMaintenance, StoreRecovery};
-use crate::store::{CellLoadOptions, PostgresStore, RecordPosition, SqliteStore, Store, sums};
 
 /// A store and the local copy of its data.
 #[derive(Debug)]

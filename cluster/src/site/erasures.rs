@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use cluster_store::site::{SiteRow, SiteStore};
+use cluster_store::{ContentStore, ErasedUser, ErasureScope, StoreError, new_pseudonym};
 use policy::{KeyHash, Timestamp};
 use proto::site as wire;
 use serde::{Deserialize, Serialize};
-
-use crate::store::site::{SiteRow, SiteStore};
-use crate::{ContentStore, ErasedUser, ErasureScope, StoreError, new_pseudonym};
 
 /// Identifies an erased user to those who know the name.
 #[derive(Clone, Debug, Deserialize, Serialize)]

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use cluster_store::site::{SiteRow, SiteStore};
 use policy::{CounterId, CounterTable, Timestamp, Unit};
 
 use super::wire;
-use crate::store::site::{SiteRow, SiteStore};
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {

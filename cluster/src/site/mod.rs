@@ -28,6 +28,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 pub use cluster_core::site::{ALLOWANCE_LIMIT, SiteLimits, allowance_id};
+use cluster_store::ContentStore;
+use cluster_store::site::{SiteRow, SiteStore};
+use cluster_store::site_contact::SiteStatus;
 use policy::{Clock, CounterTable, KeyHash, Timestamp};
 pub use proto::site as wire;
 use tokio::sync::mpsc;
@@ -43,9 +46,7 @@ use self::hub_calls::HubCalls;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
 use self::saved_state::SavedState;
-use crate::site_contact::SiteStatus;
-use crate::store::site::{SiteRow, SiteStore};
-use crate::{ContentStore, LeaseClient, Node, StartError, Worker};
+use crate::{LeaseClient, Node, StartError, Worker};
 
 /// How often each side sends a heartbeat.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
 //! How a site describes itself at its own admin port, in the terms that the hub uses for it.
 
+use cluster_store::site_overview::{Installation, ReportedHealth, SiteOverview, TokenState};
 use policy::Timestamp;
 
 use super::{Site, SiteMode};
-use crate::site_overview::{Installation, ReportedHealth, SiteOverview, TokenState};
 
 impl Site {
     #[must_use]

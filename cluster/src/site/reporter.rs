@@ -10,6 +10,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use cluster_store::StoreError;
+use cluster_store::site::SiteStore;
 use policy::Timestamp;
 use serde_json::json;
 use tokio::time::timeout;
@@ -20,9 +22,7 @@ use super::link::Link;
 use super::link_state::CallKind;
 use super::report_size::ReportSize;
 use super::{HEARTBEAT, RECORDS_MAX, wire};
-use crate::StoreError;
 use crate::log_throttle::LogThrottle;
-use crate::store::site::SiteStore;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Less than the JSON of any record.

@@ -1,10 +1,10 @@
 //! What a site starts from.
 
 use cluster_core::site::{LeaseKey, SavedLease};
+use cluster_store::site::SiteRow;
 use policy::Timestamp;
 
 use super::{Contact, wire};
-use crate::store::site::SiteRow;
 
 #[derive(Debug, Default)]
 pub(super) struct SavedState {

@@ -7,7 +7,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster::{ErasedUser, ErasureScope};
+use cluster_store::{ErasedUser, ErasureScope};
 use gateway_proxy::Services;
 use gateway_proxy::content_log::{self, ContentError, LoggedContent};
 use schemars::JsonSchema;
@@ -126,7 +126,7 @@ pub(crate) async fn erase(
         .cloned();
     let name = name.ok_or_else(|| problem("", "needs exactly one of `user`, `key`"))?;
     let services = services(&shared)?;
-    let pseudonym = user.is_some().then(cluster::new_pseudonym);
+    let pseudonym = user.is_some().then(cluster_store::new_pseudonym);
     // The audit log cannot be changed later, so it must not get the user's name.
     let subject = pseudonym
         .as_ref()

@@ -1,6 +1,6 @@
 //! Numbers, limits and requests in words, for the console and the command line.
 
-use cluster::{EndReason, UsageRecord};
+use cluster_store::{EndReason, UsageRecord};
 use gateway_proxy::limit_status::{Amount, LimitStanding};
 use policy::{CounterId, NanoUsd, Period, Timestamp};
 
@@ -148,7 +148,7 @@ fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Optio
 }
 
 /// For a provider's health, an error that the request has caused is an answer. For people it is not.
-pub fn attempt_outcome(attempt: &cluster::AttemptDetails) -> &str {
+pub fn attempt_outcome(attempt: &cluster_store::AttemptDetails) -> &str {
     match (&*attempt.outcome, &attempt.error) {
         _ if attempt.is_quota_exhausted => "out_of_credit",
         ("answered", Some(_)) => "rejected",

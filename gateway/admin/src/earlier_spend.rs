@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster::{SummaryOrder, SummaryQuery, UsageGroup};
+use cluster_store::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::live::LiveConfig;
 use policy::{
     CounterId, Limit, ModelSelector, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit,

@@ -3,7 +3,7 @@
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
-use cluster::{EndReason, RequestFilter};
+use cluster_store::{EndReason, RequestFilter};
 use policy::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

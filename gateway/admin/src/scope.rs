@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::UsageGroup;
+use cluster_store::UsageGroup;
 use gateway_config::entities::Actor;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use cluster::UsageRecord;
-use cluster::site_overview::SiteHealth;
+use cluster_store::UsageRecord;
+use cluster_store::site_overview::SiteHealth;
 use gateway_config::file::AlertKind;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_proxy::limit_status::LimitStanding;
@@ -116,7 +116,7 @@ pub(crate) async fn show(
             {
                 Ok(Ok(stored)) => {
                     status.has_unchecked_budgets =
-                        stored.len() >= ::cluster::UsageLog::BUDGET_REFUSALS_MAX;
+                        stored.len() >= cluster_store::UsageLog::BUDGET_REFUSALS_MAX;
                     refusals.extend(stored);
                 }
                 Ok(Err(_)) => status.has_store = false,

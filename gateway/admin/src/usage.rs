@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
-use cluster::{
+use cluster_store::{
     DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError,
     StoredUsage, SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
 };
@@ -52,7 +52,7 @@ pub trait UsageReader: Send + Sync {
     /// The spend or the last use of keys, by name. Keys without usage are absent.
     fn key_usage(
         &self,
-        query: cluster::KeyUsageQuery<'_>,
+        query: cluster_store::KeyUsageQuery<'_>,
     ) -> Result<HashMap<String, u64>, UsageUnavailable>;
     /// The record of one request.
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
@@ -70,7 +70,10 @@ pub trait UsageReader: Send + Sync {
     fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable>;
 
     /// The requests that ended in a recent period, by key and result.
-    fn traffic(&self, period: &Range<Timestamp>) -> Result<cluster::Traffic, UsageUnavailable>;
+    fn traffic(
+        &self,
+        period: &Range<Timestamp>,
+    ) -> Result<cluster_store::Traffic, UsageUnavailable>;
 
     /// The latest refusal of each budget.
     fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable>;

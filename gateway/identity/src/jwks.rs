@@ -208,7 +208,7 @@ fn save(path: &Path, text: &[u8]) -> io::Result<()> {
     }
     // Two processes share the directory during a hot upgrade.
     let temporary = path.with_extension(std::process::id().to_string());
-    cluster::replace_file(path, &temporary, |file| file.write_all(text)).map(drop)
+    cluster_store::replace_file(path, &temporary, |file| file.write_all(text)).map(drop)
 }
 
 async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<Bytes, JwksFetchError> {

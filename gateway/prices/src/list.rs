@@ -18,7 +18,7 @@ use super::stored_price::{self, More};
 pub(super) const RAW_MAX: usize = 16 << 20;
 
 /// Maximum size of a list as it is stored and sent to other nodes, in bytes.
-pub(super) const REDUCED_MAX: usize = cluster::OUTCOME_BYTES;
+pub(super) const REDUCED_MAX: usize = cluster_core::message::OUTCOME_BYTES;
 
 /// Maximum length of a model or vendor name, in bytes.
 pub(super) const NAME_MAX: usize = 256;

@@ -70,7 +70,7 @@ pub(crate) struct ErrorReply {
     /// `scope/name/unit/every` of the limit that refused.
     pub limit: Option<Box<str>>,
     /// The same limit, for the log of refusals.
-    pub refusing_limit: Option<Box<cluster::RefusingLimit>>,
+    pub refusing_limit: Option<Box<cluster_store::RefusingLimit>>,
     /// Further headers, such as those of rate limits.
     pub extra_headers: Vec<(HeaderName, String)>,
     /// Overrides the status of the table.
@@ -148,7 +148,7 @@ impl ErrorReply {
             retry_after: has_end.then_some(rejection.retry_after),
             should_retry,
             limit: Some(rejection.limit_label().into()),
-            refusing_limit: Some(Box::new(cluster::RefusingLimit {
+            refusing_limit: Some(Box::new(cluster_store::RefusingLimit {
                 id: rejection.id_text(),
                 needed: rejection.requested,
             })),

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_protocol::ErrorReason;
 use pingora_core::protocols::http::ServerSession;
 use pingora_core::{Error, ErrorType};

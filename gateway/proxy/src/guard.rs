@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::site::CLOCK_STEP_MS;
-use cluster::{
+use cluster_store::{
     Basis, EndReason, RefusedCaller, RefusingLimit, StoredObject, UsageDetails, UsageRecord,
 };
 use gateway_config::live::LiveConfig;

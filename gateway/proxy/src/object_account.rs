@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_config::live::LiveConfig;
 use gateway_net::upstream::{ResponseBody, Upstream};
 use gateway_protocol::vendor::ResponsesApi;

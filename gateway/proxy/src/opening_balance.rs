@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Basis, EndReason, UsageRecord};
+use cluster_store::{Basis, EndReason, UsageRecord};
 use policy::{Cell, Charge, CounterId, NanoUsd, ScopeKind, Usage};
 
 use crate::origin::new_record_id;

@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster::{StoredObject, UsageRecord};
+use cluster_store::{StoredObject, UsageRecord};
 use policy::{Demand, NanoUsd, Reservation, Usage};
 use serde::{Deserialize, Serialize};
 

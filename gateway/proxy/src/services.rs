@@ -30,7 +30,7 @@ pub struct Services {
     pub clock: Arc<dyn Clock>,
     /// Writes usage records.
     pub recorder: Recorder,
-    pub refusals: Arc<cluster::RefusalLog>,
+    pub refusals: Arc<cluster_store::RefusalLog>,
     /// Counters and histograms; also knows how many requests are in flight.
     pub metrics: Arc<Metrics>,
     /// Whether the node is ready, catching up or draining.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::UsageRecord;
+use cluster_store::UsageRecord;
 use gateway_config::preview::PolicySandbox;
 use gateway_protocol::{Endpoint, PriceTerms};
 use policy::{

@@ -4,7 +4,7 @@
 //! characters or searches count. If the model has a price for tokens only and none are reported,
 //! they are estimated.
 
-use cluster::Basis;
+use cluster_store::Basis;
 use gateway_protocol::openai::tokens_per_image;
 use policy::{BillingUnit, Demand, Model, Usage};
 

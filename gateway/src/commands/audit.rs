@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use cluster::audit::{AuditKey, VerifyError};
+use cluster_store::audit::{AuditKey, VerifyError};
 
 use super::{CommandError, OpenedStore, open_existing, print_outcome};
 

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use cluster::{Change, Restore, RestoreSummary, StoreConfig, back_up_sqlite};
+use cluster::{Change, Restore, StoreConfig};
+use cluster_store::{RestoreSummary, back_up_sqlite};
 use gateway_config::Environment;
 use gateway_config::entities::{audit_key, kept_after_restore};
 use gateway_net::clock::SystemClock;

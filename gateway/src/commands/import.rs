@@ -7,8 +7,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ::cluster::PostgresConfig;
 use clap::Subcommand;
+use cluster_store::PostgresConfig;
 use gateway_config::Environment;
 use gateway_import::{Format, ImportError, Imported, LiteLlmDatabase, import};
 use gateway_net::clock::SystemClock;

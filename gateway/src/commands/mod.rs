@@ -33,7 +33,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ::cluster::{RestoreError, StandaloneStore, StartError, StoreConfig, StoreError};
+use ::cluster::{RestoreError, StandaloneStore, StartError, StoreConfig};
+use cluster_store::StoreError;
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};

@@ -8,7 +8,8 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use cluster::{Change, Entity, EntityWrite, Expect, StandaloneStore, StoreError, WriteError};
+use cluster::{Change, Entity, EntityWrite, Expect, StandaloneStore};
+use cluster_store::{StoreError, WriteError};
 use gateway_config::encryption::{KeyRing, key_ids};
 use gateway_net::clock::SystemClock;
 use policy::{Clock, Timestamp};

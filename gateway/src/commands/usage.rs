@@ -1,6 +1,6 @@
 //! `tyr usage` and `tyr requests`.
 
-use cluster::UsageRecord;
+use cluster_store::UsageRecord;
 use gateway_admin::client::AdminClient;
 use gateway_admin::display::{self, count, duration, money};
 use gateway_admin::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportTotals};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{UsageLog, UsageRecord};
+use cluster_store::{UsageLog, UsageRecord};
 use gateway_admin::conditions::Condition;
 use gateway_admin::conditions::budgets::{self, REFUSAL_WINDOW};
 use gateway_admin::{AdminState, Degraded};

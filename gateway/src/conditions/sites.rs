@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use cluster::site_overview::{Installation, SiteOverview, SiteProblem};
+use cluster_store::site_overview::{Installation, SiteOverview, SiteProblem};
 use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
 

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::cluster::audit::AuditRow;
-use ::cluster::{
-    DailyUsage, EntityLog, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter,
-    StatusSnapshot, StoredUsage, SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
-};
+use ::cluster::{EntityLog, StatusSnapshot};
 use anyhow::Context;
+use cluster_store::audit::AuditRow;
+use cluster_store::{
+    DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoredUsage,
+    SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
+};
 use gateway_admin::{
     AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
     UsagePage, UsageReader, UsageUnavailable,
@@ -141,7 +142,7 @@ pub(super) struct UsageLogReader(pub(super) UsageLog);
 impl UsageReader for UsageLogReader {
     fn key_usage(
         &self,
-        query: cluster::KeyUsageQuery<'_>,
+        query: cluster_store::KeyUsageQuery<'_>,
     ) -> Result<HashMap<String, u64>, UsageUnavailable> {
         Ok(self.0.key_usage(query)?)
     }
@@ -166,7 +167,10 @@ impl UsageReader for UsageLogReader {
         Ok(self.0.oldest(period, after)?)
     }
 
-    fn traffic(&self, period: &Range<Timestamp>) -> Result<cluster::Traffic, UsageUnavailable> {
+    fn traffic(
+        &self,
+        period: &Range<Timestamp>,
+    ) -> Result<cluster_store::Traffic, UsageUnavailable> {
         Ok(self.0.traffic(period)?)
     }
 

@@ -399,7 +399,7 @@ fn build(
         live: started.live.clone(),
         clock: clock.clone(),
         recorder: node.recorder(),
-        refusals: ::cluster::RefusalLog::start(
+        refusals: cluster_store::RefusalLog::start(
             node.usage_log(),
             node.node_key(),
             &startup.node_id,

@@ -1,7 +1,8 @@
 //! The store settings of the node, from the configuration.
 
-use ::cluster::{PasswordSource, PostgresConfig, StoreConfig, TlsMode};
+use ::cluster::StoreConfig;
 use anyhow::Context;
+use cluster_store::{PasswordSource, PostgresConfig, TlsMode};
 use gateway_config::file::StoreTlsMode;
 use gateway_config::{Environment, PostgresSettings, StoreSettings};
 

@@ -7,8 +7,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use cluster::view::{ClusterStats, MemberState};
-use cluster::{ClusterView, DegradedReason, LimitView, MemberView};
+use cluster_core::view::{
+    ClusterStats, ClusterView, DegradedReason, LimitView, MemberState, MemberView,
+};
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use crate::factory::{MetricFactory, advance_to, saturating_i64};
@@ -206,7 +207,7 @@ impl ClusterMetrics {
         let of_limits = view
             .stranded
             .chunk_by(|one, other| one.counter == other.counter);
-        for lease in of_limits.take(cluster::view::VIEW_LIMITS).flatten() {
+        for lease in of_limits.take(cluster_core::view::VIEW_LIMITS).flatten() {
             let name = lease.counter.without_generation().to_string();
             self.stranded
                 .with_label_values(&[name])

@@ -147,7 +147,7 @@ fn env_filter(given: Option<&str>) -> Result<EnvFilter, InitError> {
 
 /// Log targets of releases, and where their code is now. `gateway` and `cluster` need no entry, because a
 /// directive matches all targets that start with it.
-const MOVED_TARGETS: [(&str, &str); 10] = [
+const MOVED_TARGETS: &[(&str, &str)] = &[
     ("gateway::", "gateway_"),
     ("gateway::", "gateway_admin::"),
     ("gateway::", "gateway_config::"),
@@ -158,6 +158,8 @@ const MOVED_TARGETS: [(&str, &str); 10] = [
     ("gateway_config::users", "gateway_identity"),
     ("gateway_config::prices", "gateway_prices"),
     ("cluster::", "cluster_core::"),
+    ("cluster::", "cluster_store::"),
+    ("cluster::store", "cluster_store"),
 ];
 
 /// Repeats each directive of a filter for the targets that its code may have moved to.

@@ -75,13 +75,15 @@ fn filters_of_earlier_versions_select_the_same_code() {
         ("gateway=debug", &["proxy", "upstream"][..]),
         ("gateway::proxy=debug", &["proxy"]),
         ("info,gateway::upstream::health=debug", &["upstream"]),
-        ("debug,gateway::proxy=off", &["upstream", "core"]),
+        ("debug,gateway::proxy=off", &["upstream", "core", "store"]),
         ("cluster::core=debug", &["core"]),
+        ("cluster::store::postgres=debug", &["store"]),
     ] {
         let lines = logged(filter, || {
             tracing::debug!(target: "gateway_proxy::attempt", "proxy");
             tracing::debug!(target: "gateway_net::upstream::health", "upstream");
             tracing::debug!(target: "cluster_core::core", "core");
+            tracing::debug!(target: "cluster_store::postgres::link", "store");
         });
         let messages: Vec<_> = lines.iter().map(|line| line["message"].clone()).collect();
         assert_eq!(messages, expected, "{filter}");

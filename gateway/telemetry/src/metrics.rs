@@ -20,7 +20,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use cluster::{ClusterView, RetainedData};
+use cluster_core::view::ClusterView;
+use cluster_store::RetainedData;
 use gateway_protocol::Endpoint;
 use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
 use prometheus::{

@@ -2,7 +2,7 @@
 //!
 //! A value that an installation has not reported has no series.
 
-use cluster::site_overview::{Installation, SiteHealth, SiteOverview, SiteStatus};
+use cluster_store::site_overview::{Installation, SiteHealth, SiteOverview, SiteStatus};
 use prometheus::GaugeVec;
 
 use crate::factory::MetricFactory;

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;
 
-use cluster::view::{ClusterStats, MemberState, TermView};
-use cluster::{ClusterView, DegradedReason, LeaseView, LimitView, MemberView, NodeKey};
+use cluster_core::origin::NodeKey;
+use cluster_core::view::{
+    ClusterStats, ClusterView, DegradedReason, LeaseView, LimitView, MemberState, MemberView,
+    TermView,
+};
 use gateway_protocol::Endpoint;
 use policy::{CounterTable, LimitMode, NanoUsd, ScopeKind, Timestamp, Unit, Usage};
 
@@ -162,7 +165,7 @@ fn view(peer: &str) -> ClusterView {
             parts: vec!["teams".to_owned()],
         }],
         terms: vec![term],
-        stranded: [cluster::StrandedLease {
+        stranded: [cluster_core::view::StrandedLease {
             node: "n3".to_owned(),
             counter: limit.counter.clone(),
             amount: 1,
@@ -222,26 +225,26 @@ fn exercise_content_and_sites(metrics: &Metrics) {
         .guardrail_checked("pii", "request", "masked");
     metrics.content().cache_request("hit");
     metrics.content().content_logged(true, 1);
-    let site = cluster::hub::SiteStatus {
+    let site = cluster_store::site_overview::SiteStatus {
         name: "plant".to_owned(),
         last_contact: policy::Timestamp(1),
         is_connected: true,
         allowance_left: 1,
         version: String::new(),
     };
-    let installation = cluster::site_overview::Installation {
+    let installation = cluster_store::site_overview::Installation {
         id: 1,
         status: site.clone(),
         is_expired: false,
         is_short_of_allowance: true,
         spend_per_hour: 1,
-        token: cluster::site_overview::TokenState::Current,
+        token: cluster_store::site_overview::TokenState::Current,
         health: Some(Default::default()),
         leases: Some(Default::default()),
     };
     metrics
         .sites()
-        .observe(&[cluster::site_overview::SiteOverview {
+        .observe(&[cluster_store::site_overview::SiteOverview {
             installations: vec![installation],
             ..Default::default()
         }]);

@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use cluster::{Change, StoreError};
+use cluster_core::entity::Change;
+use cluster_store::StoreError;
 use policy::Timestamp;
 use serde::Serialize;
 

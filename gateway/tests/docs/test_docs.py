@@ -271,7 +271,7 @@ def parse(block: Block, folder: Path) -> None:
             )
         case "sql":
             # The manual repeats statements of migrations, to run them ahead of an upgrade.
-            files = (ROOT / "cluster/src/store/migrations/postgres").iterdir()
+            files = (ROOT / "cluster/store/src/migrations/postgres").iterdir()
             migrations = "".join(file.read_text() for file in files)
             for statement in block.text.split(";"):
                 assert (

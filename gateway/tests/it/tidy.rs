@@ -288,8 +288,8 @@ fn wall_clock_is_read_in_one_place() {
 fn sql_stays_in_the_store() {
     let needles = ["rusqlite", "SELECT ", "INSERT INTO"];
     none(
-        "SQL lives in cluster/src/store only",
-        uses(&needles, &[("cluster/src/store", "the store")]),
+        "SQL lives in cluster/store only",
+        uses(&needles, &[("cluster/store/src/", "the store")]),
     );
 }
 
@@ -426,10 +426,11 @@ fn dependencies(krate: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn crates_keep_to_their_purpose() {
-    let forbidden: [(&str, &[&str]); 7] = [
+    let forbidden: [(&str, &[&str]); 8] = [
         ("policy", NOT_IN_POLICY),
         ("gateway/embeddings", &["tokio", "pingora", "hyper"]),
         ("cluster/core", &["tokio", "pingora", "gateway"]),
+        ("cluster/store", &["pingora", "gateway", "cluster-net"]),
         ("cluster", &["pingora", "gateway"]),
         ("gateway/net", &["cluster"]),
         (

@@ -9,15 +9,15 @@ use cluster_core::entity::Entity;
 use cluster_core::reachability::MemberState;
 use cluster_core::view::{AppliedOn, ClusterView};
 use cluster_net::transport::keys::KeyError;
+use cluster_store::Store;
+use cluster_store::audit::AuditKey;
+use cluster_store::testing::{change, origin};
 use policy::{Cell, CounterId, ManualClock, Timestamp};
 
 use super::*;
-use crate::audit::AuditKey;
-use crate::driver::ClusterHandle;
-use crate::driver::StoreWorkerConfig;
+use crate::driver::{ClusterHandle, StoreWorkerConfig};
 use crate::status::NodeStatus;
-use crate::store::Store;
-use crate::testing::{FlakyStore, change, cluster_config, origin};
+use crate::testing::{FlakyStore, cluster_config};
 
 /// Timeout of all waits, far longer than any of them takes.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -414,7 +414,7 @@ fn a_revocation_for_which_orders_have_no_room_is_not_lost() {
         handle.applied(revision);
     }
     for hash in ["aa", "bb"] {
-        handle.revoke(hash, &crate::testing::change(hash));
+        handle.revoke(hash, &cluster_store::testing::change(hash));
         handle.revocation_applied(hash);
     }
     let (stop, thread) = run(mesh);

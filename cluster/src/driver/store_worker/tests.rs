@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering;
 
 use cluster_core::entity::Expect;
 use cluster_core::message::Outcome;
+use cluster_store::audit::AuditKey;
+use cluster_store::testing::{EXPIRY, change, charge, entity_write, origin, record};
+use cluster_store::{ClusterStore, SEAL_TASK};
 use policy::ManualClock;
 use tokio::sync::mpsc::{Receiver as Replies, channel};
 
 use super::*;
-use crate::audit::AuditKey;
-use crate::store::{ClusterStore, SEAL_TASK};
-use crate::testing::{EXPIRY, FlakyStore, change, charge, entity_write, origin, record};
+use crate::testing::FlakyStore;
 
 const ME: Origin = origin(7, 100);
 
@@ -142,7 +143,7 @@ fn periods_are_sealed_some_minutes_after_their_end() {
     usage.charges = vec![charge("virtual_key/k/usd/1d/calendar", 1, 5)];
     usage.charges[0].expires_at = Timestamp(1_000_000);
     let inner = &bench.store.inner;
-    crate::store::Store::record_usage(&**inner, ME, &[usage]).unwrap();
+    cluster_store::Store::record_usage(&**inner, ME, &[usage]).unwrap();
     let (store_worker, mut answers) = bench.start(None);
     store_worker.send(acquire_lease(SEAL_TASK)).unwrap();
     let taken = answers.blocking_recv().unwrap();

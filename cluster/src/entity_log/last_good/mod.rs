@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use cluster_core::entity::{Change, Entity, REVOCATION_KIND};
+use cluster_store::{replace_file, sync_dir};
 
 pub(super) use self::line::LastGoodLine;
-use crate::data_dir::{replace_file, sync_dir};
 
 const FILE: &str = "entities.log";
 const ASIDE: &str = "entities.log.new";

@@ -1,9 +1,9 @@
 //! The file after crashes, damage and growth.
 
+use cluster_store::testing::change;
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::change;
 
 fn entity(name: &str, revision: u64, body: Option<&str>) -> Entity {
     Entity {

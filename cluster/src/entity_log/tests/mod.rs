@@ -1,14 +1,16 @@
 //! Writes, polls and revocations over a store with outages.
 
 mod peers;
+mod restored_postgres;
 
 use std::sync::atomic::Ordering;
 
 use cluster_core::entity::{Expect, REVOCATION_KIND};
+use cluster_store::testing::{change, entity_write};
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::{FlakyStore, change, entity_write};
+use crate::testing::FlakyStore;
 
 /// A store and the folders of two nodes.
 struct Bench {
@@ -37,7 +39,7 @@ impl Bench {
 
     /// Returns the names in the audit log, after its verification.
     fn audit(&self) -> Vec<String> {
-        crate::store::verify_store(&self.store, &[]).unwrap();
+        cluster_store::verify_store(&self.store, &[]).unwrap();
         let rows = self.store.audit_rows(0, 1_000).unwrap();
         rows.into_iter().map(|row| row.change.name).collect()
     }

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
+use cluster_store::testing::amount;
 use policy::Cell;
 use proptest::prelude::*;
 
 use super::super::writer::BatchWriter;
 use super::*;
 use crate::node::Predecessor;
-use crate::testing::amount;
 
 #[derive(Clone, Debug)]
 enum Step {

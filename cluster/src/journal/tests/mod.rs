@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use cluster_store::testing::{assert_exactly, record};
 use policy::Timestamp;
 use tempfile::TempDir;
 
 use super::*;
 use crate::data_dir::LockMode;
 use crate::error::FlushError;
-use crate::testing::{FlakyStore, assert_exactly, record, until};
+use crate::testing::{FlakyStore, until};
 
 mod crash;
 mod handover;

@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use cluster_core::ClusterEvent;
+use cluster_store::UsageRecord;
+use cluster_store::testing::charge;
 use policy::{CounterId, CounterTable};
 
 use super::*;
 use crate::driver::RecvError;
 use crate::node::startup::LocalCells;
-use crate::record::UsageRecord;
+use crate::testing::cluster_config;
 use crate::testing::postgres::{self, Postgres};
-use crate::testing::{charge, cluster_config};
 
 /// An address below the ephemeral port range, so that no other test uses it while a node is
 /// stopped.
@@ -198,7 +199,7 @@ fn a_member_without_its_copy_starts_while_postgres_is_full_and_writes_an_exact_o
     node.stop();
 
     let copy = crate::counter_log::CounterLog::new(&data).load().unwrap();
-    let cells = crate::store::sums(&copy.by_origin(Timestamp(0)));
+    let cells = cluster_store::sums(&copy.by_origin(Timestamp(0)));
     assert_eq!((amount(&cells, "requests"), amount(&cells, "usd")), (2, 3));
 }
 
@@ -455,7 +456,10 @@ fn a_store_whose_clock_is_far_ahead_keeps_its_records() {
             .block_on(pass)
             .unwrap();
         let lag = node.status().snapshot().retention_lag_seconds;
-        assert_eq!(lag[crate::RetainedData::Usage as usize] > 0, is_ahead);
+        assert_eq!(
+            lag[cluster_store::RetainedData::Usage as usize] > 0,
+            is_ahead
+        );
         assert_eq!(node.store.usage_count().unwrap(), left);
         node.stop();
     }

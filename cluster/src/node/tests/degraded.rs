@@ -1,7 +1,8 @@
 //! A node with Postgres and during its outages.
 
+use cluster_store::StoreError;
+
 use super::*;
-use crate::error::StoreError;
 use crate::testing::postgres::Postgres;
 
 /// A server with outages, and the folder of a node.
@@ -173,7 +174,7 @@ fn what_another_node_did_meanwhile_is_learnt() {
 
     let other = tempfile::tempdir().unwrap();
     let postgres = PostgresConfig::from_url(&bench.server.url(&bench.database)).unwrap();
-    let store = crate::store::PostgresStore::open(&postgres).unwrap();
+    let store = cluster_store::PostgresStore::open(&postgres).unwrap();
     store.record_usage(origin(1, 77), &[record(100)]).unwrap();
     let write = entity_write("theirs", Expect::Absent, Some("{}"));
     let theirs = store.write_entities(&[write], &change("theirs"), &AuditKey::keyless());

@@ -7,14 +7,15 @@ use std::path::Path;
 use std::thread;
 
 use cluster_core::entity::{EntityWrite, Expect};
+use cluster_store::audit::VerifyError;
+use cluster_store::testing::{
+    EXPIRY, amount, assert_exactly, change, entity_write, origin, record,
+};
 use policy::{ManualClock, Timestamp};
 
 use super::*;
-use crate::audit::VerifyError;
 use crate::entity_log::{LastGoodFile, Persisted};
-use crate::testing::{
-    EXPIRY, FlakyStore, amount, assert_exactly, change, entity_write, origin, record, until,
-};
+use crate::testing::{FlakyStore, until};
 
 /// Makes Postgres refuse usage records, and nothing else.
 const FILL_DISK: &str = "
@@ -103,7 +104,7 @@ fn after_a_clock_was_set_back_only_long_windows_of_the_future_count() {
     let budget = "virtual_key/a/usd/1d/calendar";
     let charges = ["virtual_key/a/requests/1m/sliding", budget].map(|counter| {
         let id: policy::CounterId = counter.parse().unwrap();
-        let mut charge = crate::testing::charge(counter, id.epoch(AHEAD), 1);
+        let mut charge = cluster_store::testing::charge(counter, id.epoch(AHEAD), 1);
         charge.expires_at = id.expires_at(id.epoch(AHEAD)).unwrap();
         charge
     });

@@ -3,7 +3,8 @@
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use cluster::{ForgottenLeases, StoreError};
+use cluster::ForgottenLeases;
+use cluster_store::StoreError;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

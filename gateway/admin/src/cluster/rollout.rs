@@ -8,7 +8,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use cluster::hub::Hub;
-use cluster::site_overview::{Installation, SiteOverview};
+use cluster_store::site_overview::{Installation, SiteOverview};
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

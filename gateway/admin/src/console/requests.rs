@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
-use cluster::{EndReason, UsageRecord};
+use cluster_store::{EndReason, UsageRecord};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::content_log::LoggedContent;
 use http::StatusCode;
@@ -221,7 +221,7 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
     let text = |text: &Option<String>| text.as_deref().unwrap_or_default().render();
     let linked = |kind, name: &Option<String>| link(api, kind, name.as_deref().unwrap_or_default());
     let limit = html! { @if let Some(it) = &details.limit { (limits::owner(api, &it.id)) ": " (limits::name(&it.id)) } };
-    let is_estimate = record.basis == cluster::Basis::PartialEstimate;
+    let is_estimate = record.basis == cluster_store::Basis::PartialEstimate;
     facts([
         (
             "Outcome",

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use cluster::site_overview::SiteHealth;
+use cluster_store::site_overview::SiteHealth;
 use gateway_protocol::percent_encoded;
 use maud::{Markup, html};
 

@@ -115,7 +115,7 @@ pub trait EntityBackend: Send + Sync {
     /// Makes each edge site erase an end user at its next contact.
     fn erase_at_sites(
         &self,
-        user: cluster::ErasedUser<'_>,
+        user: cluster_store::ErasedUser<'_>,
         actor: &Actor,
     ) -> Result<(), EntityWriteError>;
     /// Records an access to the content log in the audit log.
@@ -142,7 +142,7 @@ impl EntityBackend for EntityService {
 
     fn erase_at_sites(
         &self,
-        user: cluster::ErasedUser<'_>,
+        user: cluster_store::ErasedUser<'_>,
         actor: &Actor,
     ) -> Result<(), EntityWriteError> {
         EntityService::erase_at_sites(self, user, actor)

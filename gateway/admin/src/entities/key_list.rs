@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
-use cluster::{KeyMeasure, KeyUsageQuery};
+use cluster_store::{KeyMeasure, KeyUsageQuery};
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use policy::Timestamp;
 use schemars::JsonSchema;

@@ -5,7 +5,7 @@ use axum::body::Bytes;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use cluster::site_overview::TokenState;
+use cluster_store::site_overview::TokenState;
 use gateway_config::entities::SiteRotation;
 use gateway_config::file::DurationText;
 use http::{HeaderMap, StatusCode};

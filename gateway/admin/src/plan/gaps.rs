@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use cluster::{EndReason, RequestFilter, UsageRecord};
+use cluster_store::{EndReason, RequestFilter, UsageRecord};
 use gateway_proxy::simulation::{Simulation, Uncertainty};
 use policy::{LimitCheck, Snapshot, Timestamp};
 

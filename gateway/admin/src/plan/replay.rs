@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster::UsageRecord;
+use cluster_store::UsageRecord;
 use gateway_config::difference::ConfigChange;
 use gateway_config::preview::PolicySandbox;
 use gateway_net::clock;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use cluster::{CounterFilter, CounterUsage};
+use cluster_store::{CounterFilter, CounterUsage};
 use policy::{CounterId, Limit, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::limits::{find, key_of};

@@ -18,10 +18,8 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use cluster::view::MemberState;
-use cluster::{
-    ClusterView, CounterFilter, CounterPeriod, CounterUsage, DegradedReason, NodeKey,
-    ReconciliationQuery, StoredUsage,
-};
+use cluster::{ClusterView, DegradedReason, NodeKey};
+use cluster_store::{CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage};
 use gateway_proxy::limit_status::amount;
 use policy::{CounterId, Timestamp, WindowKind};
 pub use response::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};

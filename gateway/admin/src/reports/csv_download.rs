@@ -8,7 +8,7 @@ use std::io;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use cluster::{SummaryOrder, SummaryQuery};
+use cluster_store::{SummaryOrder, SummaryQuery};
 use futures_util::stream;
 use http::header;
 use policy::TimeZone;

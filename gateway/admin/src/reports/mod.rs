@@ -6,8 +6,9 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use cluster::MemberView;
 use cluster::view::MemberState;
-use cluster::{MemberView, SummaryQuery, UsageSummary};
+use cluster_store::{SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
 use crate::conditions::shares_conditions;

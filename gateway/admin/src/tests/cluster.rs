@@ -90,7 +90,7 @@ impl Fleet {
 }
 
 impl ClusterBackend for Fleet {
-    fn forget(&self, _: &str) -> Result<cluster::ForgottenLeases, cluster::StoreError> {
+    fn forget(&self, _: &str) -> Result<cluster::ForgottenLeases, cluster_store::StoreError> {
         Ok(cluster::ForgottenLeases::default())
     }
 

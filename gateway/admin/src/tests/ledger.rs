@@ -126,7 +126,7 @@ impl EntityBackend for Ledger {
 
     fn erase_at_sites(
         &self,
-        _: cluster::ErasedUser<'_>,
+        _: cluster_store::ErasedUser<'_>,
         _: &Actor,
     ) -> Result<(), EntityWriteError> {
         Ok(())

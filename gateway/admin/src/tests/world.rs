@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use cluster::{
+use cluster_store::{
     DailyTokens, DailyUsage, ReconciliationQuery, StoredUsage, SummaryQuery, UsageSummary,
 };
 use gateway_config::entities::EntityIndex;
@@ -78,7 +78,7 @@ struct Records;
 impl UsageReader for Records {
     fn key_usage(
         &self,
-        _: cluster::KeyUsageQuery<'_>,
+        _: cluster_store::KeyUsageQuery<'_>,
     ) -> Result<std::collections::HashMap<String, u64>, UsageUnavailable> {
         Ok([].into())
     }
@@ -97,38 +97,41 @@ impl UsageReader for Records {
         &self,
         _: &std::ops::Range<Timestamp>,
         _: Option<&str>,
-    ) -> Result<Vec<cluster::UsageRecord>, UsageUnavailable> {
+    ) -> Result<Vec<cluster_store::UsageRecord>, UsageUnavailable> {
         Ok(Vec::new())
     }
 
     fn traffic(
         &self,
         _: &std::ops::Range<Timestamp>,
-    ) -> Result<cluster::Traffic, UsageUnavailable> {
-        Ok(cluster::Traffic::default())
+    ) -> Result<cluster_store::Traffic, UsageUnavailable> {
+        Ok(cluster_store::Traffic::default())
     }
 
     fn latencies(
         &self,
         _: &std::ops::Range<Timestamp>,
-    ) -> Result<Vec<cluster::LatencySample>, UsageUnavailable> {
+    ) -> Result<Vec<cluster_store::LatencySample>, UsageUnavailable> {
         Ok(Vec::new())
     }
 
     fn refusals(
         &self,
-        _: &cluster::SummaryQuery,
-    ) -> Result<Option<cluster::RefusalSummary>, UsageUnavailable> {
+        _: &cluster_store::SummaryQuery,
+    ) -> Result<Option<cluster_store::RefusalSummary>, UsageUnavailable> {
         Ok(None)
     }
 
-    fn budget_refusals(&self, _: Timestamp) -> Result<Vec<cluster::UsageRecord>, UsageUnavailable> {
+    fn budget_refusals(
+        &self,
+        _: Timestamp,
+    ) -> Result<Vec<cluster_store::UsageRecord>, UsageUnavailable> {
         Ok(Vec::new())
     }
 
     fn recent(
         &self,
-        query: &cluster::RequestFilter,
+        query: &cluster_store::RequestFilter,
         limit: u32,
     ) -> Result<UsagePage, UsageUnavailable> {
         let records = [("r3", "a"), ("r2", "b"), ("r1", "a")].into_iter();
@@ -162,8 +165,8 @@ impl UsageReader for Records {
         Ok(UsageSummary::default())
     }
 
-    fn coverage(&self, _: &SummaryQuery) -> Result<cluster::UsageCoverage, UsageUnavailable> {
-        Ok(cluster::UsageCoverage::default())
+    fn coverage(&self, _: &SummaryQuery) -> Result<cluster_store::UsageCoverage, UsageUnavailable> {
+        Ok(cluster_store::UsageCoverage::default())
     }
 
     fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable> {

@@ -1,6 +1,6 @@
 //! States which usage a report includes, and what it lacks.
 
-use cluster::UsageCoverage;
+use cluster_store::UsageCoverage;
 use policy::{TimeZone, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ mod refusals;
 
 use std::collections::BTreeMap;
 
-use cluster::{SummaryQuery, UsageSummary, UsageTotals};
+use cluster_store::{SummaryQuery, UsageSummary, UsageTotals};
 use policy::{NanoUsd, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

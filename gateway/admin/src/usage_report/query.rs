@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cluster::{SummaryOrder, SummaryQuery, UsageGroup};
+use cluster_store::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::file::DurationText;
 use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;

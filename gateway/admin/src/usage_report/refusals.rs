@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use cluster::{RefusalRow, RefusalSummary, SummaryQuery};
+use cluster_store::{RefusalRow, RefusalSummary, SummaryQuery};
 use policy::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Traffic, TrafficResult, TrafficRow};
+use cluster_store::{Traffic, TrafficResult, TrafficRow};
 
 use super::reach::{ChangeReach, Effect};
 

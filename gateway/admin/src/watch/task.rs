@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster::Traffic;
+use cluster_store::Traffic;
 use gateway_config::EntityService;
 use gateway_config::entities::apply::{ApplyError, NodeAuthority, Proposal};
 use gateway_config::entities::{Actor, EntityWriteError};

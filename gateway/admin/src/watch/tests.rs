@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cluster::{Traffic, TrafficResult, TrafficRow};
+use cluster_store::{Traffic, TrafficResult, TrafficRow};
 use policy::Timestamp;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::{Change, Entity, StoreError};
+use cluster::{Change, Entity};
+use cluster_store::StoreError;
 use gateway_telemetry::tags::Tags;
 use policy::{CounterId, KeyHash, VirtualKey};
 use tokio::sync::Notify;

@@ -2,8 +2,9 @@
 
 use std::fmt::Debug;
 
-use cluster::audit::AuditKey;
-use cluster::{Change, Entity, EntityLog, EntityWrite, Persisted, StoreError, WriteError};
+use cluster::{Change, Entity, EntityLog, EntityWrite, Persisted};
+use cluster_store::audit::AuditKey;
+use cluster_store::{StoreError, WriteError};
 
 use crate::encryption::{DerivedKey, KeyRing};
 

@@ -145,7 +145,7 @@ pub struct StartupConfig {
     /// The database.
     pub store: StoreSettings,
     /// How long the store keeps usage records and audit rows.
-    pub retention: ::cluster::Retention,
+    pub retention: cluster_store::Retention,
     /// Threads of the data plane; `None`: one per core.
     pub threads: Option<usize>,
     /// Maximum time to receive all headers of a request.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ::cluster::{Archive, PostgresConfig, Retention};
+use cluster_store::{Archive, PostgresConfig, Retention};
 
 use super::Checks;
 use super::server::LEAST_KEY;

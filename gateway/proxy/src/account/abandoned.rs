@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use cluster::{Basis, EndReason, UsageRecord};
+use cluster_store::{Basis, EndReason, UsageRecord};
 use http::StatusCode;
 use policy::{NanoUsd, Reservation, Usage};
 

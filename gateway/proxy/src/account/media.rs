@@ -1,6 +1,6 @@
 //! Usage of requests for images, audio and rankings.
 
-use cluster::{Basis, EndReason};
+use cluster_store::{Basis, EndReason};
 use gateway_protocol::meter::Meter;
 use policy::{BillingUnit, Usage};
 

@@ -7,7 +7,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster::{Basis, EndReason, UsageDetails};
+use cluster_store::{Basis, EndReason, UsageDetails};
 use policy::{ActualUsage, Candidate, Model, ModelId, NanoUsd, Reservation, Tokens, Usage};
 
 use crate::context::CallContext;

@@ -1,6 +1,6 @@
 //! What a request cost: each model call at the price of its own model.
 
-use cluster::{Basis, UsageDetails};
+use cluster_store::{Basis, UsageDetails};
 use gateway_config::prices::is_same_model;
 use gateway_protocol::meter::{Meter, ServedBy};
 use gateway_protocol::request::DEFAULT_IMAGE_MODEL;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_protocol::meter::Meter;
 use policy::{Reservation, Usage};
 

@@ -78,7 +78,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         data_dir,
         store,
         take_over: false,
-        audit: cluster::audit::AuditKey::keyless(),
+        audit: cluster_store::audit::AuditKey::keyless(),
         cluster: None,
         counters: Arc::new(CounterTable::new()),
     };

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use cluster::{AttemptDetails, UsageDetails};
+use cluster_store::{AttemptDetails, UsageDetails};
 use gateway_net::clock;
 use gateway_protocol::header_text;
 use gateway_telemetry::otlp::Attempt;

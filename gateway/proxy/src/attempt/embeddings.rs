@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::pin::pin;
 
 use bytes::Bytes;
-use cluster::Basis;
+use cluster_store::Basis;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gateway_embeddings::{Part, PartReader, PartResponse};

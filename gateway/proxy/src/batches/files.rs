@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{OBJECT_TEXT_BYTES, StoredObject};
+use cluster_store::{OBJECT_TEXT_BYTES, StoredObject};
 use http_body_util::{BodyExt, Limited};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};

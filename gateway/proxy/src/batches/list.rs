@@ -4,7 +4,7 @@
 //! still ran when the store last heard of them are asked for.
 
 use bytes::Bytes;
-use cluster::{ObjectQuery, StoredObject};
+use cluster_store::{ObjectQuery, StoredObject};
 use futures_util::future::join_all;
 use http::Method;
 use pingora_core::protocols::http::ServerSession;

@@ -15,7 +15,7 @@ mod plan;
 mod read;
 mod upload;
 
-use cluster::EndReason;
+use cluster_store::EndReason;
 pub(crate) use exchange::read_whole;
 pub(crate) use files::described_file;
 use gateway_protocol::ClientProtocol;

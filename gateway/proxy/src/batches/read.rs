@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{OBJECT_TEXT_BYTES, StoredObject};
+use cluster_store::{OBJECT_TEXT_BYTES, StoredObject};
 use gateway_protocol::{BatchState, anthropic, json_view, openai};
 use http::Response;
 use pingora_core::protocols::http::ServerSession;

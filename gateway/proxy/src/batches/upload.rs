@@ -1,7 +1,7 @@
 //! `POST /v1/files`: uploads a file, and checks it if it has the requests of a batch.
 
 use bytes::Bytes;
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_protocol::request::batch::{BatchRequests, Upload};
 use gateway_protocol::request::{Separator, StoredState};
 use pingora_core::protocols::http::ServerSession;

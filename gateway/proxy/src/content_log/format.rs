@@ -4,7 +4,7 @@
 //! so is each list of 16 such hashes. A request adds only its new messages and the last list of each
 //! level. The hash includes the day, so that blobs can expire without counting references.
 
-use cluster::{ContentStore, StoreError};
+use cluster_store::{ContentStore, StoreError};
 use gateway_config::encryption::{KeyRing, OpenError, SealError, SecretContext};
 use gateway_content::transcript::Message;
 use schemars::JsonSchema;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use cluster::{ContentStore, UsageLog, UsageRecord};
+use cluster_store::{ContentStore, UsageLog, UsageRecord};
 pub use format::{ContentError, LoggedContent, read};
 use gateway_config::content::ContentConfig;
 use gateway_protocol::Endpoint;

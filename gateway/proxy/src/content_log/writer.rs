@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster::{ContentBlob, ContentStore};
+use cluster_store::{ContentBlob, ContentStore};
 use gateway_config::encryption::SealError;
 use gateway_content::fingerprint::Fingerprint;
 use gateway_content::transcript::{self, Message, RawMessage, Section};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_content::body::Format;
 use gateway_protocol::{Endpoint, JsonObject, event_stream};
 use http::{HeaderMap, HeaderValue, header};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster::{Basis, EndReason, UsageDetails};
+use cluster_store::{Basis, EndReason, UsageDetails};
 use gateway_config::live::LiveConfig;
 use gateway_config::prices::is_same_model;
 use gateway_protocol::meter::{Meter, ServedBy};

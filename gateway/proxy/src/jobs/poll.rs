@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::{Basis, EndReason, StoredObject};
+use cluster_store::{Basis, EndReason, StoredObject};
 use gateway_protocol::meter::{Meter, ServedBy};
 use gateway_protocol::{Endpoint, PriceTerms};
 use policy::{NanoUsd, Tokens, Usage};

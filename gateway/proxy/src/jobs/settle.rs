@@ -1,6 +1,6 @@
 //! Settles a job: books its usage in the place of its reservation and writes the record.
 
-use cluster::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
+use cluster_store::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
 use policy::{ActualUsage, NanoUsd, Usage};
 
 use crate::pending_jobs::Job;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::StoredObjects;
+use cluster_store::StoredObjects;
 use gateway_protocol::PriceTerms;
 use policy::{Demand, NanoUsd, Reservation};
 use tokio::sync::Semaphore;

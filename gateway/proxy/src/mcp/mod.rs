@@ -21,7 +21,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_protocol::{json_view, to_unicode};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body::Body;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Basis, EndReason};
+use cluster_store::{Basis, EndReason};
 use gateway_content::checker::Direction;
 use gateway_mcp::{McpError, ToolRedaction};
 use gateway_telemetry::otlp;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
-use cluster::{StoreError, StoredObject, StoredObjects};
+use cluster_store::{StoreError, StoredObject, StoredObjects};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 
 /// Parts with a lock of their own. It is held for one lookup or insertion.
 const SHARDS: usize = 64;

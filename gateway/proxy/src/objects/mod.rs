@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{EndReason, StoredObject};
+use cluster_store::{EndReason, StoredObject};
 use gateway_protocol::meter::Meter;
 use gateway_protocol::request::StoredState;
 use http::{HeaderMap, Method, Response};

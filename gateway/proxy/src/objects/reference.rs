@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_config::live::LiveConfig;
 use gateway_protocol::request::StoredState;
 use policy::Choice;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_content::body::Format;
 use gateway_content::checker::Direction;
 use gateway_protocol::meter::Meter;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_net::clock;
 use gateway_net::upstream::Upstream;
 use gateway_protocol::Endpoint;
@@ -31,6 +31,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::BillingUnit;
 use tokio::sync::watch;
 use tokio::time::Sleep;
+
 use translated::EventTranslator;
 pub(crate) use wait::cut_off;
 use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};

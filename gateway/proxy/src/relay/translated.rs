@@ -216,5 +216,5 @@ impl ResponseRelay<'_> {
 
 const INVALID: UpstreamLost = UpstreamLost {
     why: "the response is not valid",
-    end: cluster::EndReason::UpstreamError,
+    end: cluster_store::EndReason::UpstreamError,
 };

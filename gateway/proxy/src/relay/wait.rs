@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_net::clock;
 use gateway_net::upstream::Causes;
 use gateway_protocol::event_stream;

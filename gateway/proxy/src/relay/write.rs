@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::EndReason;
+use cluster_store::EndReason;
 use gateway_net::clock;
 use gateway_protocol::Endpoint;
 use pingora::http::ResponseHeader;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_protocol::Endpoint;
 use http::Method;
 use policy::Timestamp;

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use cluster::StoredObject;
+use cluster_store::StoredObject;
 use gateway_config::live::LiveConfig;
 use gateway_net::upstream::Upstream;
 use policy::{CredentialRef, Provider, ProviderId};

@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use cluster::audit::AuditKey;
 use cluster::{StoreConfig, open_store};
+use cluster_store::audit::AuditKey;
 use gateway_net::upstream::Secret;
 
 use super::*;

@@ -5,7 +5,7 @@
     reason = "a harness offers more than each test needs"
 )]
 
-#[path = "../../../../cluster/tests/postgres/mod.rs"]
+#[path = "../../../../cluster/store/tests/postgres/mod.rs"]
 mod server;
 
 pub use server::{Identity, PASSWORD, Postgres, USER, shared};

@@ -18,7 +18,8 @@ mod sessions;
 mod user_erasures;
 
 pub(super) use cache_purges::purge_name;
-use cluster::{Change, EntityWrite, Expect, WriteError};
+use cluster::{Change, EntityWrite, Expect};
+use cluster_store::WriteError;
 pub(crate) use file_keys::{FileKeys, UnsavedKeyEvents};
 pub use holders::Holdings;
 pub(super) use key_generations::KeyEvent;

@@ -1,7 +1,7 @@
 //! The latest erasures of end users. Edge sites repeat them, even if they connect days later.
 
-use cluster::ErasedUser;
 use cluster::site::UserErasure;
+use cluster_store::ErasedUser;
 
 use super::RecordWrite;
 use crate::entities::entity_index::EntityIndex;

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use cluster::audit::AuditKey;
 use cluster::{Change, ConfigurationMark, Entity, EntityLog, Node, NodeConfig, StoreConfig};
+use cluster_store::audit::AuditKey;
 use policy::{CounterTable, KeyHash, KeyRefusal, ManualClock};
 use tempfile::TempDir;
 

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use cluster::audit::AuditKey;
-use cluster::{
-    Change, Entity, EntityWrite, Expect, Persisted, REVOCATION_KIND, StoreError, WriteError,
-};
+use cluster::{Change, Entity, EntityWrite, Expect, Persisted, REVOCATION_KIND};
+use cluster_store::audit::AuditKey;
+use cluster_store::{StoreError, WriteError};
 use gateway_net::upstream::ClientPool;
 use policy::{CounterTable, ManualClock, Timestamp};
 use serde_json::Value;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use cluster::{Basis, EndReason};
+use cluster_store::{Basis, EndReason};
 use gateway_net::upstream::Upstream;
 use gateway_protocol::meter::Meter;
 use gateway_protocol::openai::realtime::{

@@ -1,0 +1,126 @@
+//! The table of the content log. Its rows are encrypted before they get here.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use policy::Timestamp;
+
+use super::statement::{SqlStore, Statement};
+use crate::{StoreError, UsageLog};
+
+/// The rows of one statement. Usage records wait for SQLite meanwhile.
+const ROWS: usize = 200;
+
+/// Reads and writes the content log. Calls block.
+#[derive(Clone, Debug)]
+pub struct ContentStore(pub(super) UsageLog);
+
+#[derive(Debug)]
+pub struct ContentBlob {
+    /// Has no space.
+    pub id: String,
+    pub key: String,
+    /// Empty for none.
+    pub user: String,
+    /// The retention counts from this time.
+    pub kept_from: Timestamp,
+    pub body: String,
+}
+
+impl ContentStore {
+    pub fn new(usage: UsageLog) -> Self {
+        Self(usage)
+    }
+
+    /// Returns those of the ids that are stored.
+    pub fn existing(&self, ids: &[&str]) -> Result<Vec<String>, StoreError> {
+        self.select("SELECT id", ids)
+    }
+
+    /// Returns the stored bodies by their ids.
+    pub fn bodies(&self, ids: &[&str]) -> Result<HashMap<String, String>, StoreError> {
+        let rows = self.select("SELECT id || ' ' || body", ids)?;
+        Ok(rows
+            .iter()
+            .filter_map(|row| row.split_once(' '))
+            .map(|(id, body)| (id.to_owned(), body.to_owned()))
+            .collect())
+    }
+
+    /// Adds blobs in their order, and skips those that exist.
+    pub fn insert(&self, blobs: &[ContentBlob]) -> Result<(), StoreError> {
+        for chunk in blobs.chunks(ROWS) {
+            // Two nodes that store the same messages must lock them in the same order.
+            let mut sorted = Vec::from_iter(chunk);
+            sorted.sort_unstable_by_key(|it| &it.id);
+            let mut insert = Statement::new(
+                "INSERT INTO content_blob (id, virtual_key, user_name, body, kept_from_ms) VALUES ",
+            );
+            for (index, blob) in sorted.into_iter().enumerate() {
+                insert.push(if index == 0 { "(" } else { ", (" });
+                for text in [&blob.id, &blob.key, &blob.user, &blob.body] {
+                    insert.push_text(text).push(", ");
+                }
+                insert.push_number(blob.kept_from.0).push(")");
+            }
+            self.0
+                .sql()?
+                .execute(insert.push(" ON CONFLICT DO NOTHING"))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the content of a virtual key.
+    pub fn erase_key(&self, key: &str) -> Result<(), StoreError> {
+        self.erase(|select| select.push("virtual_key = ").push_text(key))
+    }
+
+    pub(super) fn erase(
+        &self,
+        condition: impl Fn(&mut Statement) -> &mut Statement,
+    ) -> Result<(), StoreError> {
+        while delete_some(self.0.sql()?, &condition)? > 0 {}
+        Ok(())
+    }
+
+    fn select(&self, columns: &'static str, ids: &[&str]) -> Result<Vec<String>, StoreError> {
+        let mut rows = Vec::new();
+        for chunk in ids.chunks(ROWS) {
+            let mut select = Statement::new(columns);
+            rows.extend(
+                self.0.sql()?.texts(
+                    select
+                        .push(" FROM content_blob WHERE id IN ")
+                        .push_list(chunk.iter().copied()),
+                )?,
+            );
+        }
+        Ok(rows)
+    }
+}
+
+/// Deletes some expired rows, by the clock of the database, and returns their number.
+pub fn purge(store: &dyn SqlStore, kept: Duration) -> Result<u64, StoreError> {
+    let millis = kept.as_secs().saturating_mul(1_000);
+    delete_some(store, |it| {
+        it.push("kept_from_ms < ")
+            .push(store.dialect().now_ms)
+            .push(" - ")
+            .push_number(millis)
+    })
+}
+
+fn delete_some(
+    store: &dyn SqlStore,
+    condition: impl Fn(&mut Statement) -> &mut Statement,
+) -> Result<u64, StoreError> {
+    let mut select = Statement::new("SELECT id FROM content_blob WHERE ");
+    let ids = store.texts(condition(&mut select).push(" LIMIT 1000"))?;
+    if !ids.is_empty() {
+        store.execute(
+            Statement::new("DELETE FROM content_blob WHERE id IN ")
+                .push_list(ids.iter().map(String::as_str)),
+        )?;
+    }
+    Ok(ids.len() as u64)
+}

@@ -1,0 +1,194 @@
+//! Erases an end user. A pseudonym takes over the usage, so that all totals stay.
+
+use std::collections::BTreeSet;
+
+use policy::{CounterId, ScopeKind};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::content::ContentStore;
+use super::statement::Statement;
+use super::summary::SUMMARY_TABLES;
+use crate::StoreError;
+
+/// Confines an erasure, because applications may use one name for different people.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErasureScope {
+    Team(String),
+    Customer(String),
+}
+
+/// The end user to erase.
+#[derive(Clone, Copy, Debug)]
+pub struct ErasedUser<'a> {
+    pub name: &'a str,
+    /// `None` covers all requests with that name.
+    pub scope: Option<&'a ErasureScope>,
+}
+
+impl ErasedUser<'_> {
+    /// Adds the condition for the user's rows.
+    fn filter(self, statement: &mut Statement) -> &mut Statement {
+        statement.push(" WHERE user_name = ").push_text(self.name);
+        match self.scope {
+            Some(ErasureScope::Team(team)) => statement.push(" AND team = ").push_text(team),
+            Some(ErasureScope::Customer(customer)) => {
+                statement.push(" AND customer = ").push_text(customer)
+            }
+            None => statement,
+        }
+    }
+}
+
+/// Returns a random name that takes the place of an erased one.
+#[must_use]
+pub fn new_pseudonym() -> String {
+    format!("erased-{:016x}", rand::random::<u64>())
+}
+
+impl ContentStore {
+    /// Returns the stored names of end users that pass a test.
+    pub fn users(&self, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, StoreError> {
+        let mut found = BTreeSet::new();
+        // Each has a retention of its own.
+        for table in [
+            "cache_summary",
+            "content_blob",
+            "refused_request",
+            "usage_record",
+            "usage_summary",
+        ] {
+            let mut after = Some(String::new());
+            while let Some(last) = after {
+                let mut select = Statement::new("SELECT DISTINCT user_name FROM ");
+                select
+                    .push(table)
+                    .push(" WHERE user_name > ")
+                    .push_text(&last);
+                let names = self
+                    .0
+                    .sql()?
+                    .texts(select.push(" ORDER BY 1 LIMIT 10000"))?;
+                after = names.last().cloned();
+                found.extend(names.into_iter().filter(|name| is_wanted(name)));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the number of usage records that were changed. It takes many short transactions; after
+    /// a failure, another call does the rest. The pseudonym must be new.
+    pub fn erase_user(&self, user: ErasedUser<'_>, pseudonym: &str) -> Result<u64, StoreError> {
+        let store = self.0.sql()?;
+        self.erase_content(user)?;
+        store.execute(user.filter(&mut Statement::new("DELETE FROM refused_request")))?;
+
+        let [old, new] =
+            [user.name, pseudonym].map(|name| CounterId::prefix(ScopeKind::User, name));
+        let in_json = |prefix: &str| {
+            Value::from(prefix)
+                .to_string()
+                .trim_end_matches('"')
+                .to_owned()
+        };
+        let mut select = Statement::new("SELECT request_id FROM usage_record");
+        user.filter(&mut select).push(" LIMIT 1000");
+        let mut records = 0;
+        while let ids @ [_, ..] = &store.texts(&select)?[..] {
+            let mut update = rename("usage_record", user.name, pseudonym);
+            for column in [
+                ", charges = replace(charges, ",
+                ", details = replace(details, ",
+            ] {
+                update
+                    .push(column)
+                    .push_text(&in_json(&old))
+                    .push(", ")
+                    .push_text(&in_json(&new))
+                    .push(")");
+            }
+            store.execute(
+                update
+                    .push(" WHERE request_id IN ")
+                    .push_list(ids.iter().map(String::as_str)),
+            )?;
+            records += ids.len() as u64;
+        }
+        for table in SUMMARY_TABLES {
+            let mut update = rename(table, user.name, pseudonym);
+            update.push(store.dialect().regroup);
+            store.execute(user.filter(&mut update))?;
+        }
+        // Everybody with this name shares its counters, and the others must keep their usage.
+        if user.scope.is_some()
+            && !self
+                .keys_of(ErasedUser {
+                    scope: None,
+                    ..user
+                })?
+                .is_empty()
+        {
+            return Ok(records);
+        }
+        for table in ["counter_cells", "usage_sealed", "usage_late"] {
+            let mut update = Statement::new("UPDATE ");
+            update
+                .push(table)
+                .push(" SET counter = replace(counter, ")
+                .push_text(&old)
+                .push(", ")
+                .push_text(&new);
+            store.execute(
+                update
+                    .push(") WHERE counter BETWEEN ")
+                    .push_text(&old)
+                    .push(" AND ")
+                    .push_text(&format!("{old}~")),
+            )?;
+        }
+        Ok(records)
+    }
+
+    /// Content has no team or customer, so the user's usage shows which keys are in the scope.
+    fn erase_content(&self, user: ErasedUser<'_>) -> Result<(), StoreError> {
+        if user.scope.is_none() {
+            return self.erase(|select| select.push("user_name = ").push_text(user.name));
+        }
+        self.keys_of(user)?.iter().try_for_each(|key| {
+            self.erase(|select| {
+                select.push("user_name = ").push_text(user.name);
+                select.push(" AND virtual_key = ").push_text(key)
+            })
+        })
+    }
+
+    fn keys_of(&self, user: ErasedUser<'_>) -> Result<Vec<String>, StoreError> {
+        let mut select = Statement::new("SELECT virtual_key FROM usage_record");
+        user.filter(&mut select);
+        for table in SUMMARY_TABLES {
+            user.filter(select.push(" UNION SELECT virtual_key FROM ").push(table));
+        }
+        self.0.sql()?.texts(&select)
+    }
+}
+
+/// Begins an update that replaces the name of the user, including in tags that have it as their value.
+fn rename(table: &'static str, user: &str, pseudonym: &str) -> Statement {
+    let mut update = Statement::new("UPDATE ");
+    update
+        .push(table)
+        .push(" SET user_name = ")
+        .push_text(pseudonym);
+    // A name such as a comma could match the JSON between two strings.
+    if user.contains(char::is_alphanumeric) {
+        let [old, new] = [user, pseudonym].map(|name| format!(":{}", Value::from(name)));
+        update
+            .push(", tags = replace(tags, ")
+            .push_text(&old)
+            .push(", ")
+            .push_text(&new)
+            .push(")");
+    }
+    update
+}

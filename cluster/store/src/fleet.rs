@@ -1,0 +1,214 @@
+//! The shared state of a cluster in the store: cells by origin, heartbeats, leader leases, results
+//! of leader tasks, sealed windows, and notifications of changes.
+//!
+//! Every call is idempotent, and late or reordered calls leave the same rows. A cell is a total
+//! that only grows. A lease has a term, which serves as a fencing token: it belongs to one process
+//! at a time, and the larger of two terms is valid. All times are those of the database, so no
+//! node's clock decides about a lease or ends a window early.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
+use cluster_core::message::{Outcome, WireCell};
+use cluster_core::origin::Origin;
+use cluster_core::view::ForgottenLeases;
+use policy::{Cell, CounterId, Timestamp, WindowKind};
+
+use crate::error::StoreError;
+
+/// The task whose lease is required to seal windows.
+pub const SEAL_TASK: &str = "seal";
+
+/// The scope of tasks that one node performs for the whole cluster.
+pub const CLUSTER_SCOPE: &str = "cluster";
+
+/// Time from the end of a window until it is sealed, in milliseconds. Later usage is recorded as
+/// late.
+pub const SEAL_AFTER_MS: u64 = 5 * 60 * 1_000;
+
+/// Retention of sealed windows after their end, in milliseconds: a year and a month.
+pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
+/// Time from the end of a window until it is removed, in milliseconds. Clocks differ by less than
+/// that.
+pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
+
+/// Retention of the heartbeat of a node that has stopped.
+const HEARTBEAT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The part of a store that clusters use. Calls block; none is made on a request's path.
+pub trait ClusterStore {
+    /// Reads the settled cells that have not expired at `now`, per origin. Each has the larger of
+    /// the total that its origin reported and the sum of its records.
+    fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError>;
+
+    /// Raises the reported totals of these cells to their `used`, if that is larger. Records are
+    /// not needed for it and do not count twice when they arrive.
+    fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError>;
+
+    /// Removes cells of windows that ended ten minutes ago, both by `now` and by the clock of the
+    /// database, except those that are still to be sealed. The cells belong to all nodes and would
+    /// be lost.
+    fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError>;
+
+    /// Renews the heartbeat of a node, unless a later boot has replaced this one. `tag`
+    /// authenticates it; a store for a single node need not keep it.
+    fn heartbeat(
+        &self,
+        origin: Origin,
+        name: &str,
+        region: &str,
+        tag: &[u8],
+    ) -> Result<(), StoreError>;
+
+    /// Stores claims to strict limits and decides requests for leases, in one transaction.
+    fn lease_limits(&self, _call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
+        Err(StoreError::failed(
+            "lease strict limits",
+            "this needs Postgres",
+        ))
+    }
+
+    /// Reads the leases of strict limits that count at `now` and whose holders cannot be polled.
+    fn read_ledger(
+        &self,
+        _since: Option<&LedgerCursor>,
+        _now: Timestamp,
+    ) -> Result<LedgerUpdate, StoreError> {
+        Ok(LedgerUpdate::default())
+    }
+
+    /// Releases the stranded leases of all processes of the node with this name.
+    fn forget_leases(&self, _node: &str, _now: Timestamp) -> Result<ForgottenLeases, StoreError> {
+        Ok(ForgottenLeases::default())
+    }
+
+    /// Reads the times of the database server. `None`: the store runs in this process.
+    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
+        Ok(None)
+    }
+
+    /// Returns how often the connection of [`ClusterStore::listen`] was lost and made again. The
+    /// database may be another one afterwards, although no call has failed.
+    fn reconnects(&self) -> u64 {
+        0
+    }
+
+    /// Reads the heartbeats of the last days, ordered by node.
+    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError>;
+
+    /// Acquires the lease of a task, or renews it, for `lease` from now. Returns `None` if another
+    /// node holds it. A renewed lease keeps its term; a new one has a larger term than ever before.
+    fn acquire_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        lease: Duration,
+    ) -> Result<Option<u64>, StoreError>;
+
+    /// Ends the lease of this term, if it is held.
+    fn release_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        term: u64,
+    ) -> Result<(), StoreError>;
+
+    /// Returns the latest term of a task; `None` if there was none.
+    fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError>;
+
+    /// Stores the result of a leader task. Returns false and changes nothing if a larger term is
+    /// known.
+    fn save_outcome(&self, outcome: &Outcome) -> Result<bool, StoreError>;
+
+    /// Reads the stored results, one per scope and task.
+    fn outcomes(&self) -> Result<Vec<Outcome>, StoreError>;
+
+    /// Seals the calendar windows that have ended, see [`WindowSealRequest`]. Other windows are not
+    /// affected.
+    fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError>;
+
+    /// Removes sealed windows that ended up to `sealing.before`, together with their late usage,
+    /// under the same lease. The oldest are removed first.
+    fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError>;
+
+    /// Calls `notifier` soon after another process has written entities, and whenever a
+    /// notification may have been missed. A store without notifications never calls it.
+    fn listen(&self, notifier: EntityChangeNotifier) {
+        let _ = notifier;
+    }
+}
+
+/// Two witnesses of the present time. Each can be wrong.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerTime {
+    pub clock: Timestamp,
+    /// When the newest usage record began, by the time of its node.
+    pub newest_record: Option<Timestamp>,
+}
+
+/// A request to seal or remove windows.
+#[derive(Clone, Copy, Debug)]
+pub struct WindowSealRequest {
+    /// The process that holds the lease of [`SEAL_TASK`] for the whole cluster.
+    pub me: Origin,
+    pub term: u64,
+    /// Windows that ended up to this time, and at least [`SEAL_AFTER_MS`] ago by the clock of the
+    /// database.
+    pub before: Timestamp,
+    /// Maximum number of windows of one call.
+    pub limit: u32,
+}
+
+/// The result of one [`WindowSealRequest`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WindowSealResult {
+    /// Number of windows sealed or removed.
+    pub windows: u64,
+    /// Number of earlier sealed windows that received late usage, or of removed late entries.
+    pub late: u64,
+    /// True if the lease is not held any more. Nothing was done.
+    pub stale: bool,
+    /// True if there may be more windows.
+    pub more: bool,
+}
+
+/// A callback for changes of entities. It must not block.
+#[derive(Clone)]
+pub struct EntityChangeNotifier(Arc<dyn Fn() + Send + Sync>);
+
+/// Returns true if the cells of a counter are sealed, which are those of calendar windows.
+pub(super) fn is_calendar_counter(counter: &str) -> bool {
+    let id = counter.parse::<CounterId>();
+    id.is_ok_and(|id| id.window == WindowKind::Calendar)
+}
+
+/// Returns the retention of heartbeats in milliseconds.
+pub(super) fn heartbeat_kept_ms() -> i64 {
+    i64::try_from(HEARTBEAT_KEPT.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Converts a duration to milliseconds, as databases take it.
+pub(super) fn millis(length: Duration) -> i64 {
+    i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl EntityChangeNotifier {
+    pub fn new(notify: impl Fn() + Send + Sync + 'static) -> Self {
+        Self(Arc::new(notify))
+    }
+
+    pub(super) fn notify(&self) {
+        (self.0)();
+    }
+}
+
+impl fmt::Debug for EntityChangeNotifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("EntityChangeNotifier")
+    }
+}

@@ -1,0 +1,490 @@
+//! The store of usage records, counter cells and entities, in SQLite or Postgres. All SQL is here.
+//!
+//! - [`Store::record_usage`] is atomic, and a record counts once however often it is passed in.
+//! - Settled cells are exactly the sum of the charges of the stored records.
+//! - Entities are written together with the audit row of their change, or not at all.
+//! - Every call may fail and can be repeated as it is. After an error the transaction may have been
+//!   committed; the caller need not know.
+//!
+//! [`Store`] has what every node needs, and [`ClusterStore`] what the nodes of a cluster share.
+//! `sqlite` and `postgres` implement both. Reports and searches build one [`Statement`] for either
+//! database, and other crates reach them through [`UsageLog`].
+//!
+//! The crate `cluster` has the threads that call the store: `tyr-store` writes usage, and the admin
+//! API writes entities.
+
+mod archive;
+pub mod audit;
+mod audit_log;
+pub mod content;
+mod coverage;
+pub mod damage;
+mod durable_file;
+mod erasure;
+mod error;
+pub mod expiry;
+mod fleet;
+mod key_usage;
+#[cfg(any(test, feature = "testing"))]
+mod memory;
+mod objects;
+mod origin_id;
+mod postgres;
+mod reconciliation;
+mod record;
+mod refusal_log;
+mod refusal_summary;
+mod refusals;
+mod retention;
+mod search;
+pub mod site;
+pub mod site_contact;
+pub mod site_overview;
+mod sqlite;
+mod statement;
+mod stored_objects;
+mod summary;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+pub mod traffic;
+mod usage_log;
+mod yielding;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::ops::Range;
+use std::time::Duration;
+
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
+use cluster_core::origin::{NodeKey, Origin};
+use policy::{Cell, Charge, Timestamp};
+
+pub use self::archive::Archive;
+use self::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
+pub use self::audit_log::verify_store;
+pub use self::content::{ContentBlob, ContentStore};
+pub use self::coverage::UsageCoverage;
+pub use self::durable_file::{replace_file, sync_dir};
+pub use self::erasure::{ErasedUser, ErasureScope, new_pseudonym};
+pub use self::error::{BackupError, StoreError, WriteError};
+pub use self::expiry::RetainedData;
+pub use self::fleet::{
+    CLUSTER_SCOPE, ClusterStore, EntityChangeNotifier, SEAL_AFTER_MS, SEAL_TASK, SEALED_KEPT_MS,
+    ServerTime, WindowSealRequest, WindowSealResult,
+};
+pub use self::key_usage::{KeyMeasure, KeyUsageQuery};
+#[cfg(any(test, feature = "testing"))]
+pub use self::memory::MemoryStore;
+pub use self::objects::ObjectQuery;
+use self::origin_id::UNKNOWN_NODE;
+pub use self::postgres::{
+    PasswordSource, PostgresConfig, PostgresStore, PostgresUrlError, TlsMode,
+};
+use self::reconciliation::first_request_id;
+pub use self::reconciliation::{
+    CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,
+};
+pub use self::record::{
+    AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, RefusingLimit, StoredObject,
+    UnknownWord, UsageDetails, UsageRecord, append_json,
+};
+pub use self::refusal_log::RefusalLog;
+pub use self::refusal_summary::{RefusalCount, RefusalRow, RefusalSummary, RefusedCaller};
+pub use self::retention::Retention;
+pub use self::search::{LatencySample, RequestFilter};
+pub use self::sqlite::{
+    RestoreSummary, SqliteRestore, SqliteSnapshot, SqliteStore, back_up_sqlite,
+};
+pub use self::statement::{SqlDialect, SqlStore, Statement};
+pub use self::stored_objects::StoredObjects;
+pub use self::summary::{
+    SummaryOrder, SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals,
+};
+pub use self::traffic::{Traffic, TrafficResult, TrafficRow};
+pub use self::usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
+pub use self::yielding::yielding;
+
+/// A position in the order in which a store accepted the records of one origin. Positions of
+/// different origins compare only with those of [`LoadedCells`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordPosition(pub i64);
+
+/// The origin of cells that are sums over all origins.
+pub const ALL_ORIGINS: Origin = Origin {
+    node: UNKNOWN_NODE,
+    boot: 0,
+};
+
+/// All settled cells at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadedCells {
+    /// Cells per origin, or sums of [`ALL_ORIGINS`].
+    pub by_origin: Vec<(Origin, Cell)>,
+    /// The cells include every record up to here and none after.
+    pub position: RecordPosition,
+}
+
+/// Maximum number of old records or rows removed in one transaction.
+pub(crate) const PURGE_BATCH: u32 = 1_000;
+
+/// The same for usage records. A batch rewrites an index page for each virtual key in it, so larger
+/// batches cost less per record.
+const USAGE_PURGE_BATCH: u32 = 10_000;
+
+/// How far the revision is raised at least above the one that a node has seen, if the store has a
+/// smaller one. The step is so large that every node notices it and no revision is used twice.
+pub const REVISION_GAP: u64 = 1 << 20;
+
+/// Options for reading settled cells.
+#[derive(Clone, Copy, Debug)]
+pub struct CellLoadOptions {
+    /// Cells that expire up to this time are omitted.
+    pub now: Timestamp,
+    /// Returns cells per origin. Otherwise the database sums them up, so that a start reads one row
+    /// per counter regardless of the number of earlier processes.
+    pub per_origin: bool,
+    /// The process whose later records are read from [`LoadedCells::position`] on. Other processes
+    /// may write at the same time, so the position is exact for this one only. Per origin, Postgres
+    /// leaves out the totals that this process has reported ahead of its records.
+    pub tailed_origin: Option<Origin>,
+}
+
+/// A position among all cells: counter, epoch and the number of the origin.
+pub type CellCursor = (String, i64, i64);
+
+/// The cells that one origin added between two positions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddedCells {
+    /// Sums of the charges, sorted by counter and epoch.
+    pub cells: Vec<Cell>,
+    /// Position of the next read.
+    pub position: RecordPosition,
+    /// True if there are no more records.
+    pub complete: bool,
+}
+
+/// The selection of one page of records.
+#[derive(Clone, Copy, Debug)]
+pub struct UsageQuery<'a> {
+    /// Maximum number of records of the page.
+    pub limit: u32,
+    /// Only records with a smaller request id: the `next` of the previous page.
+    pub older_than: Option<&'a str>,
+}
+
+/// One page of records.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct UsagePage {
+    /// Newest first. May be fewer than requested, or none, while `next` says that there may be
+    /// more.
+    pub records: Vec<UsageRecord>,
+    /// The request id before which the next page begins; `None` if there are no more.
+    pub next: Option<String>,
+}
+
+/// The database of a node. Calls block; none is made on a request's path. Several processes may use
+/// it at the same time, each with its own origin.
+pub trait Store: ClusterStore + Send + Sync + Debug {
+    /// Stores the records, adds the charges of new ones to the cells of `origin` and applies their
+    /// changes of stored objects, in one transaction. Returns the number of new records.
+    fn record_usage(&self, origin: Origin, batch: &[UsageRecord]) -> Result<u64, StoreError>;
+
+    /// Reads the settled cells that have not expired, as of one moment. Does not block writers.
+    fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError>;
+
+    /// Reads the cells per origin.
+    #[cfg(any(test, feature = "testing"))]
+    fn load_cells(&self, now: Timestamp) -> Result<LoadedCells, StoreError> {
+        self.load(CellLoadOptions {
+            now,
+            per_origin: true,
+            tailed_origin: None,
+        })
+    }
+
+    /// Merges cells of processes before `me`, because each start adds a row per counter. Looks at
+    /// some thousand cells after a position and returns the next position; `None` at the end. Does
+    /// nothing while a cluster uses the store, because its nodes count per origin.
+    fn merge_cells(&self, me: Origin, after: &CellCursor)
+    -> Result<Option<CellCursor>, StoreError>;
+
+    /// Returns the charges of the next `limit` records of `origin` after `after`. Records without a
+    /// node, written by earlier versions, are selected by their boot alone.
+    fn added_cells(
+        &self,
+        origin: Origin,
+        after: RecordPosition,
+        limit: u32,
+    ) -> Result<AddedCells, StoreError>;
+
+    /// Removes cells that have expired at `now`. Returns their number.
+    fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError>;
+
+    /// Reads one record by its request id.
+    fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError>;
+
+    /// Reads records, newest first. Successive pages contain every record that existed at the first
+    /// page exactly once.
+    fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError>;
+
+    /// Returns the database; `None` for a store in memory.
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        None
+    }
+
+    /// Returns the store of a cluster; `None` for any other.
+    fn postgres(&self) -> Option<&PostgresStore> {
+        None
+    }
+
+    /// Reads the usage records and totals of counters as of one moment. Does not block writers.
+    fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError>;
+
+    /// Adds up usage for a report, as of one moment. Does not block writers.
+    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError>;
+
+    /// Removes old sums, and adds some records that a version without reports has written. Returns
+    /// true if there are more of these.
+    fn maintain_summary(&self) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
+    /// Returns true if other nodes may use the same store.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    /// Reads the owner's object with this id, or else that of any other virtual key.
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError>;
+
+    /// Reads one page of the listed objects of a virtual key.
+    fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError>;
+
+    /// Makes the node watch the pending jobs that no other node watches, for the time of `lease`.
+    /// Returns them together with those that it watches already.
+    fn claim_jobs(
+        &self,
+        node: NodeKey,
+        lease: Duration,
+        limit: u32,
+    ) -> Result<Vec<StoredObject>, StoreError>;
+
+    /// Removes some of the objects that have expired. Returns their number.
+    fn expire_objects(&self) -> Result<u64, StoreError>;
+
+    /// Returns the number of records.
+    fn usage_count(&self) -> Result<u64, StoreError>;
+
+    /// Writes the entities in order, and the audit row of the change, in one transaction. All get
+    /// the same new revision. Without writes only the row is stored and the revision stays. Bodies
+    /// and the texts of the change are stored byte for byte.
+    fn write_entities(
+        &self,
+        writes: &[EntityWrite],
+        change: &Change,
+        key: &AuditKey,
+    ) -> Result<WrittenEntities, WriteError>;
+
+    /// Reads entities that changed after revision `after`, including tombstones, ordered by
+    /// revision, kind and name (as bytes). Returns about `limit`, and at least one if there is any.
+    /// A revision is never split, so the next call continues after the last one.
+    fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError>;
+
+    /// Returns the present revision, and true if it had to be raised to at least [`REVISION_GAP`]
+    /// above `seen`. The latter means that the store was restored to an earlier state.
+    fn ensure_revision(&self, seen: u64) -> Result<(u64, bool), StoreError> {
+        Ok((seen, false))
+    }
+
+    /// Reads the next `limit` rows of the audit log after a number, in order.
+    fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError>;
+
+    /// Reads the head of the audit log; `None` if the log is empty.
+    fn audit_head(&self) -> Result<Option<AuditHead>, StoreError>;
+
+    /// Removes some of the usage records that began in a range, the oldest first.
+    /// Returns their number: 0 if there are no more, or while another process removes some.
+    /// Counters and sums stay. The archive gets what is removed, before that.
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        let _ = (began, archive);
+        Ok(0)
+    }
+
+    /// Removes old rows of the audit log in the same way, except the last one. The log stays
+    /// verifiable from [`Store::audit_start`] on. Fails if a row was altered.
+    fn purge_audit(
+        &self,
+        kept: Duration,
+        key: &AuditKey,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        let _ = (kept, key, archive);
+        Ok(0)
+    }
+
+    /// Reads the last removed row of the audit log; `None` if none was removed.
+    fn audit_start(&self) -> Result<Option<AuditStart>, StoreError> {
+        Ok(None)
+    }
+
+    /// Returns an error if the store is unreachable.
+    fn check(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Closes the store; every later call fails. A SQLite store is then one file without a WAL,
+    /// unless another process uses it too.
+    fn close(&self) {}
+
+    /// Stores the audit row of a change that wrote no entities.
+    fn record_change(&self, change: &Change, key: &AuditKey) -> Result<AuditRow, StoreError> {
+        match self.write_entities(&[], change, key) {
+            Ok(written) => Ok(written.row),
+            Err(WriteError::Store(error)) => Err(error),
+            Err(WriteError::Stale { .. }) => unreachable!("nothing was expected of any entity"),
+        }
+    }
+}
+
+/// Number of rows copied from one store into another.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreCopySummary {
+    /// Virtual keys and all other entities created through the API, including deleted ones.
+    pub entities: u64,
+    /// Usage records.
+    pub usage_records: u64,
+    /// Counters of limits and budgets, one for each window.
+    pub counters: u64,
+    /// Rows of the audit log.
+    pub audit_rows: u64,
+}
+
+/// The result of one write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenEntities {
+    /// In the order of the writes.
+    pub entities: Vec<Entity>,
+    pub row: AuditRow,
+}
+
+/// Returns an error unless the write expects the revision `found`, or `None` if there is no entity.
+fn check_expectation(write: &EntityWrite, found: Option<u64>) -> Result<(), WriteError> {
+    let as_expected = match write.expect {
+        Expect::Any => write.body.is_some() || found.is_some(),
+        Expect::Absent => found.is_none(),
+        Expect::Revision(revision) => found == Some(revision),
+    };
+    match as_expected {
+        true => Ok(()),
+        false => Err(WriteError::Stale { found }),
+    }
+}
+
+/// Sums up the cells of all origins, sorted by counter and epoch.
+pub fn sums(by_origin: &[(Origin, Cell)]) -> Vec<Cell> {
+    let mut sums = CellSums::default();
+    for (_, cell) in by_origin {
+        sums.add(cell.clone());
+    }
+    sums.cells()
+}
+
+impl CellLoadOptions {
+    pub fn new(now: Timestamp, per_origin: bool, tailed_origin: Option<Origin>) -> Self {
+        Self {
+            now,
+            per_origin,
+            tailed_origin,
+        }
+    }
+}
+
+impl LoadedCells {
+    /// Returns the sums over all origins, sorted by counter and epoch.
+    pub fn cells(&self) -> Vec<Cell> {
+        sums(&self.by_origin)
+    }
+}
+
+impl UsageQuery<'_> {
+    /// Sorts after every request id, because Unicode ends here.
+    const END: &'static str = "\u{10ffff}";
+
+    /// Returns the request id that all records of the page sort before.
+    fn upper(&self) -> &str {
+        self.older_than.unwrap_or(Self::END)
+    }
+
+    /// Returns how many records to read, one more than the page has, to detect further ones.
+    fn wanted(&self) -> usize {
+        self.limit as usize + 1
+    }
+
+    /// Makes a page of up to [`Self::wanted`] records.
+    fn page(&self, records: Vec<UsageRecord>) -> UsagePage {
+        UsagePage::new(records, self.limit, None)
+    }
+}
+
+impl UsagePage {
+    /// `searched_to` is where the search has stopped, if that is before its end.
+    fn new(mut records: Vec<UsageRecord>, limit: u32, searched_to: Option<String>) -> Self {
+        let has_more = records.len() > limit as usize;
+        records.truncate(limit as usize);
+        let last = records.last().map(|record| record.request_id.clone());
+        UsagePage {
+            next: if has_more { last } else { searched_to },
+            records,
+        }
+    }
+}
+
+/// Sums by counter and epoch, in that order. Sums saturate at the largest value that a store can
+/// hold.
+#[derive(Debug, Default)]
+pub struct CellSums(BTreeMap<(String, i64), (u64, Timestamp)>);
+
+impl CellSums {
+    pub fn add(&mut self, cell: Cell) {
+        let sum = self.0.entry((cell.counter, cell.epoch));
+        let (amount, expires_at) = sum.or_insert((0, cell.expires_at));
+        *amount = amount.saturating_add(cell.amount).min(i64::MAX as u64);
+        *expires_at = cell.expires_at.max(*expires_at);
+    }
+
+    pub fn add_charges(&mut self, charges: &[Charge]) {
+        for charge in charges {
+            self.add(Cell {
+                counter: charge.counter.to_string(),
+                epoch: charge.epoch,
+                amount: charge.amount,
+                expires_at: charge.expires_at,
+            });
+        }
+    }
+
+    pub fn cells(self) -> Vec<Cell> {
+        let sums = self.0.into_iter();
+        sums.map(|((counter, epoch), (amount, expires_at))| Cell {
+            counter,
+            epoch,
+            amount,
+            expires_at,
+        })
+        .collect()
+    }
+}
+
+fn signed(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+fn unsigned(value: i64) -> u64 {
+    u64::try_from(value).unwrap_or(0)
+}

@@ -1,0 +1,312 @@
+//! Counter cells in Postgres.
+//!
+//! All transactions acquire locks in the same order, which prevents deadlocks: the shared advisory
+//! lock of writers of usage, rows of `usage_record`, rows of `origin` by number, cells by counter,
+//! epoch and origin. Statements that remove cells skip locked rows.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use cluster_core::message::WireCell;
+use cluster_core::origin::Origin;
+use cluster_core::site::SITE_BOOT;
+use policy::Timestamp;
+use tokio_postgres::types::ToSql;
+
+use super::query::{Client, QueryError, QueryResult, Transaction, clean, signed};
+use crate::fleet::ENDED_KEPT_MS;
+use crate::record::{UsageRecord, charges_from_json};
+use crate::{AddedCells, CellSums, RecordPosition, UNKNOWN_NODE, origin_id};
+
+/// Longest counter name that is stored in full, in bytes. Postgres rejects index entries above
+/// 2,704.
+const COUNTER_BYTES: usize = 1_024;
+
+/// Number of cells that one statement removes, and the total time of such statements.
+const EXPIRE_AT_ONCE: i64 = 10_000;
+const EXPIRE_FOR: Duration = Duration::from_secs(3);
+
+const KNOW_ORIGINS: &str = "
+    INSERT INTO origin (number, node, boot)
+    SELECT number, node::uuid, boot
+    FROM unnest($1::bigint[], $2::text[], $3::bigint[]) AS known (number, node, boot)
+    ON CONFLICT DO NOTHING";
+
+// A sum that overflows its column would fail its batch on every retry.
+const ADD_CHARGES: &str = "
+    INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, site_changed_at)
+    SELECT counter, epoch, $1::bigint, expires_at_ms, amount, CASE WHEN $6 THEN clock_timestamp() END
+    FROM unnest($2::text[], $3::bigint[], $4::bigint[], $5::bigint[])
+        AS addition (counter, epoch, expires_at_ms, amount)
+    ORDER BY counter COLLATE \"C\", epoch
+    ON CONFLICT (counter, epoch, boot) DO UPDATE SET
+        amount = CASE
+            WHEN cell.amount > 9223372036854775807 - excluded.amount THEN 9223372036854775807
+            ELSE cell.amount + excluded.amount
+        END,
+        expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms),
+        site_changed_at = excluded.site_changed_at";
+
+const RAISE_CELLS: &str = "
+    INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, live)
+    SELECT counter, epoch, number, expires_at_ms, 0, used
+    FROM unnest($1::text[], $2::bigint[], $3::bigint[], $4::bigint[], $5::bigint[])
+        AS told (counter, epoch, number, expires_at_ms, used)
+    ORDER BY counter COLLATE \"C\", epoch, number
+    ON CONFLICT (counter, epoch, boot) DO UPDATE SET
+        live = greatest(cell.live, excluded.live),
+        expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms)
+    WHERE cell.live < excluded.live";
+
+// Earlier versions read cells while they hold this lock exclusively, so every transaction that adds
+// usage shares it.
+pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
+
+// Of one boot only. Its records are numbered in the order of their commits, because one thread
+// stores them; those of different boots are not.
+const SELECT_ADDED: &str = "
+    SELECT seq, charges FROM usage_record
+    WHERE boot = $1 AND seq > $2 AND node IN ($4::text::uuid, $5::text::uuid)
+    ORDER BY seq LIMIT $3";
+
+const EXPIRE_CELLS: &str = "
+    DELETE FROM counter_cells WHERE (counter, epoch, boot) IN (
+        SELECT counter, epoch, boot FROM counter_cells WHERE expires_at_ms <= $1
+        LIMIT $2 FOR UPDATE SKIP LOCKED)";
+
+// Same condition as `is_calendar_counter`: the fifth part of a counter is its window and
+// generation.
+const EXPIRE_REST: &str = "
+    DELETE FROM counter_cells WHERE (counter, epoch, boot) IN (
+        SELECT counter, epoch, boot FROM counter_cells
+        WHERE expires_at_ms <= least($1, (extract(epoch FROM now()) * 1000)::bigint) - $3::bigint
+        AND NOT (amount > 0 AND split_part(split_part(counter, '/', 5), '#', 1) = 'calendar')
+        LIMIT $2 FOR UPDATE SKIP LOCKED)";
+
+/// The expired cells to remove.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Old {
+    All,
+    /// Cells that are not to be sealed and that ended ten minutes ago, also by the clock of the
+    /// server.
+    Rest,
+}
+
+/// Adds the charges of new records of the origin.
+pub(super) async fn add(
+    transaction: &Transaction<'_>,
+    origin: Origin,
+    additions: &ChargeColumns<'_>,
+) -> QueryResult<()> {
+    if additions.counters.is_empty() {
+        return Ok(());
+    }
+    know(transaction, [origin]).await?;
+    let number = origin_id::derive(origin);
+    let add = transaction.prepare_cached(ADD_CHARGES).await?;
+    transaction
+        .execute(
+            &add,
+            &additions.parameters(&number, &(origin.boot == SITE_BOOT)),
+        )
+        .await?;
+    Ok(())
+}
+
+/// Raises cells to the totals that their origins reported, if these are larger.
+pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> QueryResult<()> {
+    let told = ReportedCells::of(cells);
+    let transaction = client.transaction().await?;
+    let origins: BTreeSet<Origin> = cells.iter().map(|(origin, _)| *origin).collect();
+    know(&transaction, origins).await?;
+    let raise = transaction.prepare_cached(RAISE_CELLS).await?;
+    transaction.execute(&raise, &told.parameters()).await?;
+    transaction.commit().await?;
+    Ok(())
+}
+
+/// Stores the node and boot of the numbers of these origins.
+async fn know(
+    transaction: &Transaction<'_>,
+    origins: impl IntoIterator<Item = Origin>,
+) -> QueryResult<()> {
+    let named = origins
+        .into_iter()
+        .filter(|origin| origin.node != UNKNOWN_NODE);
+    let mut rows: Vec<_> = named
+        .map(|origin| (origin_id::derive(origin), origin))
+        .collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    rows.sort_unstable();
+    let numbers: Vec<i64> = rows.iter().map(|(number, _)| *number).collect();
+    let nodes: Vec<String> = rows.iter().map(|(_, of)| of.node.to_string()).collect();
+    let boots: Vec<i64> = rows.iter().map(|(_, of)| signed(of.boot)).collect();
+    let know = transaction.prepare_cached(KNOW_ORIGINS).await?;
+    transaction
+        .execute(&know, &[&numbers, &nodes, &boots])
+        .await?;
+    Ok(())
+}
+
+/// Returns the charges of the next `limit` records of the origin.
+pub(super) async fn added(
+    client: &mut Client,
+    origin: Origin,
+    after: RecordPosition,
+    limit: u32,
+) -> QueryResult<AddedCells> {
+    let select = client.prepare_cached(SELECT_ADDED).await?;
+    let parameters: [&(dyn ToSql + Sync); 5] = [
+        &signed(origin.boot),
+        &after.0,
+        &i64::from(limit),
+        &origin.node.to_string(),
+        &UNKNOWN_NODE.to_string(),
+    ];
+    let rows = client.query(&select, &parameters).await?;
+    let (mut sums, mut position) = (CellSums::default(), after);
+    for row in &rows {
+        position = RecordPosition(row.try_get(0)?);
+        sums.add_charges(&charges_from_json(row.try_get(1)?).map_err(QueryError::content)?);
+    }
+    Ok(AddedCells {
+        cells: sums.cells(),
+        position,
+        complete: rows.len() < limit as usize,
+    })
+}
+
+/// Removes expired cells. Skips cells that are being written, and stops after [`EXPIRE_FOR`]; the
+/// next call continues. Removes a limited number per statement: one statement for millions would
+/// exceed its timeout, every time.
+pub(super) async fn expire(client: &mut Client, now: Timestamp, old: Old) -> QueryResult<u64> {
+    let (now, kept) = (signed(now.0), signed(ENDED_KEPT_MS));
+    let parameters: [&(dyn ToSql + Sync); 3] = [&now, &EXPIRE_AT_ONCE, &kept];
+    let (expire, parameters) = match old {
+        Old::All => (EXPIRE_CELLS, &parameters[..2]),
+        Old::Rest => (EXPIRE_REST, &parameters[..]),
+    };
+    let expire = client.prepare_cached(expire).await?;
+    let (begun, mut removed) = (Instant::now(), 0);
+    loop {
+        let some = client.execute(&expire, parameters).await?;
+        removed += some;
+        if some < EXPIRE_AT_ONCE.unsigned_abs() || begun.elapsed() > EXPIRE_FOR {
+            return Ok(removed);
+        }
+    }
+}
+
+/// The sums that new records add to each cell, as one array per column.
+#[derive(Default)]
+pub(super) struct ChargeColumns<'a> {
+    counters: Vec<Cow<'a, str>>,
+    epochs: Vec<i64>,
+    expiries: Vec<i64>,
+    amounts: Vec<i64>,
+}
+
+impl<'a> ChargeColumns<'a> {
+    /// Counts the first record for each id in `fresh` and removes the id, because only that record
+    /// was inserted.
+    pub(super) fn of(batch: &'a [UsageRecord], fresh: &mut HashSet<&str>) -> Self {
+        let mut names: HashMap<&str, Cow<'a, str>> = HashMap::new();
+        let mut sums: BTreeMap<(Cow<'a, str>, i64), (u64, Timestamp)> = BTreeMap::new();
+        for record in batch {
+            if !fresh.remove(&*clean(&record.request_id)) {
+                continue;
+            }
+            for charge in &record.charges {
+                let name = names
+                    .entry(&charge.counter)
+                    .or_insert_with(|| counter_name(&charge.counter));
+                let sum = sums.entry((name.clone(), charge.epoch)).or_default();
+                sum.0 = sum.0.saturating_add(charge.amount);
+                sum.1 = charge.expires_at.max(sum.1);
+            }
+        }
+        let mut additions = Self::default();
+        for ((counter, epoch), (amount, expires_at)) in sums {
+            additions.counters.push(counter);
+            additions.epochs.push(epoch);
+            additions.expiries.push(signed(expires_at.0));
+            additions.amounts.push(signed(amount));
+        }
+        additions
+    }
+
+    fn parameters<'b>(&'b self, number: &'b i64, is_site: &'b bool) -> [&'b (dyn ToSql + Sync); 6] {
+        [
+            number,
+            &self.counters,
+            &self.epochs,
+            &self.expiries,
+            &self.amounts,
+            is_site,
+        ]
+    }
+}
+
+/// The cells that origins reported, without duplicates, as one array per column.
+#[derive(Default)]
+struct ReportedCells<'a> {
+    counters: Vec<Cow<'a, str>>,
+    epochs: Vec<i64>,
+    numbers: Vec<i64>,
+    expiries: Vec<i64>,
+    used: Vec<i64>,
+}
+
+impl<'a> ReportedCells<'a> {
+    fn of(cells: &'a [(Origin, WireCell)]) -> Self {
+        // Keeps the larger of two equal cells, because a statement may write a row only once.
+        let mut largest: BTreeMap<(Cow<'a, str>, i64, i64), (u64, Timestamp)> = BTreeMap::new();
+        for (origin, cell) in cells {
+            let key = (
+                counter_name(&cell.counter),
+                cell.epoch,
+                origin_id::derive(*origin),
+            );
+            let (used, expires_at) = largest.entry(key).or_default();
+            *used = cell.used.max(*used);
+            *expires_at = cell.expires_at.max(*expires_at);
+        }
+        let mut told = Self::default();
+        for ((counter, epoch, number), (used, expires_at)) in largest {
+            told.counters.push(counter);
+            told.epochs.push(epoch);
+            told.numbers.push(number);
+            told.expiries.push(signed(expires_at.0));
+            told.used.push(signed(used));
+        }
+        told
+    }
+
+    fn parameters(&self) -> [&(dyn ToSql + Sync); 5] {
+        [
+            &self.counters,
+            &self.epochs,
+            &self.numbers,
+            &self.expiries,
+            &self.used,
+        ]
+    }
+}
+
+/// Truncates a name that is too long for an index. The counter then restarts with the process,
+/// because it is not found under that name, but no batch fails.
+pub(super) fn counter_name(counter: &str) -> Cow<'_, str> {
+    match counter.len() > COUNTER_BYTES {
+        true => {
+            tracing::warn!(
+                bytes = counter.len(),
+                "counter name is too long for the store"
+            );
+            clean(&counter[..counter.floor_char_boundary(COUNTER_BYTES)])
+        }
+        false => clean(counter),
+    }
+}

@@ -1,0 +1,402 @@
+//! Opens connections to Postgres: password, TLS and session settings.
+//!
+//! The password is read for each connection and not kept. Every connection has the settings of
+//! [`SESSION`] and is to a server that accepts writes. Errors never contain the password.
+//!
+//! Several hosts are tried one after the other, beginning with the last one that accepted writes. A
+//! race between them could choose a former primary that has come back.
+
+use std::error::Error;
+use std::fmt;
+use std::future::{Future, pending, poll_fn};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use outbound::with_tls_advice;
+use tokio::task::JoinHandle;
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::config::{PasswordSource, PostgresConfig, TlsMode};
+use super::{pooler, tls};
+use crate::error::StoreError;
+use crate::{EntityChangeNotifier, damage};
+
+/// Time limit for a complete connection to one host: address, TLS, password, session.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit for the TCP handshake. The system sends the first packet again after a second, so
+/// there are two attempts.
+const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time limit for the acknowledgement of sent data.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(5);
+
+// The timeouts release callers and locks when a statement hangs or its caller is gone. Commits must
+// be durable, because usage files are removed after them.
+const SESSION: &str = "
+    SET statement_timeout = '5s';
+    SET idle_in_transaction_session_timeout = '10s';
+    SET default_transaction_isolation = 'read committed';
+    SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') = 'off'";
+
+const USE_SCHEMA: &str = "
+    SELECT set_config('search_path', quote_ident($1), false)
+    WHERE current_schema() IS DISTINCT FROM $1";
+
+/// Opens connections.
+pub(super) struct Connector {
+    servers: Vec<Server>,
+    /// The index of the last server that accepted writes.
+    primary: AtomicUsize,
+    /// Why each of several servers failed in the last attempt.
+    failures: Mutex<Vec<String>>,
+    pub(super) schema: Option<String>,
+    password: Option<PasswordSource>,
+    tls: Option<MakeRustlsConnect>,
+    /// The error of the last attempt to read the password.
+    unread: Mutex<Option<String>>,
+}
+
+/// One of the hosts of the database.
+#[derive(Debug)]
+struct Server {
+    /// Host and port, for messages.
+    address: String,
+    /// Without the password.
+    settings: Config,
+}
+
+/// A connection outside of the pool, closed when dropped.
+pub(super) struct Direct {
+    pub(super) client: Client,
+    task: JoinHandle<()>,
+}
+
+/// Opens the connections of the pool.
+pub(super) struct Pooled(pub(super) Arc<Connector>);
+
+/// An error of the database, displayed in one line: its message and code, or its causes.
+#[derive(Debug)]
+pub(super) struct DatabaseError(tokio_postgres::Error);
+
+impl Connector {
+    pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
+        let tls = tls::client_config(config)?.map(MakeRustlsConnect::new);
+        if tls.is_some() && config.has_only_sockets() {
+            let reason = "a Unix socket does not support TLS: set `tls.mode: disable`";
+            return Err(StoreError::failed("configure TLS for Postgres", reason));
+        }
+        let mut server = Config::new();
+        server
+            .user(&config.user)
+            .dbname(&config.database)
+            .application_name("tyr")
+            .connect_timeout(TCP_TIMEOUT)
+            .tcp_user_timeout(TCP_USER_TIMEOUT)
+            .keepalives_idle(Duration::from_secs(30))
+            .keepalives_interval(Duration::from_secs(5))
+            .keepalives_retries(3)
+            .target_session_attrs(TargetSessionAttrs::ReadWrite)
+            .channel_binding(config.channel_binding)
+            .ssl_mode(match tls {
+                Some(_) if config.tls == TlsMode::Prefer => SslMode::Prefer,
+                Some(_) => SslMode::Require,
+                None => SslMode::Disable,
+            });
+        if let Some(options) = &config.options {
+            server.options(options);
+        }
+        let servers = config.servers().map(|(host, port)| {
+            let mut settings = server.clone();
+            settings.host(host).port(port);
+            if host.starts_with('/') {
+                settings.ssl_mode(SslMode::Disable);
+            }
+            Server {
+                address: format!("{host}:{port}"),
+                settings,
+            }
+        });
+        Ok(Self {
+            servers: servers.collect(),
+            primary: AtomicUsize::new(0),
+            failures: Mutex::default(),
+            schema: config.schema.clone(),
+            password: config.password.clone(),
+            tls,
+            unread: Mutex::default(),
+        })
+    }
+
+    /// Also accepts servers and roles that cannot write.
+    pub(super) fn accepting_standbys(mut self) -> Self {
+        for server in &mut self.servers {
+            server
+                .settings
+                .target_session_attrs(TargetSessionAttrs::Any);
+        }
+        self
+    }
+
+    /// Returns the time limit that callers must apply to a connection attempt.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.servers.iter().map(|_| CONNECT_TIMEOUT).sum()
+    }
+
+    /// Opens a connection outside of the pool within the time limit. Calls `notifier` for each
+    /// notification that it receives.
+    pub(super) async fn direct(&self, notifier: EntityChangeNotifier) -> Result<Direct, String> {
+        match tokio::time::timeout(self.time_limit(), self.connect(Some(notifier))).await {
+            Ok(Ok((client, task))) => Ok(Direct { client, task }),
+            Ok(Err(error)) => Err(self.reason(error)),
+            Err(_) => Err(self.timed_out()),
+        }
+    }
+
+    /// Opens a connection outside of the pool that keeps the server's settings.
+    pub(super) async fn unconfigured(&self) -> Result<Direct, StoreError> {
+        let reason = match tokio::time::timeout(self.time_limit(), self.log_in(None)).await {
+            Ok(Ok((client, task))) => return Ok(Direct { client, task }),
+            Ok(Err(error)) => self.reason(error),
+            Err(_) => self.timed_out(),
+        };
+        Err(StoreError::Unavailable { reason })
+    }
+
+    /// Describes why the last connection failed.
+    pub(super) fn reason(&self, error: tokio_postgres::Error) -> String {
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let fault = if failures.len() > 1 {
+            format!("no host accepts writes: {}", failures.join("; "))
+        } else {
+            DatabaseError(error).to_string()
+        };
+        match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(unread) => format!("{fault}; cannot read the password: {unread}"),
+            None => fault,
+        }
+    }
+
+    pub(super) fn timed_out(&self) -> String {
+        format!("no connection within {} s", self.time_limit().as_secs())
+    }
+
+    async fn connect(
+        &self,
+        notifier: Option<EntityChangeNotifier>,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
+        let (client, task) = self.log_in(notifier).await?;
+        client.batch_execute(SESSION).await?;
+        if let Some(schema) = &self.schema {
+            client
+                .query_typed(USE_SCHEMA, &[(schema, Type::TEXT)])
+                .await?;
+        }
+        Ok((client, task))
+    }
+
+    async fn log_in(
+        &self,
+        notifier: Option<EntityChangeNotifier>,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
+        let password = self.password().await;
+        let first = self.primary.load(Ordering::Relaxed);
+        let mut first_error = None;
+        let mut failures = Vec::new();
+        for index in (first..self.servers.len()).chain(0..first) {
+            let Server { address, settings } = &self.servers[index];
+            let mut settings = settings.clone();
+            if let Some(password) = &password {
+                settings.password(password);
+            }
+            let login = Box::pin(self.log_in_at(&settings, notifier.clone()));
+            match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
+                Ok(Ok(connection)) => {
+                    if index != first && self.primary.swap(index, Ordering::Relaxed) != index {
+                        tracing::info!(host = address, "using another Postgres host");
+                    }
+                    self.set_failures(Vec::new());
+                    return Ok(connection);
+                }
+                Ok(Err(error)) => {
+                    let error = DatabaseError(error);
+                    failures.push(format!("{address}: {error}"));
+                    first_error.get_or_insert(error.0);
+                }
+                Err(_) => failures.push(format!("{address}: no response")),
+            }
+        }
+        self.set_failures(failures);
+        match first_error {
+            Some(error) => Err(error),
+            // Every host has used its whole time, so the caller's time limit has passed too.
+            None => pending().await,
+        }
+    }
+
+    fn set_failures(&self, failures: Vec<String>) {
+        *self.failures.lock().unwrap_or_else(PoisonError::into_inner) = failures;
+    }
+
+    async fn log_in_at(
+        &self,
+        server: &Config,
+        notifier: Option<EntityChangeNotifier>,
+    ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
+        Ok(match &self.tls {
+            Some(tls) => {
+                let (client, connection) = server.connect(tls.clone()).await?;
+                (client, serve(connection, notifier))
+            }
+            None => {
+                let (client, connection) = server.connect(NoTls).await?;
+                (client, serve(connection, notifier))
+            }
+        })
+    }
+
+    /// Reads the password. If that fails, connects without one: the server refuses if it requires
+    /// one.
+    async fn password(&self) -> Option<String> {
+        let source = self.password.clone()?;
+        let read = tokio::task::spawn_blocking(move || source.read()).await;
+        let read = read.unwrap_or_else(|_| Err("the reader panicked".to_owned()));
+        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        match read {
+            Ok(password) => {
+                *unread = None;
+                Some(password)
+            }
+            Err(reason) => {
+                *unread = Some(reason);
+                None
+            }
+        }
+    }
+}
+
+/// Drives the connection until its client is dropped or the server ends it.
+fn serve<S>(
+    mut connection: Connection<Socket, S>,
+    notifier: Option<EntityChangeNotifier>,
+) -> JoinHandle<()>
+where
+    S: tokio_postgres::tls::TlsStream + Unpin + Send + 'static,
+{
+    tokio::spawn(async move {
+        loop {
+            match poll_fn(|context| connection.poll_message(context)).await {
+                Some(Ok(AsyncMessage::Notification(_))) => {
+                    if let Some(notifier) = &notifier {
+                        notifier.notify();
+                    }
+                }
+                Some(Ok(_)) => {}
+                Some(Err(error)) => {
+                    tracing::debug!(error = %DatabaseError(error), "a Postgres connection ended");
+                    return;
+                }
+                None => return,
+            }
+        }
+    })
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector")
+            .field("servers", &self.servers)
+            .field("tls", &self.tls.is_some())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Direct {
+    /// Waits until the connection has ended.
+    pub(super) async fn ended(&mut self) {
+        // An error means that the task panicked, which ends it too.
+        let _ = (&mut self.task).await;
+    }
+}
+
+impl Drop for Direct {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+type Connecting<'a> = Pin<
+    Box<dyn Future<Output = Result<(Client, JoinHandle<()>), tokio_postgres::Error>> + Send + 'a>,
+>;
+
+impl deadpool_postgres::Connect for Pooled {
+    fn connect(&self, _server: &Config) -> Connecting<'_> {
+        Box::pin(self.0.connect(None))
+    }
+}
+
+impl DatabaseError {
+    /// Returns true if the server rejects the data and would reject it again: invalid values, a
+    /// constraint, a trigger that raises an error.
+    pub(super) fn is_of_content(&self) -> bool {
+        let class = self.0.code().and_then(|code| code.code().get(..2));
+        matches!(class, Some("22" | "23" | "44" | "54" | "P0"))
+    }
+
+    /// Converts to the error of a call.
+    pub(super) fn during(self, action: &'static str) -> StoreError {
+        if let Some(&SqlState::DATA_CORRUPTED | &SqlState::INDEX_CORRUPTED) = self.0.code() {
+            return damage::report(self);
+        }
+        match pooler::classify(self.0) {
+            Ok(error) => error,
+            Err(error) => StoreError::failed(action, Self(error)),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for DatabaseError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self(error)
+    }
+}
+
+impl fmt::Display for DatabaseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(said) = self.0.as_db_error() {
+            return write!(f, "{} ({})", said.message(), said.code().code());
+        }
+        let mut text = self.0.to_string();
+        let mut cause = self.0.source();
+        while let Some(error) = cause {
+            let more = error.to_string();
+            if !text.contains(&more) {
+                text = format!("{text}: {more}");
+            }
+            cause = error.source();
+        }
+        if text.contains("does not support TLS") {
+            text.push_str(" (enable `ssl` in Postgres, or set `store.tls.mode: disable`)");
+        }
+        if text.contains("UnknownIssuer") {
+            return write!(
+                f,
+                "{text} (name the server's CA in `store.tls.ca` or `sslrootcert`)"
+            );
+        }
+        f.write_str(&with_tls_advice(text))
+    }
+}
+
+impl Error for DatabaseError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.0)
+    }
+}

@@ -1,0 +1,246 @@
+//! Heartbeats, leader leases and results of leader tasks in Postgres. All times are those of the
+//! server, so that leases expire for all nodes at once.
+
+use std::time::Duration;
+
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::message;
+use cluster_core::origin::Origin;
+use policy::Timestamp;
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
+use crate::fleet::{ServerTime, heartbeat_kept_ms, millis};
+
+// Ids of records are in the order of time.
+const NOW: &str = "
+    SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint,
+        (SELECT started_at_ms FROM usage_record ORDER BY request_id DESC LIMIT 1)";
+
+const BEAT: &str = "
+    INSERT INTO node_heartbeat AS known (node, boot, name, region, tag, beat_at)
+    VALUES ($1::text::uuid, $2, $3, $4, $5, now())
+    ON CONFLICT (node) DO UPDATE SET
+        boot = excluded.boot, name = excluded.name, region = excluded.region,
+        tag = excluded.tag, beat_at = excluded.beat_at
+    WHERE known.boot <= excluded.boot";
+
+const SELECT_BEATS: &str = "
+    SELECT node::text, boot, name, region,
+        (extract(epoch FROM now() - beat_at) * 1000)::bigint, tag
+    FROM node_heartbeat ORDER BY node";
+
+const FORGET_BEATS: &str =
+    "DELETE FROM node_heartbeat WHERE beat_at < now() - $1::bigint * interval '1 millisecond'";
+
+// The present holder keeps its term; a new holder gets a larger one. The clock is read when the row
+// is locked, not at the start of the transaction.
+const TAKE_TERM: &str = "
+    INSERT INTO leader_term AS held (scope, task, term, node, boot, lease_until)
+    VALUES ($1, $2, 1, $3::text::uuid, $4,
+        clock_timestamp() + $5::bigint * interval '1 millisecond')
+    ON CONFLICT (scope, task) DO UPDATE SET
+        term = held.term + CASE
+            WHEN held.node = excluded.node AND held.boot = excluded.boot
+                AND held.lease_until > clock_timestamp() THEN 0
+            ELSE 1
+        END,
+        node = excluded.node,
+        boot = excluded.boot,
+        lease_until = clock_timestamp() + $5::bigint * interval '1 millisecond'
+    WHERE held.lease_until <= clock_timestamp() OR held.node = excluded.node
+    RETURNING term";
+
+const RELEASE_TERM: &str = "
+    UPDATE leader_term SET lease_until = clock_timestamp()
+    WHERE scope = $1 AND task = $2 AND node = $3::text::uuid AND boot = $4 AND term = $5";
+
+// Blocks the acquisition of the next term until the end of the transaction.
+const SELECT_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND task = $2 FOR SHARE";
+
+const READ_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND task = $2";
+
+const IS_HELD: &str = "
+    SELECT 1 FROM leader_term
+    WHERE scope = $1 AND task = $2 AND node = $3::text::uuid AND boot = $4 AND term = $5
+        AND lease_until > clock_timestamp()
+    FOR SHARE";
+
+// `$7`: the term is the current one. It also replaces a larger one from before a restore.
+const KEEP_OUTCOME: &str = "
+    INSERT INTO leader_outcome AS kept (scope, task, term, hash, at_ms, body)
+    VALUES ($1, $2, $3, $4, $5, $6)
+    ON CONFLICT (scope, task) DO UPDATE SET
+        term = excluded.term, hash = excluded.hash, at_ms = excluded.at_ms, body = excluded.body
+    WHERE kept.term <= excluded.term OR $7";
+
+const SELECT_OUTCOMES: &str =
+    "SELECT scope, task, term, hash, at_ms, body FROM leader_outcome ORDER BY scope, task";
+
+pub(super) async fn now(client: &mut Client) -> QueryResult<ServerTime> {
+    let now = client.prepare_cached(NOW).await?;
+    let row = client.query_one(&now, &[]).await?;
+    let time = |ms| Timestamp(unsigned(ms));
+    Ok(ServerTime {
+        clock: time(row.try_get(0)?),
+        newest_record: row.try_get::<_, Option<i64>>(1)?.map(time),
+    })
+}
+
+pub(super) async fn beat(
+    client: &mut Client,
+    origin: Origin,
+    name: &str,
+    region: &str,
+    tag: &[u8],
+) -> QueryResult<()> {
+    let beat = client.prepare_cached(BEAT).await?;
+    let row: [&(dyn ToSql + Sync); 5] = [
+        &origin.node.to_string(),
+        &signed(origin.boot),
+        &name,
+        &region,
+        &tag,
+    ];
+    client.execute(&beat, &row).await?;
+    Ok(())
+}
+
+pub(super) async fn beats(client: &mut Client) -> QueryResult<Vec<HeartbeatRow>> {
+    let select = client.prepare_cached(SELECT_BEATS).await?;
+    let rows = client.query(&select, &[]).await?;
+    let beat = |row: &Row| -> QueryResult<HeartbeatRow> {
+        let node = node_of(row.try_get(0)?)?;
+        let boot = unsigned(row.try_get(1)?);
+        Ok(HeartbeatRow {
+            origin: Origin { node, boot },
+            name: row.try_get(2)?,
+            region: row.try_get(3)?,
+            stale_for: Duration::from_millis(unsigned(row.try_get(4)?)),
+            tag: row.try_get(5)?,
+            is_authentic: false,
+        })
+    };
+    rows.iter().map(beat).collect()
+}
+
+/// Removes the heartbeats of nodes that stopped days ago.
+pub(super) async fn forget_beats(client: &mut Client) -> QueryResult<()> {
+    let forget = client.prepare_cached(FORGET_BEATS).await?;
+    client.execute(&forget, &[&heartbeat_kept_ms()]).await?;
+    Ok(())
+}
+
+pub(super) async fn acquire_lease(
+    client: &mut Client,
+    scope: &str,
+    task: &str,
+    me: Origin,
+    lease: Duration,
+) -> QueryResult<Option<u64>> {
+    let take = client.prepare_cached(TAKE_TERM).await?;
+    let row: [&(dyn ToSql + Sync); 5] = [
+        &scope,
+        &task,
+        &me.node.to_string(),
+        &signed(me.boot),
+        &millis(lease),
+    ];
+    let taken = client.query_opt(&take, &row).await?;
+    Ok(taken.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+}
+
+pub(super) async fn release_lease(
+    client: &mut Client,
+    scope: &str,
+    task: &str,
+    me: Origin,
+    term: u64,
+) -> QueryResult<()> {
+    let release = client.prepare_cached(RELEASE_TERM).await?;
+    let row: [&(dyn ToSql + Sync); 5] = [
+        &scope,
+        &task,
+        &me.node.to_string(),
+        &signed(me.boot),
+        &signed(term),
+    ];
+    client.execute(&release, &row).await?;
+    Ok(())
+}
+
+pub(super) async fn current_term(
+    client: &mut Client,
+    scope: &str,
+    task: &str,
+) -> QueryResult<Option<u64>> {
+    let read = client.prepare_cached(READ_TERM).await?;
+    let row = client.query_opt(&read, &[&scope, &task]).await?;
+    Ok(row.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+}
+
+/// Returns true if this term is held. Until the end of the transaction no node can acquire the next
+/// one.
+pub(super) async fn is_held(
+    transaction: &Transaction<'_>,
+    scope: &str,
+    task: &str,
+    me: Origin,
+    term: u64,
+) -> QueryResult<bool> {
+    let held = transaction.prepare_cached(IS_HELD).await?;
+    let row: [&(dyn ToSql + Sync); 5] = [
+        &scope,
+        &task,
+        &me.node.to_string(),
+        &signed(me.boot),
+        &signed(term),
+    ];
+    Ok(transaction.query_opt(&held, &row).await?.is_some())
+}
+
+/// Returns false if a larger term is known.
+pub(super) async fn save_outcome(
+    client: &mut Client,
+    outcome: &message::Outcome,
+) -> QueryResult<bool> {
+    let transaction = client.transaction().await?;
+    let taken = transaction.prepare_cached(SELECT_TERM).await?;
+    let taken = transaction
+        .query_opt(&taken, &[&outcome.scope, &outcome.task])
+        .await?;
+    let taken = taken.map(|row| row.try_get(0)).transpose()?.map(unsigned);
+    if taken > Some(outcome.term) {
+        return Ok(false);
+    }
+    let keep = transaction.prepare_cached(KEEP_OUTCOME).await?;
+    let row: [&(dyn ToSql + Sync); 7] = [
+        &outcome.scope,
+        &outcome.task,
+        &signed(outcome.term),
+        &outcome.hash.as_slice(),
+        &signed(outcome.at.0),
+        &&*outcome.body,
+        &(taken == Some(outcome.term)),
+    ];
+    let kept = transaction.execute(&keep, &row).await?;
+    transaction.commit().await?;
+    Ok(kept == 1)
+}
+
+pub(super) async fn outcomes(client: &mut Client) -> QueryResult<Vec<message::Outcome>> {
+    let select = client.prepare_cached(SELECT_OUTCOMES).await?;
+    let rows = client.query(&select, &[]).await?;
+    let outcome = |row: &Row| -> QueryResult<message::Outcome> {
+        Ok(message::Outcome {
+            scope: row.try_get(0)?,
+            task: row.try_get(1)?,
+            term: unsigned(row.try_get(2)?),
+            hash: super::query::digest(row, 3)?,
+            at: Timestamp(unsigned(row.try_get(4)?)),
+            body: row.try_get::<_, &[u8]>(5)?.into(),
+        })
+    };
+    rows.iter().map(outcome).collect()
+}

@@ -1,0 +1,514 @@
+//! The store of a cluster: one Postgres database. All of its SQL is here and in
+//! `migrations/postgres/`: static statements with bound parameters, prepared once per connection.
+//!
+//! A runtime with one thread, `tyr-postgres`, serves the connections. Calls block their caller,
+//! which is never a thread that serves requests.
+//!
+//! Numbers are stored as signed 64-bit integers. Values above `i64::MAX` are stored as `i64::MAX`,
+//! so that they do not fail their batch.
+
+mod cells;
+mod config;
+mod connect;
+mod entities;
+mod fleet;
+mod foreign_tables;
+mod leases;
+mod link;
+mod listener;
+mod load;
+mod objects;
+mod pooler;
+mod query;
+mod reconciliation;
+mod retention;
+mod schema;
+mod seal;
+mod shared_database;
+mod site_holdings;
+mod site_leases;
+mod site_recalls;
+mod site_usage;
+mod sites;
+mod sqlite_import;
+mod statement;
+mod stranded_leases;
+mod summary;
+mod tls;
+mod url_parameters;
+mod usage;
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::heartbeat::HeartbeatRow;
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
+use cluster_core::message::{self, WireCell};
+use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::view::ForgottenLeases;
+use policy::{Cell, Timestamp};
+use tokio::runtime::{Handle, Runtime};
+
+use self::cells::Old;
+pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
+use self::link::PostgresPool;
+use self::query::{Client, QueryResult};
+use super::fleet::ServerTime;
+use super::sqlite::SqliteSnapshot;
+use super::{
+    AddedCells, CellCursor, CellLoadOptions, ClusterStore, EntityChangeNotifier, LoadedCells,
+    ObjectQuery, ReconciliationQuery, RecordPosition, Store, StoreCopySummary, StoredUsage,
+    SummaryQuery, UsagePage, UsageQuery, UsageSummary, WindowSealRequest, WindowSealResult,
+    WrittenEntities,
+};
+use crate::SqlStore;
+use crate::archive::Archive;
+use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
+use crate::error::{StoreError, WriteError};
+use crate::record::{StoredObject, UsageRecord};
+
+const THREAD: &str = "tyr-postgres";
+
+/// A store in one Postgres database.
+#[derive(Debug)]
+pub struct PostgresStore {
+    link: Arc<PostgresPool>,
+    reconnects: Arc<AtomicU64>,
+    /// `None` only during the drop.
+    runtime: Option<Runtime>,
+}
+
+impl PostgresStore {
+    /// Connects, retrying for some seconds, and migrates the schema.
+    pub fn open(config: &PostgresConfig) -> Result<Self, StoreError> {
+        let store = Self::open_or_wait(config)?;
+        match store.outage() {
+            None => Ok(store),
+            Some(reason) => Err(StoreError::Unavailable { reason }),
+        }
+    }
+
+    /// Like [`PostgresStore::open`], but an unreachable database is no error. The store keeps
+    /// reconnecting, and every call fails until the database is reachable and its schema is valid.
+    pub fn open_or_wait(config: &PostgresConfig) -> Result<Self, StoreError> {
+        let link = Arc::new(PostgresPool::new(config)?);
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .max_blocking_threads(2)
+            .thread_name(THREAD)
+            .enable_all()
+            .build()
+            .map_err(|source| StoreError::failed("start the thread for Postgres", source))?;
+        runtime.spawn(Arc::clone(&link).reconnect_loop());
+        let store = Self {
+            link,
+            reconnects: Arc::default(),
+            runtime: Some(runtime),
+        };
+        store.block(async |link| link.connect_at_start().await)?;
+        Ok(store)
+    }
+
+    /// Returns the errors of [`PostgresStore::open`] that need no connection.
+    pub fn check(config: &PostgresConfig) -> Result<(), StoreError> {
+        PostgresPool::new(config).map(drop)
+    }
+
+    /// Imports all data of a SQLite store. Fails unless this store is empty.
+    pub fn import(&self, from: SqliteSnapshot) -> Result<StoreCopySummary, StoreError> {
+        self.call_for(
+            sqlite_import::LIMIT,
+            "import the SQLite store",
+            async move |client| sqlite_import::import(client, from).await,
+        )?
+    }
+
+    /// Returns the reason why the database is unreachable, if it is.
+    pub fn outage(&self) -> Option<String> {
+        self.link.outage()
+    }
+
+    /// Runs `work` on a connection of the pool and blocks until it is complete.
+    fn call<T, W>(&self, action: &'static str, work: W) -> Result<T, StoreError>
+    where
+        T: Send,
+        W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
+    {
+        self.block(async move |link| link.run(action, work).await)
+    }
+
+    /// Like [`PostgresStore::call`], with a longer time limit.
+    fn call_for<T, W>(
+        &self,
+        limit: Duration,
+        action: &'static str,
+        work: W,
+    ) -> Result<T, StoreError>
+    where
+        T: Send,
+        W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
+    {
+        self.block(async move |link| link.run_for(limit, action, work).await)
+    }
+
+    fn block<T, W>(&self, work: W) -> T
+    where
+        T: Send,
+        W: AsyncFnOnce(&PostgresPool) -> T + Send,
+    {
+        let runtime = self
+            .runtime
+            .as_ref()
+            .expect("the runtime exists until the drop");
+        let run = || runtime.block_on(work(&self.link));
+        if Handle::try_current().is_err() {
+            return run();
+        }
+        // A thread of a runtime must not block on another one.
+        let done = thread::scope(|scope| scope.spawn(run).join());
+        done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}
+
+impl Drop for PostgresStore {
+    fn drop(&mut self) {
+        // Does not block, so that the store can be dropped anywhere. Closes the connections.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Store for PostgresStore {
+    fn record_usage(&self, origin: Origin, batch: &[UsageRecord]) -> Result<u64, StoreError> {
+        if batch.is_empty() {
+            return Ok(0);
+        }
+        self.call("store usage records", async |client| {
+            usage::record(client, origin, batch).await
+        })
+    }
+
+    fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError> {
+        self.call_for(load::LIMIT, "read counters", async |client| {
+            load::load(client, loading).await
+        })
+    }
+
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        self.call("remove old usage records", async |client| {
+            retention::usage(client, began, archive).await
+        })?
+    }
+
+    fn purge_audit(
+        &self,
+        kept: Duration,
+        key: &AuditKey,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        self.call("remove old audit rows", async |client| {
+            retention::audit(client, kept, key, archive).await
+        })?
+    }
+
+    fn audit_start(&self) -> Result<Option<AuditStart>, StoreError> {
+        self.call("read the audit log", async |client| {
+            retention::start(client).await
+        })
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.call("query the store", async |client| {
+            Ok(client.batch_execute("").await?)
+        })
+    }
+
+    fn merge_cells(
+        &self,
+        me: Origin,
+        after: &CellCursor,
+    ) -> Result<Option<CellCursor>, StoreError> {
+        self.call("merge counters", async |client| {
+            load::merge(client, me, after).await
+        })
+    }
+
+    fn added_cells(
+        &self,
+        origin: Origin,
+        after: RecordPosition,
+        limit: u32,
+    ) -> Result<AddedCells, StoreError> {
+        self.call("read new usage records", async |client| {
+            cells::added(client, origin, after, limit).await
+        })
+    }
+
+    fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError> {
+        self.call("remove expired counters", async |client| {
+            cells::expire(client, now, Old::All).await
+        })
+    }
+
+    fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
+        self.call("read a usage record", async |client| {
+            usage::one(client, request_id).await
+        })
+    }
+
+    fn postgres(&self) -> Option<&PostgresStore> {
+        Some(self)
+    }
+
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        Some(self)
+    }
+
+    fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
+        self.call("read usage records", async |client| {
+            usage::recent(client, query).await
+        })
+    }
+
+    fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
+        self.call_for(load::LIMIT, "reconcile usage", async |client| {
+            reconciliation::read(client, query).await
+        })
+    }
+
+    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
+        self.call_for(load::LIMIT, "add up usage", async |client| {
+            summary::read(client, query).await
+        })
+    }
+
+    fn maintain_summary(&self) -> Result<bool, StoreError> {
+        self.call_for(load::LIMIT, "maintain the sums of usage", async |client| {
+            summary::maintain(client).await
+        })
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+        self.call("read an object", async |client| {
+            objects::find(client, id, owner).await
+        })
+    }
+
+    fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {
+        self.call("list objects", async |client| {
+            objects::list(client, query).await
+        })
+    }
+
+    fn claim_jobs(
+        &self,
+        node: NodeKey,
+        lease: Duration,
+        limit: u32,
+    ) -> Result<Vec<StoredObject>, StoreError> {
+        self.call("claim jobs", async |client| {
+            objects::claim_jobs(client, node, lease, limit).await
+        })
+    }
+
+    fn expire_objects(&self) -> Result<u64, StoreError> {
+        self.call("remove expired objects", async |client| {
+            objects::expire(client).await
+        })
+    }
+
+    fn usage_count(&self) -> Result<u64, StoreError> {
+        self.call("count usage records", async |client| {
+            usage::count(client).await
+        })
+    }
+
+    fn write_entities(
+        &self,
+        writes: &[EntityWrite],
+        change: &Change,
+        key: &AuditKey,
+    ) -> Result<WrittenEntities, WriteError> {
+        self.call("write entities", async |client| {
+            entities::write(client, writes, change, key).await
+        })?
+    }
+
+    fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError> {
+        self.call("read entities", async |client| {
+            entities::since(client, after, limit).await
+        })
+    }
+
+    fn ensure_revision(&self, seen: u64) -> Result<(u64, bool), StoreError> {
+        self.call("compare revisions", async |client| {
+            entities::ensure_revision(client, seen).await
+        })
+    }
+
+    fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError> {
+        self.call("read the audit log", async |client| {
+            entities::audit_rows(client, after_seq, limit).await
+        })
+    }
+
+    fn audit_head(&self) -> Result<Option<AuditHead>, StoreError> {
+        self.call("read the audit head", async |client| {
+            entities::audit_head(client).await
+        })
+    }
+}
+
+impl ClusterStore for PostgresStore {
+    fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
+        let loading = CellLoadOptions {
+            now,
+            per_origin: true,
+            tailed_origin: None,
+        };
+        Ok(self.load(loading)?.by_origin)
+    }
+
+    fn flush_cells(&self, told: &[(Origin, WireCell)]) -> Result<(), StoreError> {
+        if told.is_empty() {
+            return Ok(());
+        }
+        self.call("store counters", async |client| {
+            cells::raise(client, told).await
+        })
+    }
+
+    fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError> {
+        self.call("remove expired counters", async |client| {
+            fleet::forget_beats(client).await?;
+            leases::expire(client, now).await?;
+            cells::expire(client, now, Old::Rest).await
+        })
+    }
+
+    fn heartbeat(
+        &self,
+        origin: Origin,
+        name: &str,
+        region: &str,
+        tag: &[u8],
+    ) -> Result<(), StoreError> {
+        self.call("store a heartbeat", async |client| {
+            fleet::beat(client, origin, name, region, tag).await
+        })
+    }
+
+    fn lease_limits(&self, call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
+        self.call("lease strict limits", async |client| {
+            leases::lease(client, call, &[]).await
+        })
+    }
+
+    fn read_ledger(
+        &self,
+        since: Option<&LedgerCursor>,
+        now: Timestamp,
+    ) -> Result<LedgerUpdate, StoreError> {
+        self.call("read stranded leases", async |client| {
+            stranded_leases::read(client, since, now).await
+        })
+    }
+
+    fn forget_leases(&self, node: &str, now: Timestamp) -> Result<ForgottenLeases, StoreError> {
+        stranded_leases::forget(self, node, now)
+    }
+
+    fn reconnects(&self) -> u64 {
+        self.reconnects.load(Ordering::Relaxed)
+    }
+
+    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
+        self.call("read the time", async |client| fleet::now(client).await)
+            .map(Some)
+    }
+
+    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
+        self.call("read heartbeats", async |client| fleet::beats(client).await)
+    }
+
+    fn acquire_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        lease: Duration,
+    ) -> Result<Option<u64>, StoreError> {
+        self.call("acquire a lease", async |client| {
+            fleet::acquire_lease(client, scope, task, me, lease).await
+        })
+    }
+
+    fn release_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        term: u64,
+    ) -> Result<(), StoreError> {
+        self.call("release a lease", async |client| {
+            fleet::release_lease(client, scope, task, me, term).await
+        })
+    }
+
+    fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError> {
+        self.call("read a lease", async |client| {
+            fleet::current_term(client, scope, task).await
+        })
+    }
+
+    fn save_outcome(&self, outcome: &message::Outcome) -> Result<bool, StoreError> {
+        self.call("store a task result", async |client| {
+            fleet::save_outcome(client, outcome).await
+        })
+    }
+
+    fn outcomes(&self) -> Result<Vec<message::Outcome>, StoreError> {
+        self.call("read task results", async |client| {
+            fleet::outcomes(client).await
+        })
+    }
+
+    fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        self.call("seal windows", async |client| {
+            seal::seal(client, sealing).await
+        })
+    }
+
+    fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        self.call("remove sealed windows", async |client| {
+            seal::purge(client, sealing).await
+        })
+    }
+
+    fn listen(&self, notifier: EntityChangeNotifier) {
+        if let Some(runtime) = &self.runtime {
+            let (link, reconnects) = (Arc::clone(&self.link), Arc::clone(&self.reconnects));
+            runtime.spawn(async move {
+                if let Some(connector) = link.listener().await {
+                    listener::listen(connector, notifier, &reconnects).await;
+                }
+            });
+        }
+    }
+}

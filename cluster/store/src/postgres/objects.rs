@@ -1,0 +1,212 @@
+//! Objects that providers keep for virtual keys.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use cluster_core::origin::NodeKey;
+use policy::Timestamp;
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use super::query::{Client, QueryResult, Transaction, clean, signed, unsigned};
+use crate::fleet::millis;
+use crate::objects::last_states;
+use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
+use crate::{ObjectQuery, PURGE_BATCH};
+
+const WRITE: &str = "
+    INSERT INTO stored_object (id, owner, kind, provider, credential, body, job, endpoint,
+        created_at_ms, expires_at_ms, job_node, job_until_ms)
+    SELECT state.*, $11::text::uuid, (extract(epoch FROM now()) * 1000)::bigint + $12::bigint
+    FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[],
+        $8::bigint[], $9::bigint[], $10::bigint[]) AS state
+    ON CONFLICT (id, owner) DO UPDATE SET
+        kind = excluded.kind, provider = excluded.provider, credential = excluded.credential,
+        endpoint = excluded.endpoint, created_at_ms = excluded.created_at_ms,
+        expires_at_ms = excluded.expires_at_ms, body = excluded.body, job = excluded.job,
+        job_node = excluded.job_node, job_until_ms = excluded.job_until_ms";
+
+const DELETE: &str = "
+    DELETE FROM stored_object USING unnest($1::text[], $2::text[]) AS gone (id, owner)
+    WHERE stored_object.id = gone.id AND stored_object.owner = gone.owner";
+
+macro_rules! select {
+    ($rest:literal) => {
+        concat!(
+            "SELECT id, owner, kind, provider, credential, endpoint, created_at_ms, expires_at_ms,
+                body, job FROM stored_object ",
+            $rest
+        )
+    };
+}
+
+const SELECT: &str = select!("WHERE id = $1 ORDER BY owner <> $2 LIMIT 1");
+
+const SELECT_NEWEST: &str = select!(
+    "WHERE owner = $1 AND kind = $2 AND body IS NOT NULL AND ($3::text IS NULL
+        OR (created_at_ms, id) < (
+            SELECT created_at_ms, id FROM stored_object WHERE id = $3 AND owner = $1))
+    ORDER BY created_at_ms DESC, id DESC LIMIT $4"
+);
+
+const SELECT_OLDEST: &str = select!(
+    "WHERE owner = $1 AND kind = $2 AND body IS NOT NULL AND ($3::text IS NULL
+        OR (created_at_ms, id) > (
+            SELECT created_at_ms, id FROM stored_object WHERE id = $3 AND owner = $1))
+    ORDER BY created_at_ms, id LIMIT $4"
+);
+
+// Two nodes that ask at the same time get different jobs.
+const CLAIM: &str = "
+    UPDATE stored_object SET job_node = $1::text::uuid,
+        job_until_ms = (extract(epoch FROM now()) * 1000)::bigint + $2::bigint
+    WHERE (id, owner) IN (
+        SELECT id, owner FROM stored_object
+        WHERE job IS NOT NULL AND (job_node = $1::text::uuid
+            OR job_until_ms <= (extract(epoch FROM now()) * 1000)::bigint)
+        ORDER BY job_node <> $1::text::uuid, job_until_ms LIMIT $3 FOR UPDATE SKIP LOCKED)
+    RETURNING id, owner, kind, provider, credential, endpoint, created_at_ms, expires_at_ms, body,
+        job";
+
+const EXPIRE: &str = "
+    DELETE FROM stored_object WHERE (id, owner) IN (
+        SELECT id, owner FROM stored_object
+        WHERE expires_at_ms <= (extract(epoch FROM now()) * 1000)::bigint
+        LIMIT $1 FOR UPDATE SKIP LOCKED)";
+
+/// Applies the changes of new records of a node.
+pub(super) async fn write(
+    transaction: &Transaction<'_>,
+    node: NodeKey,
+    records: impl Iterator<Item = &UsageRecord>,
+) -> QueryResult<()> {
+    let (mut states, mut gone) = (States::default(), [Vec::new(), Vec::new()]);
+    for object in last_states(records) {
+        if object.deleted {
+            gone[0].push(clean(&object.id));
+            gone[1].push(clean(&object.owner));
+        } else {
+            states.push(object);
+        }
+    }
+    if !gone[0].is_empty() {
+        let delete = transaction.prepare_cached(DELETE).await?;
+        transaction.execute(&delete, &[&gone[0], &gone[1]]).await?;
+    }
+    if !states.created_at.is_empty() {
+        let write = transaction.prepare_cached(WRITE).await?;
+        let (node, lease) = (node.to_string(), millis(JOB_LEASE));
+        let [id, owner, kind, provider, credential] = &states.texts;
+        let [body, job] = &states.optional;
+        let parameters: [&(dyn ToSql + Sync); 12] = [
+            id,
+            owner,
+            kind,
+            provider,
+            credential,
+            body,
+            job,
+            &states.endpoint,
+            &states.created_at,
+            &states.expires_at,
+            &node,
+            &lease,
+        ];
+        transaction.execute(&write, &parameters).await?;
+    }
+    Ok(())
+}
+
+/// Objects as one array per column.
+#[derive(Default)]
+struct States<'a> {
+    texts: [Vec<Cow<'a, str>>; 5],
+    optional: [Vec<Option<Cow<'a, str>>>; 2],
+    endpoint: Vec<i64>,
+    created_at: Vec<i64>,
+    expires_at: Vec<i64>,
+}
+
+impl<'a> States<'a> {
+    fn push(&mut self, object: &'a StoredObject) {
+        let texts = [
+            &object.id,
+            &object.owner,
+            &object.kind,
+            &object.provider,
+            &object.credential,
+        ];
+        for (column, text) in self.texts.iter_mut().zip(texts) {
+            column.push(clean(text));
+        }
+        for (column, text) in self.optional.iter_mut().zip([&object.body, &object.job]) {
+            column.push(text.as_deref().map(clean));
+        }
+        self.endpoint.push(object.endpoint.cast_signed());
+        self.created_at.push(signed(object.created_at.0));
+        self.expires_at.push(signed(object.expires_at.0));
+    }
+}
+
+pub(super) async fn find(
+    client: &mut Client,
+    id: &str,
+    owner: &str,
+) -> QueryResult<Option<StoredObject>> {
+    let select = client.prepare_cached(SELECT).await?;
+    let row = client
+        .query_opt(&select, &[&clean(id), &clean(owner)])
+        .await?;
+    row.as_ref().map(read).transpose()
+}
+
+pub(super) async fn list(
+    client: &mut Client,
+    query: ObjectQuery<'_>,
+) -> QueryResult<Vec<StoredObject>> {
+    let select = match query.oldest_first {
+        true => SELECT_OLDEST,
+        false => SELECT_NEWEST,
+    };
+    let select = client.prepare_cached(select).await?;
+    let after = query.after.map(clean);
+    let limit = i64::from(query.limit);
+    let parameters: [&(dyn ToSql + Sync); 4] =
+        [&clean(query.owner), &clean(query.kind), &after, &limit];
+    let rows = client.query(&select, &parameters).await?;
+    rows.iter().map(read).collect()
+}
+
+pub(super) async fn claim_jobs(
+    client: &mut Client,
+    node: NodeKey,
+    lease: Duration,
+    limit: u32,
+) -> QueryResult<Vec<StoredObject>> {
+    let claim = client.prepare_cached(CLAIM).await?;
+    let parameters: [&(dyn ToSql + Sync); 3] =
+        [&node.to_string(), &millis(lease), &i64::from(limit)];
+    let rows = client.query(&claim, &parameters).await?;
+    rows.iter().map(read).collect()
+}
+
+pub(super) async fn expire(client: &mut Client) -> QueryResult<u64> {
+    let expire = client.prepare_cached(EXPIRE).await?;
+    Ok(client.execute(&expire, &[&i64::from(PURGE_BATCH)]).await?)
+}
+
+fn read(row: &Row) -> QueryResult<StoredObject> {
+    Ok(StoredObject {
+        id: row.try_get(0)?,
+        owner: row.try_get(1)?,
+        kind: row.try_get(2)?,
+        provider: row.try_get(3)?,
+        credential: row.try_get(4)?,
+        endpoint: row.try_get::<_, i64>(5)?.cast_unsigned(),
+        created_at: Timestamp(unsigned(row.try_get(6)?)),
+        expires_at: Timestamp(unsigned(row.try_get(7)?)),
+        body: row.try_get(8)?,
+        job: row.try_get(9)?,
+        deleted: false,
+    })
+}

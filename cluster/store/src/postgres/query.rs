@@ -1,0 +1,68 @@
+//! The error type of all queries, and conversions between Rust and SQL values.
+
+use std::borrow::Cow;
+use std::error::Error;
+
+use cluster_core::origin::NodeKey;
+pub(super) use deadpool_postgres::{ClientWrapper as Client, Transaction};
+use tokio_postgres::Row;
+
+use super::connect::DatabaseError;
+use crate::error::StoreError;
+pub(super) use crate::{signed, unsigned};
+
+/// The reason why a query failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueryError {
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// A stored value is not one that a node writes.
+    #[error("a stored value is invalid: {0}")]
+    Content(Box<dyn Error + Send + Sync>),
+}
+
+pub(super) type QueryResult<T> = Result<T, QueryError>;
+
+impl QueryError {
+    pub(super) fn content(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::Content(Box::new(error))
+    }
+
+    /// Converts to the error of a call.
+    pub(super) fn during(self, action: &'static str) -> StoreError {
+        match self {
+            Self::Database(fault) if fault.is_of_content() => StoreError::Rejected {
+                action,
+                source: fault.into(),
+            },
+            Self::Database(fault) => fault.during(action),
+            content @ Self::Content(_) => StoreError::failed(action, content),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for QueryError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Database(error.into())
+    }
+}
+
+/// Replaces NUL characters. Postgres rejects them, and one would fail its batch on every retry.
+pub(super) fn clean(text: &str) -> Cow<'_, str> {
+    match text.contains('\0') {
+        true => text.replace('\0', "\u{fffd}").into(),
+        false => text.into(),
+    }
+}
+
+/// Parses the key of a node from the text of a UUID.
+pub(super) fn node_of(text: &str) -> QueryResult<NodeKey> {
+    let digits = text.replace('-', "");
+    let key = u128::from_str_radix(&digits, 16).map_err(QueryError::content)?;
+    Ok(NodeKey(key))
+}
+
+pub(super) fn digest(row: &Row, column: usize) -> QueryResult<[u8; 32]> {
+    let bytes: &[u8] = row.try_get(column)?;
+    bytes.try_into().map_err(QueryError::content)
+}

@@ -1,0 +1,72 @@
+//! Runs the statements that are built at run time.
+
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use super::PostgresStore;
+use super::query::QueryResult;
+use super::usage::read_row;
+use crate::error::StoreError;
+use crate::record::UsageRecord;
+use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
+
+pub(super) const DIALECT: SqlDialect = SqlDialect {
+    json_cast: "::jsonb",
+    json_array: "json_build_array",
+    least: "least",
+    // Not as JSON: one escaped NUL in a record would fail its whole batch.
+    client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,
+    saved: r#"substring(details FROM '^{"saved_nano_usd":([0-9]{1,15})')::bigint"#,
+    now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
+    regroup: ", group_hash = uuid_send(gen_random_uuid())",
+    summary_key: "ctid",
+    is_removable_record: "true",
+    node_digits: "replace(node::text, '-', '')",
+};
+
+impl SqlStore for PostgresStore {
+    fn dialect(&self) -> SqlDialect {
+        DIALECT
+    }
+
+    fn records(&self, statement: &Statement) -> Result<Vec<UsageRecord>, StoreError> {
+        self.select(statement, read_row)
+    }
+
+    fn texts(&self, statement: &Statement) -> Result<Vec<String>, StoreError> {
+        self.select(statement, |row| Ok(row.try_get(0)?))
+    }
+
+    fn execute(&self, statement: &Statement) -> Result<(), StoreError> {
+        self.call("write the request log", async |client| {
+            client
+                .execute(&statement.text, &parameters(statement))
+                .await?;
+            Ok(())
+        })
+    }
+}
+
+impl PostgresStore {
+    /// The statement is not cached, because the best plan depends on its values.
+    fn select<T: Send>(
+        &self,
+        statement: &Statement,
+        read: fn(&Row) -> QueryResult<T>,
+    ) -> Result<Vec<T>, StoreError> {
+        self.call("search requests", async |client| {
+            let rows = client
+                .query(&statement.text, &parameters(statement))
+                .await?;
+            rows.iter().map(read).collect()
+        })
+    }
+}
+
+pub(super) fn parameters(statement: &Statement) -> Vec<&(dyn ToSql + Sync)> {
+    let values = statement.values.iter().map(|value| match value {
+        SqlValue::Text(text) => text as &(dyn ToSql + Sync),
+        SqlValue::Number(number) => number,
+    });
+    values.collect()
+}

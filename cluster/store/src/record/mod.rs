@@ -1,0 +1,315 @@
+//! The usage record of one finished request.
+//!
+//! A [`UsageRecord`] is created once, when a request is settled. The journal writes it to a file
+//! and the store keeps it; it is never changed. Its `request_id` identifies it: a record that is
+//! passed in twice counts once.
+
+mod details;
+mod json;
+mod object;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+pub(crate) use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE};
+use policy::{Charge, NanoUsd, Timestamp, Usage};
+use serde::{Deserialize, Serialize};
+
+pub use self::details::{AttemptDetails, ModelUsage, RefusingLimit, UsageDetails};
+pub(crate) use self::details::{from_column, to_column};
+pub use self::json::append as append_json;
+pub(crate) use self::json::append_charges;
+pub use self::object::{OBJECT_TEXT_BYTES, StoredObject};
+
+/// Maximum length of a free text, in bytes. Some fields repeat client input, which may be megabytes
+/// long. The queue limits the number of records, so each one must be small.
+const FIELD_BYTES: usize = 512;
+
+/// One settled request: its caller, target, usage and charges.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UsageRecord {
+    /// UUID v7 as text: unique and ordered by time.
+    pub request_id: String,
+    /// Name of the virtual key, never its value.
+    pub key: String,
+    pub team: Option<String>,
+    pub customer: Option<String>,
+    /// The end user, as named by the client or its token.
+    pub user: Option<String>,
+    /// Name of the routing rule that selected the target, if any.
+    pub rule: Option<String>,
+    /// The model's name as the client wrote it.
+    pub model_requested: String,
+    /// The model that responded, if any.
+    pub model_served: Option<String>,
+    pub provider: Option<String>,
+    /// Name of the provider credential, never its value.
+    pub credential: Option<String>,
+    pub endpoint: String,
+    pub stream: bool,
+    /// Tokens, in disjoint buckets.
+    #[serde(with = "wire::usage")]
+    pub usage: Usage,
+    /// Nano-dollars.
+    #[serde(with = "wire::nano_usd", rename = "cost_nano_usd")]
+    pub cost: NanoUsd,
+    /// The source of `usage`.
+    pub basis: Basis,
+    /// HTTP status that the client received.
+    pub status: u16,
+    #[serde(with = "wire::timestamp", rename = "started_at_ms")]
+    pub started_at: Timestamp,
+    /// Milliseconds from the start to the first byte for the client; absent if none was sent.
+    pub first_byte_ms: Option<u64>,
+    /// Milliseconds from the start to the end.
+    pub duration_ms: u64,
+    /// Upstream attempts made.
+    pub attempts: u32,
+    pub end: EndReason,
+    /// The request id of the provider, for its support.
+    pub upstream_request_id: Option<String>,
+    /// Labels of the request, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// Further details that determined the cost; absent for most requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<UsageDetails>>,
+    /// The new state of the objects that the request created, changed or deleted at the provider.
+    /// The store keeps them in their own table, so records that are read have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<StoredObject>,
+    /// The amounts that this request adds to settled counters. Applied exactly once, with the
+    /// record itself.
+    #[serde(with = "wire::charges")]
+    pub charges: Vec<Charge>,
+}
+
+/// The source of the usage of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Basis {
+    /// The provider reported it.
+    Reported,
+    /// Partly estimated: the response ended early, or the price list has no price for the service
+    /// tier, speed or region that the provider reported.
+    PartialEstimate,
+    /// Nothing was used.
+    None,
+}
+
+/// How a request ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EndReason {
+    /// The client received the complete response.
+    Success,
+    /// Refused by policy or as malformed. Nothing was sent upstream.
+    Refused,
+    /// The upstream failed or returned an error.
+    UpstreamError,
+    /// The client disconnected before the end.
+    ClientGone,
+    /// A timeout expired.
+    Timeout,
+    /// Aborted because the node shut down.
+    Shutdown,
+    /// An internal error.
+    Panic,
+}
+
+impl UsageRecord {
+    /// Ends the id of a record that settles what a provider went on with after it had answered. The
+    /// rest is the id of the request, which has a record of its own without usage.
+    pub const RESULT: &str = ".result";
+
+    pub fn refusing_limit(&self) -> Option<&RefusingLimit> {
+        self.details.as_ref()?.limit.as_ref()
+    }
+
+    /// Returns the column of the tags; `None` for none.
+    pub(crate) fn tags_column(&self) -> Option<String> {
+        let text = || serde_json::to_string(&self.tags).expect("texts under text keys are JSON");
+        (!self.tags.is_empty()).then(text)
+    }
+
+    /// Returns the tokens of audio, images and video: those of the prompt, and those of the response.
+    /// They have no columns of their own.
+    pub(crate) fn more_tokens(&self) -> [Option<u64>; 2] {
+        let usage = &self.usage;
+        let input = usage.media_input().saturating_add(usage.image_cache_read);
+        let output = usage.media_output();
+        [input, output].map(|tokens| Some(tokens).filter(|tokens| *tokens > 0))
+    }
+
+    /// Truncates free text, so that a full queue has a bounded size.
+    pub fn bounded(mut self) -> Self {
+        for field in [
+            &mut self.request_id,
+            &mut self.key,
+            &mut self.model_requested,
+            &mut self.endpoint,
+        ] {
+            cut(field);
+        }
+        let optional = [
+            &mut self.team,
+            &mut self.customer,
+            &mut self.user,
+            &mut self.rule,
+            &mut self.model_served,
+            &mut self.provider,
+            &mut self.credential,
+            &mut self.upstream_request_id,
+        ];
+        optional.into_iter().flatten().for_each(cut);
+        if let Some(details) = &mut self.details {
+            details.texts().for_each(cut);
+        }
+        self.objects.retain(StoredObject::fits);
+        self
+    }
+}
+
+fn cut(text: &mut String) {
+    if text.len() > FIELD_BYTES {
+        text.truncate(text.floor_char_boundary(FIELD_BYTES));
+        text.shrink_to_fit();
+    }
+}
+
+/// Parses the output of [`append_charges`].
+pub(crate) fn charges_from_json(text: &str) -> Result<Vec<Charge>, serde_json::Error> {
+    wire::charges::deserialize(&mut serde_json::Deserializer::from_str(text))
+}
+
+/// A stored word is not a known value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("'{word}' is not a known {kind}")]
+pub struct UnknownWord {
+    kind: &'static str,
+    word: String,
+}
+
+impl Basis {
+    /// The word used in files, tables and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Reported => "reported",
+            Self::PartialEstimate => "partial_estimate",
+            Self::None => "none",
+        }
+    }
+}
+
+impl fmt::Display for Basis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for Basis {
+    type Err = UnknownWord;
+
+    fn from_str(word: &str) -> Result<Self, UnknownWord> {
+        [Self::Reported, Self::PartialEstimate, Self::None]
+            .into_iter()
+            .find(|basis| basis.as_str() == word)
+            .ok_or_else(|| UnknownWord {
+                kind: "basis",
+                word: word.to_owned(),
+            })
+    }
+}
+
+impl EndReason {
+    /// Every variant, for tables of metrics and for parsing.
+    pub const ALL: [Self; 7] = [
+        Self::Success,
+        Self::Refused,
+        Self::UpstreamError,
+        Self::ClientGone,
+        Self::Timeout,
+        Self::Shutdown,
+        Self::Panic,
+    ];
+
+    /// The word used in files, tables and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Success => "success",
+            Self::Refused => "refused",
+            Self::UpstreamError => "upstream_error",
+            Self::ClientGone => "client_gone",
+            Self::Timeout => "timeout",
+            Self::Shutdown => "shutdown",
+            Self::Panic => "panic",
+        }
+    }
+}
+
+impl fmt::Display for EndReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl FromStr for EndReason {
+    type Err = UnknownWord;
+
+    fn from_str(word: &str) -> Result<Self, UnknownWord> {
+        Self::ALL
+            .into_iter()
+            .find(|end| end.as_str() == word)
+            .ok_or_else(|| UnknownWord {
+                kind: "end reason",
+                word: word.to_owned(),
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_match_the_json_form() {
+        for end in EndReason::ALL {
+            let json = serde_json::to_string(&end).unwrap();
+            assert_eq!(json, format!("\"{end}\""));
+            assert_eq!(end.as_str().parse(), Ok(end));
+        }
+        for basis in [Basis::Reported, Basis::PartialEstimate, Basis::None] {
+            let json = serde_json::to_string(&basis).unwrap();
+            assert_eq!(json, format!("\"{basis}\""));
+            assert_eq!(basis.as_str().parse(), Ok(basis));
+        }
+        assert!("later".parse::<Basis>().is_err());
+    }
+
+    #[test]
+    fn free_text_is_cut_at_a_character() {
+        let mut record = crate::testing::record(1);
+        record.model_requested = "é".repeat(FIELD_BYTES);
+        record.team = Some("x".repeat(FIELD_BYTES + 1));
+        let record = record.bounded();
+        assert_eq!(record.model_requested.len(), FIELD_BYTES);
+        assert_eq!(record.team.map(|team| team.len()), Some(FIELD_BYTES));
+    }
+
+    #[test]
+    fn a_record_survives_its_json_form() {
+        let record = crate::testing::record(7);
+        let json = serde_json::to_string(&record).unwrap();
+        assert_eq!(
+            serde_json::from_str::<UsageRecord>(&json).unwrap(),
+            record,
+            "{json}"
+        );
+        let mut charges = Vec::new();
+        append_charges(&record.charges, &mut charges);
+        let charges = String::from_utf8(charges).unwrap();
+        assert_eq!(charges_from_json(&charges).unwrap(), record.charges);
+    }
+}

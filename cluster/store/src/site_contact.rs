@@ -1,0 +1,162 @@
+//! What a hub and its store know about the contact with edge sites.
+//!
+//! A site is not trusted, and its reports end up in Postgres, in terminals and in chats. So its texts
+//! are cut to a bounded length and lose their control characters here, where they enter the hub.
+
+use std::sync::Arc;
+
+use cluster_core::message::WireCell;
+use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::site::SiteScope;
+use policy::{KeyHash, Timestamp};
+use proto::site as wire;
+use serde::{Deserialize, Serialize};
+
+const MESSAGE_BYTES: usize = 500;
+const WORD_BYTES: usize = 32;
+/// The most warnings, and the most degraded parts, that are kept of one report.
+const LIST_MAX: usize = 10;
+
+/// What a site reported at its last contact.
+#[derive(Clone, Debug)]
+pub struct SiteStatus {
+    pub name: String,
+    pub last_contact: Timestamp,
+    pub is_connected: bool,
+    /// In nano-dollars.
+    pub allowance_left: u64,
+    pub version: String,
+}
+
+/// What the hub keeps of a report, apart from its usage records. Amounts are nano-dollars.
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub site: Arc<SiteScope>,
+    pub origin: Origin,
+    pub token: TokenId,
+    pub version: String,
+    pub allowance_left: u64,
+    /// The cost of the new usage records.
+    pub spent: u64,
+    pub health: Option<ReportedHealth>,
+}
+
+impl Report {
+    pub fn new(request: &wire::ReportRequest, site: Arc<SiteScope>, token: &KeyHash) -> Self {
+        Self {
+            token: TokenId::of(token),
+            version: plain_text(&request.version, WORD_BYTES),
+            allowance_left: request
+                .allowance_left_nano_usd
+                .min(site.terms.allowance_nano_usd),
+            spent: 0,
+            health: request.health.as_ref().map(ReportedHealth::from),
+            origin: site.origin(request.installation),
+            site,
+        }
+    }
+}
+
+/// Tells the tokens of one site apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TokenId(pub i64);
+
+impl TokenId {
+    pub fn of(token: &KeyHash) -> Self {
+        Self(i64::from_be_bytes(std::array::from_fn(|index| {
+            token.0[index]
+        })))
+    }
+}
+
+/// What an installation says about itself. Sites of 0.3.0 do not send it.
+#[derive(Clone, Debug, Default)]
+pub struct ReportedHealth {
+    /// The bundle that it serves; 0 if it has none.
+    pub applied_revision: u64,
+    pub unsent_records: u64,
+    /// How far its clock is ahead of the hub's.
+    pub clock_offset_ms: i64,
+    pub findings: Arc<Findings>,
+}
+
+/// The part of a report that can be long, and rarely changes. Field names are part of the stored format.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Findings {
+    pub rejection: Option<Rejection>,
+    pub warnings: Vec<String>,
+    pub degraded: Vec<String>,
+    pub missing_leases: u64,
+}
+
+/// A bundle that an installation could not apply.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Rejection {
+    pub revision: u64,
+    pub reason: String,
+}
+
+impl From<&wire::Health> for ReportedHealth {
+    fn from(health: &wire::Health) -> Self {
+        let has_rejected = health.rejected_revision != 0 || !health.rejection.is_empty();
+        Self {
+            applied_revision: health.applied_revision,
+            unsent_records: health.unsent_records,
+            clock_offset_ms: health.clock_offset_ms,
+            findings: Arc::new(Findings {
+                rejection: has_rejected.then(|| Rejection {
+                    revision: health.rejected_revision,
+                    reason: plain_text(&health.rejection, MESSAGE_BYTES),
+                }),
+                warnings: plain_texts(&health.warnings, MESSAGE_BYTES),
+                degraded: plain_texts(&health.degraded, WORD_BYTES),
+                missing_leases: health.missing_leases,
+            }),
+        }
+    }
+}
+
+fn plain_text(text: &str, max_bytes: usize) -> String {
+    let mut plain = text[..text.floor_char_boundary(max_bytes)].replace(char::is_control, " ");
+    if text.len() > max_bytes {
+        plain.push('…');
+    }
+    plain
+}
+
+fn plain_texts(texts: &[String], max_bytes: usize) -> Vec<String> {
+    let kept = texts
+        .iter()
+        .take(LIST_MAX)
+        .map(|text| plain_text(text, max_bytes));
+    let rest = (texts.len() > LIST_MAX).then(|| format!("and {} more", texts.len() - LIST_MAX));
+    kept.chain(rest).collect()
+}
+
+#[derive(Debug)]
+pub struct SiteChanges {
+    /// The time of the database.
+    pub until: Timestamp,
+    /// Changes whenever the store may have lost data.
+    pub store_id: u64,
+    pub cells: Vec<(Origin, WireCell)>,
+}
+
+/// What the store has of one installation. `site_overview::Installation` describes the fields.
+#[derive(Clone, Debug)]
+pub struct InstallationRow {
+    pub node: NodeKey,
+    pub status: SiteStatus,
+    pub is_short_of_allowance: bool,
+    pub spend_per_hour: u64,
+    pub token: Option<TokenId>,
+    pub health: Option<ReportedHealth>,
+    /// The hash that the store gives to the findings in `health`.
+    pub(crate) findings_hash: Option<i64>,
+}
+
+/// Reverses `SiteScope::origin`.
+pub fn installation_of(node: NodeKey) -> u64 {
+    node.0 as u64
+}

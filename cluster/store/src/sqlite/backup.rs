@@ -1,0 +1,101 @@
+//! Consistent copies of a SQLite store: backups, and the snapshot before a migration.
+//!
+//! A copy is one file without a WAL, in the schema of its source. It gets its name only when it is
+//! complete and on disk.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rusqlite::Connection;
+
+use super::{create_private, failed, integrity, open_existing, with_suffix};
+use crate::durable_file::sync_dir;
+use crate::error::StoreError;
+
+/// The endings of the files that SQLite keeps beside a database.
+pub(super) const SIDE_FILES: [&str; 3] = ["-wal", "-shm", "-journal"];
+
+/// A database under a temporary name, which only its owner can read. Removed on drop.
+#[derive(Debug)]
+pub(super) struct TemporaryDatabase {
+    pub(super) path: PathBuf,
+}
+
+/// Checks the store at `database` and copies it to `target`. A node may use it meanwhile.
+pub fn back_up_sqlite(database: &Path, target: &Path) -> Result<(), StoreError> {
+    let source = open_existing(database)?;
+    integrity::verify(&source)?;
+    TemporaryDatabase::copy_of(&source, target)?.persist(target)
+}
+
+/// Saves a store with this schema version, because the release that wrote it cannot open a later one.
+pub(super) fn before_migration(database: &Path, version: i64) -> Result<(), StoreError> {
+    let target = database.with_extension(format!("schema-{version}.db"));
+    TemporaryDatabase::copy_of(&open_existing(database)?, &target)
+        .and_then(|copy| copy.persist(&target))
+        .map_err(|source| StoreError::failed("save a snapshot before the migration", source))?;
+    tracing::info!(path = %target.display(), "saved a snapshot before the migration");
+    Ok(())
+}
+
+impl TemporaryDatabase {
+    /// Creates an empty file beside `target`, in place of one that a crash has left.
+    pub(super) fn beside(target: &Path) -> io::Result<Self> {
+        let temporary = Self {
+            path: std::path::absolute(with_suffix(target, ".partial"))?,
+        };
+        temporary.remove()?;
+        create_private(&temporary.path)?;
+        Ok(temporary)
+    }
+
+    /// Copies a database as of one moment, beside `target`.
+    pub(super) fn copy_of(source: &Connection, target: &Path) -> Result<Self, StoreError> {
+        let copy =
+            Self::beside(target).map_err(|error| StoreError::failed("create the copy", error))?;
+        let name = copy.path.as_os_str().as_encoded_bytes();
+        source
+            .execute("VACUUM INTO CAST(?1 AS TEXT)", [name])
+            .map_err(|error| failed("copy the SQLite file", error))?;
+        Ok(copy)
+    }
+
+    /// Replaces `target` atomically. No connection to either may be open.
+    pub(super) fn persist(self, target: &Path) -> Result<(), StoreError> {
+        let replace = || {
+            File::open(&self.path)?.sync_all()?;
+            // SQLite would apply the WAL of the former file to this one.
+            remove_side_files(target)?;
+            fs::rename(&self.path, target)?;
+            self.path.parent().map_or(Ok(()), sync_dir)
+        };
+        replace().map_err(|error| StoreError::failed("move the copy into place", error))
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        ignore_missing(fs::remove_file(&self.path))?;
+        remove_side_files(&self.path)
+    }
+}
+
+impl Drop for TemporaryDatabase {
+    fn drop(&mut self) {
+        if let Err(error) = self.remove() {
+            tracing::warn!(%error, path = %self.path.display(), "cannot remove the temporary copy");
+        }
+    }
+}
+
+fn remove_side_files(database: &Path) -> io::Result<()> {
+    SIDE_FILES
+        .iter()
+        .try_for_each(|suffix| ignore_missing(fs::remove_file(with_suffix(database, suffix))))
+}
+
+pub(super) fn ignore_missing<T>(result: io::Result<T>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

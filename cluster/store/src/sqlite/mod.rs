@@ -1,0 +1,635 @@
+//! The store of a single node: one SQLite file. All of its SQL is in this folder and in
+//! `migrations/`.
+//!
+//! The file uses a write-ahead log (WAL), so that a report never blocks a commit; readers have
+//! their own connection. `synchronous = FULL` is required because a usage file is deleted once its
+//! records are committed: with `NORMAL`, a power cut can revert commits since the last checkpoint.
+//! This costs one more sync per transaction, about ten a second, outside of any request's path.
+//!
+//! Numbers are stored as signed 64-bit integers. Values above `i64::MAX` (nine billion dollars in
+//! nano-dollars) are stored as `i64::MAX`, so that they do not fail their batch.
+
+mod backup;
+mod cells;
+mod entities;
+mod fleet;
+mod integrity;
+mod later_usage;
+mod objects;
+mod reconciliation;
+mod restore;
+mod retention;
+mod seal;
+mod snapshot;
+mod statement;
+mod summary;
+mod usage_sums;
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::origin::{NodeKey, Origin};
+use policy::{NanoUsd, Timestamp, Usage};
+use rusqlite::config::DbConfig;
+use rusqlite::{
+    Connection, ErrorCode, OpenFlags, OptionalExtension, Row, Statement, Transaction,
+    TransactionBehavior, params,
+};
+
+use crate::SqlStore;
+
+pub use self::backup::back_up_sqlite;
+use self::cells::ChargeSums;
+use self::integrity::IntegrityMonitor;
+pub use self::restore::{RestoreSummary, SqliteRestore};
+pub use self::snapshot::SqliteSnapshot;
+pub(crate) use self::snapshot::TableRows;
+use super::{
+    AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,
+    RecordPosition, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery, UsageSummary,
+    WrittenEntities,
+};
+use crate::archive::Archive;
+use crate::audit::{AuditHead, AuditKey, AuditRow, AuditStart};
+use crate::error::{StoreError, WriteError};
+use crate::record::{
+    StoredObject, UsageRecord, append_charges, charges_from_json, from_column, to_column,
+};
+use crate::yielding::yielding;
+use crate::{damage, signed, unsigned};
+
+/// Migrations in order, never edited after a release. `user_version` counts those that were
+/// applied.
+///
+/// During a takeover the old process continues with its own statements. If a migration makes them
+/// fail, its records stay in its usage files until the new process stores them.
+const MIGRATIONS: [&str; 15] = [
+    include_str!("../migrations/0001_usage_and_cells.sql"),
+    include_str!("../migrations/0002_boots.sql"),
+    include_str!("../migrations/0003_entities.sql"),
+    include_str!("../migrations/0004_fleet.sql"),
+    include_str!("../migrations/0005_sealed_by_end.sql"),
+    include_str!("../migrations/0006_usage_details.sql"),
+    include_str!("../migrations/0007_audit_start.sql"),
+    include_str!("../migrations/0008_usage_summary.sql"),
+    include_str!("../migrations/0009_stored_object.sql"),
+    include_str!("../migrations/0010_usage_by_start.sql"),
+    include_str!("../migrations/0011_request_search.sql"),
+    include_str!("../migrations/0012_site.sql"),
+    include_str!("../migrations/0013_content.sql"),
+    include_str!("../migrations/0014_usage_coverage.sql"),
+    include_str!("../migrations/0015_refusal_summary.sql"),
+];
+
+/// Longest wait for another process that has locked the file: a successor, a backup, a shell.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between attempts where SQLite itself does not wait.
+const BUSY_AGAIN: Duration = Duration::from_millis(5);
+
+/// Size to which the WAL is truncated after a checkpoint, in bytes.
+const WAL_LIMIT_BYTES: i64 = 16 * 1024 * 1024;
+
+/// Page size of a new file; an existing file keeps its own. Each page costs separate calls to write
+/// it to the WAL and to copy it to the file.
+const PAGE_BYTES: i64 = 16 * 1024;
+
+/// Number of pages in the WAL that starts a checkpoint. A checkpoint costs two syncs, and writes
+/// pages that every batch changes only once.
+const CHECKPOINT_PAGES: i64 = WAL_LIMIT_BYTES / PAGE_BYTES;
+
+/// Size of the page cache. It holds all pages that a full batch changes.
+const CACHE_KIB: i64 = 8 * 1024;
+
+const INSERT_USAGE: &str = "
+    INSERT OR IGNORE INTO usage_record (
+        request_id, virtual_key, team, customer, model_requested, model_served, provider,
+        credential, endpoint, stream, input_tokens, cache_read_tokens, cache_write_tokens,
+        cache_write_1h_tokens, output_tokens, reasoning_tokens, cost_nano_usd, basis, status,
+        started_at_ms, first_byte_ms, duration_ms, attempts, end_reason, upstream_request_id,
+        charges, boot, user_name, rule, node, details, tags, more_input_tokens, more_output_tokens)
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+
+const SELECT_USAGE: &str = "SELECT * FROM usage_record WHERE request_id = ?1";
+
+// Read row by row, only as far as needed.
+const SELECT_RECENT: &str =
+    "SELECT * FROM usage_record WHERE request_id < ?1 ORDER BY request_id DESC";
+
+const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
+
+/// A store in one SQLite file (with its `-wal` and `-shm` beside it).
+#[derive(Debug)]
+pub struct SqliteStore {
+    writer: Mutex<Connection>,
+    reader: Mutex<Connection>,
+    integrity: Mutex<IntegrityMonitor>,
+}
+
+/// Creates the file so that only its owner can read it; SQLite gives the files beside it the same
+/// permissions. An existing file keeps its own.
+fn create_private(path: &Path) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    match options.write(true).create_new(true).mode(0o600).open(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Opens a file without creating or migrating it.
+fn open_existing(path: &Path) -> Result<Connection, StoreError> {
+    // A read-only connection would leave `-wal` and `-shm` behind.
+    Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
+        .and_then(|connection| connection.busy_timeout(BUSY_TIMEOUT).map(|()| connection))
+        .map_err(|source| failed("open the SQLite file", source))
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+impl SqliteStore {
+    /// Opens or creates the file and brings its tables up to date.
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        create_private(path)
+            .map_err(|source| StoreError::failed("create the SQLite file", source))?;
+        let mut writer =
+            Connection::open(path).map_err(|source| failed("open the SQLite file", source))?;
+        prepare(&writer).map_err(|source| failed("configure the SQLite file", source))?;
+        migrate(&mut writer, |version| {
+            backup::before_migration(path, version)
+        })?;
+        writer
+            .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)
+            .map_err(|source| failed("configure the SQLite file", source))?;
+        let reader = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
+            .and_then(|reader| reader.busy_timeout(BUSY_TIMEOUT).map(|()| reader))
+            .map_err(|source| failed("open the SQLite file for reading", source))?;
+        let integrity = IntegrityMonitor::new(path)
+            .map_err(|source| StoreError::failed("open the SQLite file", source))?;
+        Ok(Self {
+            writer: Mutex::new(writer),
+            reader: Mutex::new(reader),
+            integrity: Mutex::new(integrity),
+        })
+    }
+
+    /// Returns a setting of the write connection, as text.
+    #[cfg(test)]
+    pub(crate) fn setting(&self, name: &str) -> String {
+        let read = |row: &Row<'_>| row.get::<_, rusqlite::types::Value>(0);
+        match lock(&self.writer).pragma_query_value(None, name, read) {
+            Ok(rusqlite::types::Value::Text(text)) => text,
+            Ok(rusqlite::types::Value::Integer(number)) => number.to_string(),
+            other => panic!("{name}: {other:?}"),
+        }
+    }
+}
+
+impl Store for SqliteStore {
+    fn record_usage(&self, origin: Origin, batch: &[UsageRecord]) -> Result<u64, StoreError> {
+        let mut writer = lock(&self.writer);
+        let transaction = writer
+            .transaction_with_behavior(TransactionBehavior::Immediate)
+            .map_err(|source| failed("begin a transaction", source))?;
+        let (fresh, additions) = insert(&transaction, origin, batch)?;
+        cells::add(&transaction, origin, additions)
+            .map_err(|source| failed("add charges", source))?;
+        usage_sums::add(&transaction, fresh.iter().copied())
+            .map_err(|source| failed("add up usage records", source))?;
+        objects::write(&transaction, origin.node, fresh.iter().copied())
+            .map_err(|source| failed("write objects", source))?;
+        transaction
+            .commit()
+            .map_err(|source| failed("commit a transaction", source))?;
+        Ok(fresh.len() as u64)
+    }
+
+    fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError> {
+        cells::load(&mut lock(&self.reader), loading)
+            .map_err(|source| failed("read counters", source))
+    }
+
+    fn purge_usage(
+        &self,
+        began: Range<Timestamp>,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        retention::usage(&mut lock(&self.writer), began, archive)
+    }
+
+    fn purge_audit(
+        &self,
+        kept: Duration,
+        key: &AuditKey,
+        archive: Option<&Archive>,
+    ) -> Result<u64, StoreError> {
+        retention::audit(&mut lock(&self.writer), kept, key, archive)
+    }
+
+    fn audit_start(&self) -> Result<Option<AuditStart>, StoreError> {
+        retention::start(&lock(&self.reader)).map_err(|source| failed("read the audit log", source))
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        lock(&self.integrity).poll();
+        Ok(())
+    }
+
+    fn close(&self) {
+        lock(&self.integrity).stop();
+        // The last connection to close copies the WAL into the file and removes it, which needs
+        // write access.
+        for connection in [&self.reader, &self.writer] {
+            match Connection::open_in_memory() {
+                Ok(nothing) => *lock(connection) = nothing,
+                Err(error) => tracing::warn!(%error, "cannot close the SQLite file"),
+            }
+        }
+    }
+
+    fn merge_cells(
+        &self,
+        me: Origin,
+        after: &CellCursor,
+    ) -> Result<Option<CellCursor>, StoreError> {
+        cells::merge(&mut lock(&self.writer), me, after)
+            .map_err(|source| failed("merge counters", source))
+    }
+
+    fn added_cells(
+        &self,
+        origin: Origin,
+        after: RecordPosition,
+        limit: u32,
+    ) -> Result<AddedCells, StoreError> {
+        cells::added(&lock(&self.reader), origin, after, limit)
+            .map_err(|source| failed("read new usage records", source))
+    }
+
+    fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError> {
+        cells::expire(&lock(&self.writer), now)
+            .map_err(|source| failed("remove expired counters", source))
+    }
+
+    fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
+        let reader = lock(&self.reader);
+        reader
+            .prepare_cached(SELECT_USAGE)
+            .and_then(|mut statement| statement.query_row([request_id], read_row).optional())
+            .map_err(|source| failed("read a usage record", source))
+    }
+
+    fn sql(&self) -> Option<&dyn SqlStore> {
+        Some(self)
+    }
+
+    fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
+        recent(&lock(&self.reader), query).map_err(|source| failed("read usage records", source))
+    }
+
+    fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
+        reconciliation::read(&self.reader, query)
+            .map_err(|source| failed("reconcile usage", source))
+    }
+
+    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
+        summary::read(&self.reader, query).map_err(|source| failed("add up usage", source))
+    }
+
+    fn maintain_summary(&self) -> Result<bool, StoreError> {
+        summary::expire(&lock(&self.writer))
+            .map(|()| false)
+            .map_err(|source| failed("remove old sums of usage", source))
+    }
+
+    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+        objects::find(&lock(&self.reader), id, owner)
+            .map_err(|source| failed("read an object", source))
+    }
+
+    fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {
+        objects::list(&lock(&self.reader), query).map_err(|source| failed("list objects", source))
+    }
+
+    fn claim_jobs(
+        &self,
+        node: NodeKey,
+        lease: Duration,
+        limit: u32,
+    ) -> Result<Vec<StoredObject>, StoreError> {
+        objects::claim_jobs(&lock(&self.writer), node, lease, limit)
+            .map_err(|source| failed("claim jobs", source))
+    }
+
+    fn expire_objects(&self) -> Result<u64, StoreError> {
+        objects::expire(&lock(&self.writer))
+            .map_err(|source| failed("remove expired objects", source))
+    }
+
+    fn usage_count(&self) -> Result<u64, StoreError> {
+        let reader = lock(&self.reader);
+        reader
+            .query_row(COUNT_USAGE, [], |row| row.get::<_, i64>(0))
+            .map(unsigned)
+            .map_err(|source| failed("count usage records", source))
+    }
+
+    fn write_entities(
+        &self,
+        writes: &[EntityWrite],
+        change: &Change,
+        key: &AuditKey,
+    ) -> Result<WrittenEntities, WriteError> {
+        let mut writer = lock(&self.writer);
+        let transaction = writer
+            .transaction_with_behavior(TransactionBehavior::Immediate)
+            .map_err(|source| failed("begin a transaction", source))?;
+        let written = entities::write(&transaction, writes, change, key)?;
+        transaction
+            .commit()
+            .map_err(|source| failed("commit a transaction", source))?;
+        Ok(written)
+    }
+
+    fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError> {
+        entities::since(&lock(&self.reader), after, limit)
+            .map_err(|source| failed("read entities", source))
+    }
+
+    fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError> {
+        entities::rows(&lock(&self.reader), after_seq, limit)
+            .map_err(|source| failed("read the audit log", source))
+    }
+
+    fn audit_head(&self) -> Result<Option<AuditHead>, StoreError> {
+        entities::head(&lock(&self.reader)).map_err(|source| failed("read the audit head", source))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // After a panic the transaction is rolled back and the connection is still valid.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn prepare(writer: &Connection) -> rusqlite::Result<()> {
+    writer.busy_timeout(BUSY_TIMEOUT)?;
+    writer.pragma_update(None, "page_size", PAGE_BYTES)?;
+    use_wal(writer)?;
+    writer.pragma_update(None, "synchronous", "FULL")?;
+    writer.pragma_update(None, "journal_size_limit", WAL_LIMIT_BYTES)?;
+    writer.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;
+    writer.pragma_update(None, "cache_size", -CACHE_KIB)
+}
+
+/// SQLite does not wait for another process that changes the journal mode of the same new file,
+/// because both would wait for each other. It reports the file as busy at once, so this retries.
+fn use_wal(writer: &Connection) -> rusqlite::Result<()> {
+    let begun = Instant::now();
+    loop {
+        match writer.pragma_update(None, "journal_mode", "WAL") {
+            Err(error)
+                if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy)
+                    && begun.elapsed() < BUSY_TIMEOUT =>
+            {
+                thread::sleep(BUSY_AGAIN);
+            }
+            done => return done,
+        }
+    }
+}
+
+/// Returns the number of applied migrations; an error if this program does not know all of them.
+fn schema_version(connection: &Connection) -> Result<i64, StoreError> {
+    let known = MIGRATIONS.len() as i64;
+    let found = connection
+        .pragma_query_value(None, "user_version", |row| row.get(0))
+        .map_err(|source| failed("read the schema version", source))?;
+    if found > known {
+        return Err(StoreError::SchemaTooNew { found, known });
+    }
+    Ok(found)
+}
+
+/// Applies all missing migrations, or none. Unless the file is new, first calls `save` with its
+/// version, while no other process can write.
+fn migrate(
+    writer: &mut Connection,
+    save: impl FnOnce(i64) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let version = MIGRATIONS.len() as i64;
+    // Read under the lock, because another process may migrate the same file.
+    let transaction = writer
+        .transaction_with_behavior(TransactionBehavior::Immediate)
+        .map_err(|source| failed("begin a transaction", source))?;
+    let done = schema_version(&transaction)?;
+    if done == version {
+        return Ok(());
+    }
+    if done > 0 {
+        save(done)?;
+    }
+    MIGRATIONS[usize::try_from(done).unwrap_or(0)..]
+        .iter()
+        .try_for_each(|migration| transaction.execute_batch(migration))
+        .and_then(|()| transaction.pragma_update(None, "user_version", version))
+        .and_then(|()| transaction.commit())
+        .map_err(|source| failed("migrate the schema", source))?;
+    tracing::info!(version, "store schema migrated");
+    Ok(())
+}
+
+/// Inserts the new records. Returns them and the sums of their charges.
+fn insert<'a>(
+    transaction: &Transaction<'_>,
+    origin: Origin,
+    batch: &'a [UsageRecord],
+) -> Result<(Vec<&'a UsageRecord>, ChargeSums<'a>), StoreError> {
+    let mut statement = transaction
+        .prepare_cached(INSERT_USAGE)
+        .map_err(|source| failed("prepare to insert usage records", source))?;
+    let (mut fresh, mut additions) = (Vec::new(), ChargeSums::default());
+    let mut charges = Vec::new();
+    for record in yielding(batch) {
+        charges.clear();
+        append_charges(&record.charges, &mut charges);
+        let charges = std::str::from_utf8(&charges).expect("JSON text made of texts");
+        let inserted = insert_one(&mut statement, origin, record, charges)
+            .map_err(|source| failed("insert a usage record", source))?;
+        if inserted {
+            additions.add(&record.charges);
+            fresh.push(record);
+        }
+    }
+    queue_for_hub(transaction, &fresh)
+        .map_err(|source| failed("queue usage records for the hub", source))?;
+    Ok((fresh, additions))
+}
+
+/// Does nothing unless this is the store of an edge site.
+fn queue_for_hub(connection: &Connection, records: &[&UsageRecord]) -> rusqlite::Result<()> {
+    if connection
+        .prepare_cached("SELECT 1 FROM site_state")?
+        .exists([])?
+    {
+        let mut insert =
+            connection.prepare_cached("INSERT OR IGNORE INTO site_outbox VALUES (?1)")?;
+        for record in records {
+            insert.execute([&record.request_id])?;
+        }
+    }
+    Ok(())
+}
+
+fn insert_one(
+    statement: &mut Statement<'_>,
+    origin: Origin,
+    record: &UsageRecord,
+    charges: &str,
+) -> rusqlite::Result<bool> {
+    let usage = &record.usage;
+    let [more_input, more_output] = record.more_tokens();
+    // By position, because looking up names costs more than the insertion.
+    let inserted = statement.execute(params![
+        record.request_id,
+        record.key,
+        record.team,
+        record.customer,
+        record.model_requested,
+        record.model_served,
+        record.provider,
+        record.credential,
+        record.endpoint,
+        record.stream,
+        signed(usage.input),
+        signed(usage.cache_read),
+        signed(usage.cache_write),
+        signed(usage.cache_write_1h),
+        signed(usage.output),
+        signed(usage.reasoning),
+        signed(record.cost.0),
+        record.basis.as_str(),
+        record.status,
+        signed(record.started_at.0),
+        record.first_byte_ms.map(signed),
+        signed(record.duration_ms),
+        record.attempts,
+        record.end.as_str(),
+        record.upstream_request_id,
+        charges,
+        signed(origin.boot),
+        record.user,
+        record.rule,
+        bytes(origin.node),
+        to_column(usage, record.details.as_deref()),
+        record.tags_column(),
+        more_input.map(signed),
+        more_output.map(signed),
+    ])?;
+    Ok(inserted == 1)
+}
+
+fn recent(reader: &Connection, query: UsageQuery<'_>) -> rusqlite::Result<UsagePage> {
+    let mut statement = reader.prepare_cached(SELECT_RECENT)?;
+    let rows = statement.query_map([query.upper()], read_row)?;
+    Ok(query.page(rows.take(query.wanted()).collect::<Result<_, _>>()?))
+}
+
+fn read_row(row: &Row<'_>) -> rusqlite::Result<UsageRecord> {
+    let tokens = |name| row.get::<_, i64>(name).map(unsigned);
+    let text = |name| -> rusqlite::Result<(usize, String)> {
+        let column = row.as_ref().column_index(name)?;
+        Ok((column, row.get(column)?))
+    };
+    let column = row.as_ref().column_index("tags")?;
+    let tags: (usize, Option<String>) = (column, row.get(column)?);
+    let (basis, end, charges) = (text("basis")?, text("end_reason")?, text("charges")?);
+    let usage = Usage {
+        input: tokens("input_tokens")?,
+        cache_read: tokens("cache_read_tokens")?,
+        cache_write: tokens("cache_write_tokens")?,
+        cache_write_1h: tokens("cache_write_1h_tokens")?,
+        output: tokens("output_tokens")?,
+        reasoning: tokens("reasoning_tokens")?,
+        ..Usage::default()
+    };
+    let column = row.as_ref().column_index("details")?;
+    let more: Option<String> = row.get(column)?;
+    let read = |text: &str| from_column(more.as_ref().map(|_| text), usage);
+    let (usage, details) = parsed(column, more.as_deref().unwrap_or_default(), read)?;
+    Ok(UsageRecord {
+        request_id: row.get("request_id")?,
+        key: row.get("virtual_key")?,
+        team: row.get("team")?,
+        customer: row.get("customer")?,
+        user: row.get("user_name")?,
+        rule: row.get("rule")?,
+        model_requested: row.get("model_requested")?,
+        model_served: row.get("model_served")?,
+        provider: row.get("provider")?,
+        credential: row.get("credential")?,
+        endpoint: row.get("endpoint")?,
+        stream: row.get("stream")?,
+        usage,
+        cost: NanoUsd(tokens("cost_nano_usd")?),
+        basis: parsed(basis.0, &basis.1, str::parse)?,
+        status: row.get("status")?,
+        started_at: Timestamp(tokens("started_at_ms")?),
+        first_byte_ms: row.get::<_, Option<i64>>("first_byte_ms")?.map(unsigned),
+        duration_ms: tokens("duration_ms")?,
+        attempts: row.get("attempts")?,
+        end: parsed(end.0, &end.1, str::parse)?,
+        upstream_request_id: row.get("upstream_request_id")?,
+        tags: match &tags.1 {
+            Some(text) => parsed(tags.0, text, |text| serde_json::from_str(text))?,
+            None => BTreeMap::new(),
+        },
+        details,
+        objects: Vec::new(),
+        charges: parsed(charges.0, &charges.1, charges_from_json)?,
+    })
+}
+
+/// Parses the text of a column. The index of the column is for the error.
+fn parsed<T, E>(
+    column: usize,
+    text: &str,
+    parse: impl FnOnce(&str) -> Result<T, E>,
+) -> rusqlite::Result<T>
+where
+    E: std::error::Error + Send + Sync + 'static,
+{
+    parse(text).map_err(|source| {
+        rusqlite::Error::FromSqlConversionFailure(
+            column,
+            rusqlite::types::Type::Text,
+            Box::new(source),
+        )
+    })
+}
+
+/// Returns the key of a node as the tables store it.
+fn bytes(node: NodeKey) -> [u8; 16] {
+    node.0.to_be_bytes()
+}
+
+fn failed(action: &'static str, source: rusqlite::Error) -> StoreError {
+    use ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, TooBig, TypeMismatch};
+    match source.sqlite_error_code() {
+        Some(DatabaseCorrupt | NotADatabase) => damage::report(source),
+        Some(ConstraintViolation | TooBig | TypeMismatch) => StoreError::Rejected {
+            action,
+            source: source.into(),
+        },
+        _ => StoreError::failed(action, source),
+    }
+}

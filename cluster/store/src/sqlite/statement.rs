@@ -1,0 +1,72 @@
+//! Runs the statements that are built at run time.
+
+use rusqlite::types::ToSqlOutput;
+use rusqlite::{Row, ToSql, params_from_iter};
+
+use super::{SqliteStore, failed, lock, read_row};
+use crate::error::StoreError;
+use crate::record::UsageRecord;
+use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
+
+pub(super) const DIALECT: SqlDialect = SqlDialect {
+    json_cast: "",
+    json_array: "json_array",
+    least: "min",
+    client_request_id: "details ->> 'client_request_id'",
+    saved: "details ->> 'saved_nano_usd'",
+    now_ms: super::fleet::now!(),
+    regroup: "",
+    summary_key: "length_ms, began_ms, virtual_key, team, customer, user_name, model, provider, tags",
+    // The newest row stays, because later rows must get larger numbers. A site keeps what its hub lacks.
+    is_removable_record: "rowid < (SELECT max(rowid) FROM usage_record)
+        AND request_id NOT IN (SELECT request_id FROM site_outbox)",
+    node_digits: "lower(hex(node))",
+};
+
+impl SqlStore for SqliteStore {
+    fn dialect(&self) -> SqlDialect {
+        DIALECT
+    }
+
+    fn records(&self, statement: &Statement) -> Result<Vec<UsageRecord>, StoreError> {
+        self.select(statement, read_row)
+    }
+
+    fn texts(&self, statement: &Statement) -> Result<Vec<String>, StoreError> {
+        self.select(statement, |row| row.get(0))
+    }
+
+    fn execute(&self, statement: &Statement) -> Result<(), StoreError> {
+        let result =
+            lock(&self.writer).execute(&statement.text, params_from_iter(&statement.values));
+        result
+            .map(drop)
+            .map_err(|source| failed("write the request log", source))
+    }
+}
+
+impl SqliteStore {
+    fn select<T>(
+        &self,
+        statement: &Statement,
+        read: fn(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, StoreError> {
+        lock(&self.reader)
+            .prepare(&statement.text)
+            .and_then(|mut select| {
+                select
+                    .query_map(params_from_iter(&statement.values), read)?
+                    .collect()
+            })
+            .map_err(|source| failed("search requests", source))
+    }
+}
+
+impl ToSql for SqlValue {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        match self {
+            Self::Text(text) => text.to_sql(),
+            Self::Number(number) => number.to_sql(),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Statements that are built at run time, and are the same for every database.
+
+use std::fmt::Write;
+use std::num::ParseIntError;
+
+use crate::error::StoreError;
+use crate::record::UsageRecord;
+
+/// Runs such statements. Calls block.
+pub trait SqlStore {
+    fn dialect(&self) -> SqlDialect;
+
+    /// Runs a statement that selects whole rows of `usage_record`.
+    fn records(&self, statement: &Statement) -> Result<Vec<UsageRecord>, StoreError>;
+
+    /// Runs a statement that selects one column of text.
+    fn texts(&self, statement: &Statement) -> Result<Vec<String>, StoreError>;
+
+    /// Runs a statement that selects at most one number, as text.
+    fn number(&self, statement: &Statement) -> Result<Option<u64>, StoreError> {
+        let number = self.texts(statement)?.first().map(|text| text.parse());
+        let number = number
+            .transpose()
+            .map_err(|error: ParseIntError| StoreError::failed("read a number", error))?;
+        Ok(number.map(super::unsigned))
+    }
+
+    fn execute(&self, statement: &Statement) -> Result<(), StoreError>;
+}
+
+/// What the databases spell differently.
+#[derive(Clone, Copy, Debug)]
+pub struct SqlDialect {
+    /// Follows an expression that is the text of a JSON object.
+    pub(super) json_cast: &'static str,
+    /// The function that makes a JSON array of its arguments.
+    pub(super) json_array: &'static str,
+    /// The function for the smaller of two numbers.
+    pub(super) least: &'static str,
+    /// The expression of the index `usage_record_by_client_id`.
+    pub(super) client_request_id: &'static str,
+    /// The column `node` as 32 hexadecimal digits.
+    pub(super) node_digits: &'static str,
+    /// The number `saved_nano_usd` in the column `details`.
+    pub(super) saved: &'static str,
+    /// The database's time in Unix milliseconds.
+    pub(super) now_ms: &'static str,
+    /// A further assignment for a row of sums whose group changes.
+    pub(super) regroup: &'static str,
+    /// The columns that identify a row of sums.
+    pub(super) summary_key: &'static str,
+    /// The condition for usage records that retention may remove once they are old enough.
+    pub(super) is_removable_record: &'static str,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum SqlValue {
+    Text(String),
+    Number(i64),
+}
+
+#[derive(Debug)]
+pub struct Statement {
+    pub(super) text: String,
+    pub(super) values: Vec<SqlValue>,
+}
+
+impl Statement {
+    pub(super) fn new(text: &'static str) -> Self {
+        Self {
+            text: text.to_owned(),
+            values: Vec::new(),
+        }
+    }
+
+    /// Takes only constants, so that no input can become SQL.
+    pub(super) fn push(&mut self, text: &'static str) -> &mut Self {
+        self.text.push_str(text);
+        self
+    }
+
+    /// Values are numbered in the order of the text, as SQLite does.
+    pub(super) fn push_value(&mut self, value: SqlValue) -> &mut Self {
+        self.push_verbatim(match value {
+            // Postgres rejects NUL.
+            SqlValue::Text(text) => SqlValue::Text(text.replace('\0', "\u{fffd}")),
+            number @ SqlValue::Number(_) => number,
+        })
+    }
+
+    /// Adds a value that the database is known to accept, such as one that was read from it.
+    pub(super) fn push_verbatim(&mut self, value: SqlValue) -> &mut Self {
+        self.values.push(value);
+        let _ = write!(self.text, "${}", self.values.len());
+        self
+    }
+
+    pub(super) fn push_text(&mut self, text: &str) -> &mut Self {
+        self.push_value(SqlValue::Text(text.to_owned()))
+    }
+
+    pub(super) fn push_number(&mut self, number: u64) -> &mut Self {
+        self.push_value(SqlValue::Number(super::signed(number)))
+    }
+
+    /// Adds `($1, $2)`.
+    pub(super) fn push_list<'a>(&mut self, texts: impl IntoIterator<Item = &'a str>) -> &mut Self {
+        for (index, text) in texts.into_iter().enumerate() {
+            self.push(if index == 0 { "(" } else { ", " })
+                .push_text(text);
+        }
+        self.push(")")
+    }
+}

@@ -1,0 +1,209 @@
+//! How the requests of a short period have ended, by key. The watch of an apply compares two periods.
+//!
+//! Admitted requests come from their usage records. They count at their end, because a failure is
+//! recorded sooner than a long response that began with it: by their start, the latest seconds would
+//! always look worse than they are.
+//!
+//! Refusals come from the rows of `refusal_summary` that cover one second. An edge site sends these
+//! rows to its hub, so both kinds of count include the sites.
+
+use std::ops::Range;
+
+use cluster_core::origin::NodeKey;
+use policy::Timestamp;
+use proto::site::RefusalTotal;
+use serde::de::DeserializeOwned;
+
+use super::first_request_id;
+use super::statement::{SqlStore, Statement};
+use crate::error::StoreError;
+
+/// Requests that began this long before a period are not read.
+const LOOKBACK_MS: u64 = 120_000;
+/// Bounds the work of one read. With more records, the period is shortened.
+const RECORDS_MAX: u64 = 200_000;
+/// The most counts of refusals that are read at once.
+const REFUSAL_ROWS_MAX: u64 = 50_000;
+
+/// The requests that ended in a period.
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    /// The latest part of the requested period, if that has too many requests.
+    pub period: Range<Timestamp>,
+    pub rows: Vec<TrafficRow>,
+}
+
+/// Requests that ended alike. Empty texts stand for none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrafficRow {
+    pub key: String,
+    /// The requested model. Refusals have none.
+    pub model: String,
+    /// The provider of the last attempt.
+    pub provider: String,
+    /// The model of the last attempt.
+    pub served_model: String,
+    /// The routing rule that decided.
+    pub rule: String,
+    pub result: TrafficResult,
+    pub requests: u64,
+}
+
+/// How a request has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TrafficResult {
+    Served,
+    /// With the status that the client received.
+    Failed(u16),
+    /// With the cause, as in `tyr_refusals_total`.
+    Refused(String),
+}
+
+pub(crate) fn read(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Traffic, StoreError> {
+    let mut period = period.clone();
+    let earliest = Timestamp(period.start.0.saturating_sub(LOOKBACK_MS));
+    let mut ids = first_request_id(earliest)..first_request_id(period.end);
+    let mut oldest = Statement::new("SELECT CAST(started_at_ms AS TEXT) FROM usage_record");
+    oldest
+        .push_ids(&ids)
+        .push(" ORDER BY request_id DESC LIMIT 1 OFFSET ")
+        .push_number(RECORDS_MAX);
+    if let Some(oldest_ms) = store.number(&oldest)? {
+        ids.start = first_request_id(Timestamp(oldest_ms));
+        // The first half is the lookback.
+        let middle = Timestamp(oldest_ms.midpoint(period.end.0));
+        period.start = period.start.max(middle);
+    }
+    let mut rows = admitted(store, &ids, &period)?;
+    rows.extend(refused(store, &period)?);
+    Ok(Traffic { period, rows })
+}
+
+fn admitted(
+    store: &dyn SqlStore,
+    ids: &Range<String>,
+    period: &Range<Timestamp>,
+) -> Result<Vec<TrafficRow>, StoreError> {
+    let mut select = select_array(store);
+    select
+        .push("(virtual_key, model_requested, coalesce(provider, ''), coalesce(model_served, ''),")
+        .push(" coalesce(rule, ''), end_reason, status, count(*)) AS TEXT) FROM usage_record")
+        .push_ids(ids)
+        .push(" AND ")
+        .push_range(
+            "started_at_ms + duration_ms",
+            &(period.start.0..period.end.0),
+        );
+    select
+        // Records with a suffix are abandoned attempts and later results.
+        .push(" AND request_id NOT LIKE '%.%'")
+        .push(" AND end_reason NOT IN ('refused', 'shutdown')")
+        // A client that leaves before any response has usually waited for a provider that hangs.
+        .push(" AND (end_reason <> 'client_gone' OR first_byte_ms IS NULL)")
+        .push(" GROUP BY virtual_key, model_requested, provider, model_served, rule, end_reason, status");
+    let rows: Vec<(_, _, _, _, _, String, u16, _)> = arrays(store, &select)?;
+    let rows = rows.into_iter().map(
+        |(key, model, provider, served_model, rule, end, status, requests)| TrafficRow {
+            key,
+            model,
+            provider,
+            served_model,
+            rule,
+            result: if end == "success" && status < 400 {
+                TrafficResult::Served
+            } else {
+                TrafficResult::Failed(status)
+            },
+            requests,
+        },
+    );
+    Ok(rows.collect())
+}
+
+/// Counts only whole seconds, so that no refusal after a change counts for the time before it.
+fn refused(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Vec<TrafficRow>, StoreError> {
+    let mut select = select_array(store);
+    select
+        .push("(virtual_key, cause, sum(requests)) AS TEXT) FROM refusal_summary WHERE by_key = 2 AND ")
+        .push_range("began_ms", &(period.start.0..period.end.0.saturating_sub(999)));
+    select
+        .push(" GROUP BY virtual_key, cause ORDER BY sum(requests) DESC LIMIT ")
+        .push_number(REFUSAL_ROWS_MAX);
+    let rows = arrays(store, &select)?
+        .into_iter()
+        .map(|(key, cause, requests)| TrafficRow {
+            key,
+            model: String::new(),
+            provider: String::new(),
+            served_model: String::new(),
+            rule: String::new(),
+            result: TrafficResult::Refused(cause),
+            requests,
+        });
+    Ok(rows.collect())
+}
+
+/// At a site: returns the refusals of each second from `since` on, the newest first.
+pub(crate) fn refusal_totals(
+    store: &dyn SqlStore,
+    since: Timestamp,
+) -> Result<Vec<RefusalTotal>, StoreError> {
+    let mut select = select_array(store);
+    select
+        .push("(began_ms, virtual_key, cause, sum(requests)) AS TEXT) FROM refusal_summary")
+        .push(" WHERE by_key = 2 AND began_ms >= ")
+        .push_number(since.0)
+        .push(" GROUP BY began_ms, virtual_key, cause ORDER BY began_ms DESC LIMIT ")
+        .push_number(REFUSAL_ROWS_MAX);
+    let totals = arrays(store, &select)?
+        .into_iter()
+        .map(|(began_ms, key, cause, requests)| RefusalTotal {
+            began_ms,
+            key,
+            cause,
+            requests,
+        });
+    Ok(totals.collect())
+}
+
+/// At a hub: stores distinct totals of one installation. A total that is sent twice counts once.
+pub fn store_refusal_totals(
+    store: &dyn SqlStore,
+    installation: NodeKey,
+    totals: &[RefusalTotal],
+) -> Result<(), StoreError> {
+    if totals.is_empty() {
+        return Ok(());
+    }
+    let writer = ((installation.0 >> 64) ^ installation.0) as u64 >> 1;
+    let mut insert = Statement::new("INSERT INTO refusal_summary VALUES ");
+    for (index, total) in totals.iter().enumerate() {
+        insert.push(if index == 0 { "(2, " } else { ", (2, " });
+        insert.push_number(total.began_ms).push(", ");
+        insert.push_text(&total.key).push(", '', '', ");
+        insert.push_text(&total.cause).push(", ");
+        insert.push_number(writer).push(", 0, ");
+        insert.push_number(total.requests).push(", 0)");
+    }
+    store.execute(insert.push(
+        " ON CONFLICT (by_key, began_ms, virtual_key, team, customer, cause, writer)
+        DO UPDATE SET requests = excluded.requests WHERE refusal_summary.requests < excluded.requests",
+    ))
+}
+
+fn select_array(store: &dyn SqlStore) -> Statement {
+    let mut select = Statement::new("SELECT CAST(");
+    select.push(store.dialect().json_array);
+    select
+}
+
+fn arrays<T: DeserializeOwned>(
+    store: &dyn SqlStore,
+    select: &Statement,
+) -> Result<Vec<T>, StoreError> {
+    let parse = |text: String| {
+        serde_json::from_str(&text)
+            .map_err(|error| StoreError::failed("count recent requests", error))
+    };
+    store.texts(select)?.into_iter().map(parse).collect()
+}

@@ -1,0 +1,329 @@
+//! Reads usage records and totals from the store, for reports.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use policy::{Timestamp, Usage};
+
+use crate::coverage::{self, UsageCoverage};
+use crate::error::StoreError;
+use crate::key_usage::{self, KeyUsageQuery};
+use crate::record::{Basis, UsageRecord};
+use crate::refusal_summary::{self, RefusalSummary};
+use crate::retention::Retention;
+use crate::search::{self, LatencySample, RequestFilter, Search};
+use crate::traffic::{self, Traffic};
+use crate::{
+    ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
+    UsageSummary, first_request_id, refusals,
+};
+
+/// The records that a search looks at in one statement, and its time for one page.
+const SEARCH_WINDOW: u64 = 10_000;
+const SEARCH_FOR: Duration = Duration::from_millis(400);
+
+/// Number of records that are read at once to add up a day.
+const DAY_PAGE: u32 = 2_000;
+
+/// Maximum time for adding up a day.
+const DAY_FOR: Duration = Duration::from_secs(20);
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// How long before a day requests are read that may end in it.
+const BEFORE_MS: u64 = 3_600_000;
+
+/// Reads usage records from the store. Calls block: not for threads that serve requests.
+#[derive(Clone, Debug)]
+pub struct UsageLog {
+    store: Arc<dyn Store>,
+    retention: Arc<OnceLock<Retention>>,
+}
+
+/// What requests to one model used on one day.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DailyTokens {
+    /// Requests that began on this day.
+    pub requests: u64,
+    pub tokens: TokenCounts,
+    /// Requests whose usage is partly an estimate, and their tokens.
+    pub estimated_requests: u64,
+    pub estimated: TokenCounts,
+    /// Tokens of requests that ran when the day began or ended. A provider may count them on the
+    /// other day.
+    pub at_midnight: TokenCounts,
+}
+
+/// Numbers of tokens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TokenCounts {
+    /// All tokens of prompts.
+    pub input: u64,
+    /// Tokens of prompts that the provider read from its cache; included in `input`.
+    pub cached: u64,
+    /// All tokens of answers.
+    pub output: u64,
+}
+
+/// The usage of one day.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DailyUsage {
+    /// By provider and model.
+    pub models: BTreeMap<(String, String), DailyTokens>,
+    /// False if there are too many records to add up, or if retention has removed some.
+    pub complete: bool,
+}
+
+impl UsageLog {
+    pub fn new(store: Arc<dyn Store>, retention: Arc<OnceLock<Retention>>) -> Self {
+        Self { store, retention }
+    }
+
+    /// Reads one record by its request id.
+    pub fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
+        self.store.usage(request_id)
+    }
+
+    /// Reads at most `limit` records, newest first. `older_than` is the `next` of the previous page.
+    pub fn recent(&self, limit: u32, older_than: Option<&str>) -> Result<UsagePage, StoreError> {
+        self.store.recent_usage(UsageQuery { limit, older_than })
+    }
+
+    /// Searches for a short time. So a page may be short or empty, and still have a `next`.
+    pub fn search(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, StoreError> {
+        Search {
+            store: self.sql()?,
+            filter,
+            limit,
+            window: SEARCH_WINDOW,
+            deadline: Instant::now() + SEARCH_FOR,
+        }
+        .run()
+    }
+
+    /// Reads the spend or the last use of keys. Keys without usage are absent.
+    pub fn key_usage(&self, query: KeyUsageQuery<'_>) -> Result<HashMap<String, u64>, StoreError> {
+        key_usage::read(self.sql()?, query)
+    }
+
+    /// Reads the next records of a period, oldest first. `after` is the id of the previous one.
+    pub fn oldest(
+        &self,
+        period: &Range<Timestamp>,
+        after: Option<&str>,
+    ) -> Result<Vec<UsageRecord>, StoreError> {
+        let first = first_request_id(period.start);
+        search::oldest(
+            self.sql()?,
+            after.unwrap_or(&first),
+            &first_request_id(period.end),
+            DAY_PAGE.into(),
+        )
+    }
+
+    /// Reads the times of a sample of the successful requests of a period.
+    pub fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, StoreError> {
+        search::latencies(self.sql()?, period)
+    }
+
+    /// Counts the requests that ended in a period of the last hour, by key and result.
+    pub fn traffic(&self, period: &Range<Timestamp>) -> Result<Traffic, StoreError> {
+        traffic::read(self.sql()?, period)
+    }
+
+    /// A result of [`Self::budget_refusals`] with this length may be incomplete.
+    pub const BUDGET_REFUSALS_MAX: usize = 1_000;
+
+    /// Reads the latest refusal of each budget.
+    pub fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, StoreError> {
+        refusals::by_budget(self.sql()?, since, Self::BUDGET_REFUSALS_MAX)
+    }
+
+    pub(crate) fn sql(&self) -> Result<&dyn SqlStore, StoreError> {
+        let unsupported = || std::io::Error::other("the store is no database");
+        self.store
+            .sql()
+            .ok_or_else(|| StoreError::failed("search requests", unsupported()))
+    }
+
+    /// Returns the number of records.
+    pub fn count(&self) -> Result<u64, StoreError> {
+        self.store.usage_count()
+    }
+
+    /// Reads the usage records and the totals of counters. Takes some seconds if there are many.
+    pub fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
+        self.store.reconcile(query)
+    }
+
+    /// Adds up usage for a report.
+    pub fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
+        self.store.summarise(query)
+    }
+
+    /// Counts the refusals of a report; `None` if they are not counted by one of its filters.
+    pub fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, StoreError> {
+        refusal_summary::read(self.sql()?, query)
+    }
+
+    /// Returns what retention has left of the usage of a report. Call it after reading that usage.
+    pub fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, StoreError> {
+        coverage::of_report(self.sql()?, query)
+    }
+
+    /// Returns the time from which the store has every record; `None` if none was removed.
+    pub fn records_from(&self) -> Result<Option<Timestamp>, StoreError> {
+        self.store.sql().map_or(Ok(None), coverage::records_from)
+    }
+
+    /// Returns how long usage records are kept; `None` for ever.
+    pub fn kept_for(&self) -> Option<Duration> {
+        self.retention.get()?.usage
+    }
+
+    /// Adds up the tokens of the UTC day that begins at `day`, by provider and model.
+    pub fn day(&self, day: Timestamp) -> Result<DailyUsage, StoreError> {
+        let begun = Instant::now();
+        let mut usage = DailyUsage::default();
+        let mut next = Some(first_request_id(Timestamp(day.0.saturating_add(DAY_MS))));
+        while let Some(older_than) = next {
+            if begun.elapsed() > DAY_FOR {
+                return Ok(usage);
+            }
+            let page = self.recent(DAY_PAGE, Some(&older_than))?;
+            next = page.next;
+            for record in &page.records {
+                if record.started_at.0.saturating_add(BEFORE_MS) < day.0 {
+                    next = None;
+                    break;
+                }
+                usage.add(record, day);
+            }
+        }
+        usage.complete = self.records_from()?.is_none_or(|from| from <= day);
+        Ok(usage)
+    }
+}
+
+impl DailyUsage {
+    fn add(&mut self, record: &UsageRecord, day: Timestamp) {
+        let (Some(provider), Some(served)) = (&record.provider, &record.model_served) else {
+            return;
+        };
+        let mut own = record.usage;
+        for model in record.details.iter().flat_map(|details| &details.models) {
+            own = own.with(&model.usage, u64::saturating_sub);
+            let key = (provider.clone(), model.model.clone());
+            let tokens = self.models.entry(key).or_default();
+            tokens.add(record, &model.usage, day);
+        }
+        let tokens = self.models.entry((provider.clone(), served.clone()));
+        tokens.or_default().add(record, &own, day);
+    }
+}
+
+impl DailyTokens {
+    fn add(&mut self, record: &UsageRecord, usage: &Usage, day: Timestamp) {
+        let tokens = TokenCounts::from(usage);
+        let (begin, end) = (day.0, day.0.saturating_add(DAY_MS));
+        let ended_at = record.started_at.0.saturating_add(record.duration_ms);
+        let is_of_day = record.started_at.0 >= begin;
+        if is_of_day && ended_at >= end || !is_of_day && ended_at >= begin {
+            self.at_midnight.add(tokens);
+        }
+        if !is_of_day {
+            return;
+        }
+        self.requests += u64::from(!record.request_id.ends_with(UsageRecord::RESULT));
+        self.tokens.add(tokens);
+        if record.basis == Basis::PartialEstimate {
+            self.estimated_requests += 1;
+            self.estimated.add(tokens);
+        }
+    }
+}
+
+impl TokenCounts {
+    /// Adds other tokens.
+    pub fn add(&mut self, other: Self) {
+        self.input = self.input.saturating_add(other.input);
+        self.cached = self.cached.saturating_add(other.cached);
+        self.output = self.output.saturating_add(other.output);
+    }
+}
+
+impl From<&Usage> for TokenCounts {
+    fn from(usage: &Usage) -> Self {
+        Self {
+            input: usage.prompt(),
+            cached: usage.cache_read.saturating_add(usage.image_cache_read),
+            output: usage.answer(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::NanoUsd;
+
+    use super::*;
+    use crate::MemoryStore;
+    use crate::record::UsageDetails;
+    use crate::testing::{origin, record};
+
+    #[test]
+    fn a_day_is_added_up_by_model() {
+        const DAY: u64 = 20_000 * DAY_MS;
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
+        let request = |started_at: u64, duration_ms, basis, details| UsageRecord {
+            request_id: first_request_id(Timestamp(started_at)),
+            started_at: Timestamp(started_at),
+            duration_ms,
+            basis,
+            details,
+            usage: Usage {
+                input: 10,
+                cache_read: 5,
+                reasoning: 3,
+                ..Usage::default()
+            },
+            ..record(1)
+        };
+        let mut beside = UsageDetails::default();
+        let part = Usage {
+            input: 4,
+            ..Usage::default()
+        };
+        beside.add("image-1", &part, NanoUsd(1));
+        let records = [
+            request(DAY - 2, 1, Basis::Reported, None),
+            request(DAY - 1, 5, Basis::Reported, None),
+            request(DAY, 5, Basis::Reported, Some(Box::new(beside))),
+            request(DAY + 9, 5, Basis::PartialEstimate, None),
+            request(DAY + DAY_MS - 1, 5, Basis::Reported, None),
+            request(DAY + DAY_MS, 5, Basis::Reported, None),
+        ];
+        store.record_usage(origin(1, 1), &records).unwrap();
+        let log = UsageLog::new(store, Arc::default());
+        let day = log.day(Timestamp(DAY)).unwrap();
+        assert!(day.complete);
+        let tokens = |input, cached, output| TokenCounts {
+            input,
+            cached,
+            output,
+        };
+        let of = |model: &str| day.models[&("openai".to_owned(), model.to_owned())];
+        let served = DailyTokens {
+            requests: 3,
+            tokens: tokens(41, 15, 9),
+            estimated_requests: 1,
+            estimated: tokens(15, 5, 3),
+            at_midnight: tokens(30, 10, 6),
+        };
+        assert_eq!(of("gpt-5-2026"), served);
+        assert_eq!(of("image-1").tokens, tokens(4, 0, 0));
+        assert_eq!(day.models.len(), 2);
+    }
+}
