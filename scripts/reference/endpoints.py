@@ -1,6 +1,6 @@
 """Which providers serve which endpoints, from the data file that Tyr embeds.
 
-`cell` follows gateway/proxy/src/provider_api.rs.
+`cell` follows gateway/proxy/src/routing/provider_api.rs.
 """
 
 from collections.abc import Iterator

@@ -27,13 +27,14 @@ use pingora_proxy::{FailToProxy, HttpProxy, ProxyHttp, Session};
 use policy::KeyHash;
 use tokio::io::DuplexStream;
 
-use crate::context::RequestContext;
-use crate::forward::forward;
-use crate::request::ProxyRequest;
-use crate::request_error::Flow;
-use crate::services::Services;
-use crate::subrequest::RunningRequest;
-use crate::{failure, hooks};
+use crate::hooks;
+use crate::provider::forward::forward;
+use crate::reply::failure;
+use crate::state::context::RequestContext;
+use crate::state::request::ProxyRequest;
+use crate::state::request_error::Flow;
+use crate::state::services::Services;
+use crate::state::subrequest::RunningRequest;
 
 /// The filters of Tyr's proxy service.
 #[derive(Debug)]

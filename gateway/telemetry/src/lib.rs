@@ -162,6 +162,24 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("cluster::store", "cluster_store"),
 ];
 
+/// The modules of `gateway_proxy` that log, and the directories that they have moved to since 0.3.0.
+const MOVED_PROXY_MODULES: &[(&str, &str)] = &[
+    ("account", "settlement"),
+    ("attempt", "provider"),
+    ("body", "intake"),
+    ("content_log", "content"),
+    ("encoding", "intake"),
+    ("failure", "reply"),
+    ("guard", "settlement"),
+    ("guardrails", "content"),
+    ("inspection", "content"),
+    ("jobs", "settlement"),
+    ("mcp", "endpoints"),
+    ("object_directory", "endpoints"),
+    ("relay", "reply"),
+    ("route_lookup", "routing"),
+];
+
 /// Repeats each directive of a filter for the targets that its code may have moved to.
 fn with_current_targets(filter: &str) -> String {
     let mut directives = vec![filter.to_owned()];
@@ -171,5 +189,18 @@ fn with_current_targets(filter: &str) -> String {
             Some(format!("{new}{rest}"))
         }));
     }
+    let in_proxy: Vec<_> = directives
+        .iter()
+        .flat_map(|directives| directives.split(','))
+        .filter_map(|directive| directive.trim().strip_prefix("gateway_proxy::"))
+        .filter(|rest| !rest.contains('['))
+        .flat_map(|rest| {
+            MOVED_PROXY_MODULES
+                .iter()
+                .filter(move |(module, _)| rest.starts_with(module))
+                .map(move |(_, directory)| format!("gateway_proxy::{directory}::{rest}"))
+        })
+        .collect();
+    directives.extend(in_proxy);
     directives.join(",")
 }

@@ -30,27 +30,27 @@ class Defect(NamedTuple):
 DEFECTS = {
     "served": Defect(
         "stream",
-        "guard.rs",
+        "settlement/guard.rs",
         "let reservation = self.reservation.take();",
         "std::mem::forget(self.reservation.take());",
     ),
     "booked_once": Defect(
         "unary",
-        "guard.rs",
+        "settlement/guard.rs",
         "let mut details = self.outcome.details.take();",
         "let request_id = self.origin.next(&self.services).record_id;"
         "self.services.recorder.record(UsageRecord { request_id, ..self.record() });",
     ),
     "limits_hold": Defect(
         "strict limit",
-        "guard.rs",
+        "settlement/guard.rs",
         "let reservation = self.reservation.take();",
         "self.outcome.charge.cost = NanoUsd::ZERO;",
     ),
     "no_forbidden_provider": Defect(
         "parameters",
-        "route_lookup.rs",
-        "crate::site::keep_usable(",
+        "routing/route_lookup.rs",
+        "crate::intake::site::keep_usable(",
         'routed.choices[0].model = call.live.policy.model_of("forbidden", "model").unwrap();',
     ),
     "masked": Defect(
@@ -64,12 +64,12 @@ DEFECTS = {
     ),
     "request_id": Defect(
         "tool loop",
-        "context.rs",
+        "state/context.rs",
         "round.is_round = true;",
         'Arc::make_mut(&mut round.origin).request_id = "lost".into();',
     ),
     "feature_applied": Defect(
-        "cache", "cache.rs", "self.services.cache.entries.insert(", "return;"
+        "cache", "content/cache.rs", "self.services.cache.entries.insert(", "return;"
     ),
 }
 

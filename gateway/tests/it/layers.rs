@@ -17,25 +17,52 @@ const LARGEST_CYCLE: [(&str, usize); 6] = [
     ("gateway", 0),
 ];
 
+/// The directories of `gateway/proxy` that only group modules. Each module in them counts separately,
+/// so a directory neither hides a cycle nor makes one.
+const PROXY_GROUPS: [&str; 10] = [
+    "content",
+    "endpoints",
+    "intake",
+    "limits",
+    "operator",
+    "provider",
+    "reply",
+    "routing",
+    "settlement",
+    "state",
+];
+
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 fn imports(krate: &str) -> Imports {
     let in_root = Regex::new(r"\b(?:crate|super)::(\{[^;]*\}|\w+)").unwrap();
     let in_child = Regex::new(r"\bcrate::(\{[^;]*\}|\w+)").unwrap();
+    let groups: &[&str] = if krate == "gateway/proxy" {
+        &PROXY_GROUPS
+    } else {
+        &[]
+    };
     let mut imports = Imports::new();
     for source in product_files() {
         let Some(path) = source.path.strip_prefix(&format!("{krate}/src/")) else {
             continue;
         };
         let path = path.trim_end_matches(".rs").trim_end_matches("/mod");
+        let path = match path.split_once('/') {
+            Some((group, rest)) if groups.contains(&group) => rest,
+            _ => path,
+        };
         let (module, pattern) = match path.split_once('/') {
             Some((module, _)) => (module, &in_child),
             None => (path, &in_root),
         };
         let lines = source.product_lines().into_iter();
-        let code: Vec<_> = lines.map(|(_, line)| line).collect();
+        let mut code = lines.map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+        for group in groups {
+            code = code.replace(&format!("crate::{group}::"), "crate::");
+        }
         let used = imports.entry(module.to_owned()).or_default();
-        for found in pattern.captures_iter(&code.join("\n")) {
+        for found in pattern.captures_iter(&code) {
             let names = found[1].split(|letter: char| !letter.is_alphanumeric() && letter != '_');
             used.extend(names.filter(|name| *name != module).map(str::to_owned));
         }

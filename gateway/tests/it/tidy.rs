@@ -212,7 +212,7 @@ fn accessors_have_no_get_prefix() {
         "gateway/net/src/edge/stream.rs",
         "gateway/mcp/src/connection.rs",
         "gateway/mcp/src/streamable.rs",
-        "gateway/proxy/src/mcp/gateway_server.rs",
+        "gateway/proxy/src/endpoints/mcp/gateway_server.rs",
     ];
     for source in product_files()
         .iter()

@@ -11,14 +11,15 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{BillingUnit, NanoUsd, Reservation};
 
 use super::{Flow, HookResult, cache_key, content};
-use crate::admission::Admission;
-use crate::cache::{CacheFill, CachedResponse};
-use crate::context::CallContext;
-use crate::error_reply::ErrorReply;
-use crate::guard::RequestGuard;
-use crate::request::{ModelRequest, ProxyRequest};
-use crate::request_error::{RequestError, until_disconnect};
-use crate::{guardrails, response, stream_timing};
+use crate::content::cache::{CacheFill, CachedResponse};
+use crate::content::guardrails;
+use crate::limits::admission::Admission;
+use crate::reply::error_reply::ErrorReply;
+use crate::reply::{response, stream_timing};
+use crate::settlement::guard::RequestGuard;
+use crate::state::context::CallContext;
+use crate::state::request::{ModelRequest, ProxyRequest};
+use crate::state::request_error::{RequestError, until_disconnect};
 
 /// LiteLLM's clients have their directives in this field of the body.
 const FIELD: &str = "cache";
@@ -228,7 +229,7 @@ async fn replay(
                 .insert(header::AGE, found.stored_at.elapsed().as_secs().into());
             head.headers
                 .insert(response::COST, HeaderValue::from_static("0"));
-            crate::limit_headers::insert(
+            crate::reply::limit_headers::insert(
                 &mut head.headers,
                 &reservation,
                 ctx.protocol,

@@ -9,14 +9,14 @@ use http::Method;
 use http::header::{HeaderMap, InvalidHeaderValue};
 use policy::{Choice, RuleOutcome};
 
-use crate::cache::{Digest, digest};
-use crate::context::CallContext;
-use crate::error_reply::ErrorReply;
-use crate::guardrails::Guardrails;
-use crate::headers::{self, UpstreamHeaderOptions};
-use crate::request::ModelRequest;
-use crate::route_lookup::configured_order;
-use crate::rule_input::RuleInput;
+use crate::content::cache::{Digest, digest};
+use crate::content::guardrails::Guardrails;
+use crate::intake::headers::{self, UpstreamHeaderOptions};
+use crate::reply::error_reply::ErrorReply;
+use crate::routing::route_lookup::configured_order;
+use crate::routing::rule_input::RuleInput;
+use crate::state::context::CallContext;
+use crate::state::request::ModelRequest;
 
 /// Forwarded headers that describe one transmission: its cache directives, retries and trace.
 const TRANSIENT_HEADERS: &[&str] = &[

@@ -4,11 +4,13 @@ use gateway_net::clock;
 use gateway_protocol::request::{BodyReader, Separator};
 use pingora_core::protocols::http::ServerSession;
 
-use crate::error_reply::invalid_body;
+use crate::endpoints::websocket;
 use crate::hooks::{Flow, HookResult};
-use crate::offload::Offload;
-use crate::request::ProxyRequest;
-use crate::{body, headers, named_models, websocket};
+use crate::intake::{body, headers};
+use crate::reply::error_reply::invalid_body;
+use crate::routing::named_models;
+use crate::state::offload::Offload;
+use crate::state::request::ProxyRequest;
 
 static SCANNERS: Offload = Offload::new();
 

@@ -5,12 +5,12 @@ use gateway_protocol::Endpoint;
 use gateway_protocol::request::Separator;
 use pingora_core::protocols::http::ServerSession;
 
-use crate::auth::user_error_reply;
-use crate::context::RequestContext;
-use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
-use crate::request::ProxyRequest;
-use crate::{body, origin};
+use crate::intake::auth::user_error_reply;
+use crate::intake::{body, origin};
+use crate::reply::error_reply::ErrorReply;
+use crate::state::context::RequestContext;
+use crate::state::request::ProxyRequest;
 
 /// Refuses a request without a required user if it can cost money and has no body that could name one.
 pub(crate) fn check_head(ctx: &RequestContext) -> Result<(), ErrorReply> {

@@ -3,12 +3,13 @@
 use gateway_protocol::Endpoint;
 use pingora_core::protocols::http::ServerSession;
 
-use crate::guard::RequestGuard;
+use crate::endpoints::mcp::KeyTools;
+use crate::endpoints::{batches, mcp, models, objects, tool_loop, usage, websocket};
 use crate::hooks::{Flow, HookResult};
-use crate::mcp::KeyTools;
-use crate::request::ProxyRequest;
-use crate::route::RequestTarget;
-use crate::{batches, mcp, models, objects, response, tool_loop, usage, websocket};
+use crate::intake::route::RequestTarget;
+use crate::reply::response;
+use crate::settlement::guard::RequestGuard;
+use crate::state::request::ProxyRequest;
 
 /// Serves an endpoint without a model.
 pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
@@ -18,7 +19,7 @@ pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyReques
     let now = ctx.services.clock.now();
     match &request.target {
         RequestTarget::Object(object) => {
-            ctx.guardrails = crate::guardrails::Guardrails::choose(&ctx.call()?, "")?;
+            ctx.guardrails = crate::content::guardrails::Guardrails::choose(&ctx.call()?, "")?;
             let guard = request
                 .guard
                 .insert(Box::new(RequestGuard::for_request(ctx)));

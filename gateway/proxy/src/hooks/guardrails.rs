@@ -12,11 +12,11 @@ use pingora_core::protocols::http::ServerSession;
 use policy::Reservation;
 
 use super::{Flow, HookResult, content, limits};
-use crate::error_reply::ErrorReply;
-use crate::guard::RequestGuard;
-use crate::guardrails::Guardrails;
-use crate::request::ProxyRequest;
-use crate::request_error::{RequestError, until_disconnect};
+use crate::content::guardrails::Guardrails;
+use crate::reply::error_reply::ErrorReply;
+use crate::settlement::guard::RequestGuard;
+use crate::state::request::ProxyRequest;
+use crate::state::request_error::{RequestError, until_disconnect};
 
 pub(super) async fn check_request(
     session: &mut ServerSession,

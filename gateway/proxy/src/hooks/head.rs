@@ -10,13 +10,15 @@ use http::StatusCode;
 use http::header::{ALLOW, UPGRADE};
 use pingora_core::protocols::http::ServerSession;
 
-use crate::cors::CrossOrigin;
-use crate::error_reply::ErrorReply;
+use crate::endpoints::websocket;
 use crate::hooks::{Flow, HookResult};
-use crate::origin::Origin;
-use crate::request::ProxyRequest;
-use crate::route::{RequestTarget, route};
-use crate::{auth, headers, overload, response, websocket};
+use crate::intake::cors::CrossOrigin;
+use crate::intake::origin::Origin;
+use crate::intake::route::{RequestTarget, route};
+use crate::intake::{auth, headers, overload};
+use crate::reply::error_reply::ErrorReply;
+use crate::reply::response;
+use crate::state::request::ProxyRequest;
 
 /// Normalizes the head, and finds the origin and the route of the request.
 pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {

@@ -19,18 +19,21 @@ use policy::{
 };
 
 use super::routing;
-use crate::account::{AdmittedRequest, RequestAccount};
-use crate::admission::{Admission, Refusal, Reserved};
-use crate::context::CallContext;
-use crate::demand::RequestProfile;
-use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
-use crate::named_models::NamedModels;
-use crate::provider_api::provider_endpoint;
-use crate::request::{ModelRequest, ProxyRequest};
-use crate::request_error::{RequestError, until_disconnect};
-use crate::translate::UpstreamPlan;
-use crate::{clamp, demand, limit_headers, message_thread, named_models, parameters};
+use crate::limits::admission::{Admission, Refusal, Reserved};
+use crate::limits::demand::RequestProfile;
+use crate::limits::{clamp, demand, message_thread};
+use crate::provider::parameters;
+use crate::provider::translate::UpstreamPlan;
+use crate::reply::error_reply::ErrorReply;
+use crate::reply::limit_headers;
+use crate::routing::named_models;
+use crate::routing::named_models::NamedModels;
+use crate::routing::provider_api::provider_endpoint;
+use crate::settlement::account::{AdmittedRequest, RequestAccount};
+use crate::state::context::CallContext;
+use crate::state::request::{ModelRequest, ProxyRequest};
+use crate::state::request_error::{RequestError, until_disconnect};
 
 /// Admits the request and opens its account.
 pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {

@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 use gateway_protocol::Endpoint;
 use pingora_core::protocols::http::ServerSession;
 
-use crate::request::ProxyRequest;
-use crate::request_error::{Flow, RequestError};
-use crate::route::RequestTarget;
+use crate::intake::route::RequestTarget;
+use crate::state::request::ProxyRequest;
+use crate::state::request_error::{Flow, RequestError};
 mod cache;
 mod cache_key;
 mod content;

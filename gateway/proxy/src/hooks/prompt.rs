@@ -17,11 +17,11 @@ use pingora_core::protocols::http::ServerSession;
 use rand::RngExt;
 use sha2::{Digest, Sha256};
 
-use crate::affinity::conversation;
-use crate::error_reply::{ErrorReason, ErrorReply, invalid_body};
-use crate::headers::PROMPT;
 use crate::hooks::{Flow, HookResult};
-use crate::request::ProxyRequest;
+use crate::intake::headers::PROMPT;
+use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::routing::affinity::conversation;
+use crate::state::request::ProxyRequest;
 
 /// The field of the body, and the tag in usage records.
 const FIELD: &str = "prompt";

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use pingora_core::protocols::http::ServerSession;
 use policy::RouteDecision;
 
-use crate::context::CallContext;
-use crate::error_reply::ErrorReply;
+use crate::endpoints::objects;
 use crate::hooks::{Flow, HookResult};
-use crate::named_models::NamedModels;
-use crate::request::{ModelRequest, ProxyRequest};
-use crate::route_lookup::find_route;
-use crate::rule_input::RuleInput;
-use crate::{named_models, objects};
+use crate::reply::error_reply::ErrorReply;
+use crate::routing::named_models;
+use crate::routing::named_models::NamedModels;
+use crate::routing::route_lookup::find_route;
+use crate::routing::rule_input::RuleInput;
+use crate::state::context::CallContext;
+use crate::state::request::{ModelRequest, ProxyRequest};
 
 /// A request that refers to a stored object can go only to the provider account that has it.
 pub(super) async fn find_stored_objects(

@@ -6,11 +6,11 @@ use gateway_protocol::ErrorReason;
 use pingora_core::protocols::http::ServerSession;
 
 use super::end_user;
-use crate::context::RequestContext;
-use crate::error_reply::ErrorReply;
 use crate::hooks::{Flow, HookResult};
-use crate::request::ProxyRequest;
-use crate::{auth, origin};
+use crate::intake::{auth, origin};
+use crate::reply::error_reply::ErrorReply;
+use crate::state::context::RequestContext;
+use crate::state::request::ProxyRequest;
 
 /// Retry delay while a node that has just started catches up; most need less.
 const NOT_READY_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub(super) async fn authenticate(
 ) -> HookResult {
     let ctx = &mut request.ctx;
     check_readiness(ctx)?;
-    crate::site::check_target(&ctx.services, &ctx.live, &request.target)?;
+    crate::intake::site::check_target(&ctx.services, &ctx.live, &request.target)?;
     // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
     let peer = origin::peer_address(session);
     let headers = &session.req_header().headers;

@@ -1,0 +1,90 @@
+//! The values that the guardrails with `restore` have masked in a request. They end with the request.
+
+use std::sync::{Arc, PoisonError};
+
+use gateway_config::content::Guardrail;
+use gateway_content::restore::{ValueSource, ValueTable};
+
+use super::Guardrails;
+use crate::reply::error_reply::ErrorReply;
+use crate::state::held_bytes::{self, HeldBytes};
+
+/// The values of one guardrail.
+#[derive(Clone, Debug)]
+pub(crate) struct MaskedValues {
+    pub(crate) guardrail: Arc<Guardrail>,
+    table: Arc<ValueTable>,
+}
+
+impl ValueSource for MaskedValues {
+    fn table(&self) -> &ValueTable {
+        &self.table
+    }
+
+    fn trusts(&self, tool: &str) -> bool {
+        trusts(&self.guardrail, tool)
+    }
+}
+
+pub(super) fn trusts(guardrail: &Guardrail, tool: &str) -> bool {
+    guardrail
+        .trusted_tools
+        .iter()
+        .any(|pattern| policy::name_matches(pattern, tool))
+}
+
+impl Guardrails {
+    /// Returns true if the current destination gets placeholders that can be restored.
+    pub(crate) fn restores(&self) -> bool {
+        self.restoring().next().is_some()
+    }
+
+    fn restoring(&self) -> impl Iterator<Item = &Arc<Guardrail>> {
+        self.chosen
+            .iter()
+            .filter(|guardrail| guardrail.restore && self.applies(guardrail))
+    }
+
+    pub(crate) fn keep_values(
+        &self,
+        guardrail: Arc<Guardrail>,
+        table: ValueTable,
+    ) -> Result<(), ErrorReply> {
+        let held = HeldBytes::acquire(&self.call.services, table.bytes())
+            .ok_or_else(held_bytes::refusal)?;
+        let values = MaskedValues {
+            guardrail,
+            table: table.into(),
+        };
+        self.masked_values
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push((values, held));
+        Ok(())
+    }
+
+    /// Returns the values for a response of the current destination. A guardrail has several tables
+    /// after a failover, and an empty one if the request has no body.
+    pub(crate) fn masked_values(&self) -> Vec<MaskedValues> {
+        let mut all = Vec::new();
+        for guardrail in self.restoring() {
+            let before = all.len();
+            let kept = self
+                .masked_values
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let kept = kept.iter().map(|(values, _)| values);
+            all.extend(
+                kept.filter(|values| values.guardrail.name == guardrail.name)
+                    .cloned(),
+            );
+            if all.len() == before {
+                all.push(MaskedValues {
+                    guardrail: guardrail.clone(),
+                    table: Arc::default(),
+                });
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,63 @@
+//! Checks a request to a model for the provider that is its current destination.
+//!
+//! The hook does so for the first choice, and the attempts again for a choice with other guardrails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_content::body::Unchecked;
+use gateway_content::checker::Direction;
+use gateway_protocol::json_index::JsonIndex;
+use gateway_protocol::request::{OutputModality, RequestFacts};
+use gateway_protocol::{Endpoint, translation};
+use http::HeaderMap;
+use policy::BillingUnit;
+
+use super::{Guardrails, format_of};
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
+
+impl Guardrails {
+    /// Returns the body as the destination may receive it. `facts` may be those of a masked version of
+    /// the body, but `index` must be its own.
+    pub(crate) async fn check_model_request(
+        self: &Arc<Self>,
+        headers: &HeaderMap,
+        facts: &RequestFacts,
+        body: Bytes,
+        index: Option<&JsonIndex>,
+    ) -> Result<Bytes, ErrorReply> {
+        let endpoint = self.call.endpoint;
+        if endpoint == Endpoint::Realtime {
+            self.allow(Direction::Request, Unchecked::Realtime)?;
+            self.allow(Direction::Response, Unchecked::Realtime)?;
+            return Ok(body);
+        }
+        // Refused before it is paid for.
+        if facts.answer != OutputModality::Text
+            || matches!(endpoint.unit(), BillingUnit::Image | BillingUnit::Character)
+        {
+            self.allow(Direction::Response, Unchecked::Media)?;
+        }
+        let mut inspection = self.inspect(Direction::Request, &format_of(headers)?);
+        let body = match index {
+            Some(index) => inspection.check_indexed(&body, index).await?,
+            None => inspection.push(body, true).await?,
+        };
+        let Some(guardrail) = self.signed_finding() else {
+            return Ok(body);
+        };
+        // An exempt model may have repeated a real value in its reasoning, which cannot be masked.
+        let cleaned = translation::without_signed_reasoning(endpoint, &body);
+        cleaned.map(Bytes::from).ok_or_else(|| {
+            let message = format!("guardrail '{guardrail}' cannot mask a value in signed reasoning; send the request without it");
+            ErrorReply::new(ErrorReason::GuardrailBlocked, message)
+        })
+    }
+
+    /// Starts the background checks of a request that has been admitted.
+    pub(crate) fn observe_request(self: &Arc<Self>, headers: &HeaderMap, body: &[u8]) {
+        if let Ok(format) = format_of(headers) {
+            self.observe(Direction::Request, &format, body);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! What the store keeps of files.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_store::{OBJECT_TEXT_BYTES, StoredObject};
+use http_body_util::{BodyExt, Limited};
+use policy::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::endpoints::objects::ObjectAccount;
+use crate::intake::route::ObjectKind;
+use crate::settlement::pending_jobs::BatchEstimate;
+use crate::state::services::Services;
+
+/// How long the description of a file is waited for.
+const DESCRIPTION_WAIT: Duration = Duration::from_secs(5);
+
+/// The text of `StoredObject::body` for a file. Part of the store's format: add fields with a
+/// default, never rename them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredFile {
+    /// As the provider describes it.
+    pub(super) file: Box<RawValue>,
+    /// What a batch with its requests will need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) batch: Option<BatchEstimate>,
+}
+
+impl StoredFile {
+    /// Reads the body of a stored object; `None` if it has none.
+    pub(super) fn read(object: &StoredObject) -> Option<Self> {
+        serde_json::from_str(object.body.as_deref()?).ok()
+    }
+
+    /// Writes the body of a stored object; `None` if the provider's description is no JSON or
+    /// absurdly long.
+    pub(super) fn write(description: &[u8], batch: Option<BatchEstimate>) -> Option<String> {
+        let file = serde_json::from_slice(description).ok()?;
+        let text = serde_json::to_string(&Self { file, batch }).ok()?;
+        (text.len() <= OBJECT_TEXT_BYTES).then_some(text)
+    }
+}
+
+/// Returns a file that the provider has created, with its description for lists if the provider
+/// gives it. `endpoint`: that of the account, with connections for the present runtime.
+pub(crate) async fn described_file(
+    services: &Services,
+    account: &ObjectAccount,
+    owner: &str,
+    id: &str,
+    now: Timestamp,
+) -> StoredObject {
+    let described = description(services, account, id);
+    let described = tokio::time::timeout(DESCRIPTION_WAIT, described).await;
+    let description = described.ok().flatten();
+    StoredObject {
+        body: description.and_then(|it| StoredFile::write(&it, None)),
+        ..account.object(ObjectKind::File, owner, id, now)
+    }
+}
+
+async fn description(services: &Services, account: &ObjectAccount, id: &str) -> Option<Bytes> {
+    let path = format!("/files/{id}");
+    let response = account.get(services, id, &path).await?.ok()?;
+    let body = Limited::new(response.into_body(), OBJECT_TEXT_BYTES);
+    Some(body.collect().await.ok()?.to_bytes())
+}

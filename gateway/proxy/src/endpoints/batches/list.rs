@@ -1,0 +1,237 @@
+//! `GET /v1/files`, `/v1/batches` and `/v1/messages/batches`: the caller's own objects.
+//!
+//! A provider would list those of all virtual keys, so the list comes from the store. Batches that
+//! still ran when the store last heard of them are asked for.
+
+use bytes::Bytes;
+use cluster_store::{ObjectQuery, StoredObject};
+use futures_util::future::join_all;
+use http::Method;
+use pingora_core::protocols::http::ServerSession;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::exchange::exchange;
+use super::files::StoredFile;
+use super::read::shown_batch;
+use crate::endpoints::objects::{self, ClientHead, ObjectAccount};
+use crate::intake::auth::CallerIdentity;
+use crate::intake::route::{ObjectEffect, ObjectKind, ObjectRequest};
+use crate::reply::error_reply::ErrorReply;
+use crate::reply::response;
+use crate::routing::rule_input::RuleInput;
+use crate::state::context::RequestContext;
+use crate::state::request_error::{RequestError, until_disconnect};
+
+/// Objects of a page without `limit`, and the most.
+const PAGE: usize = 20;
+const PAGE_MAX: usize = 100;
+
+/// Maximum number of files in a page. OpenAI allows 10,000.
+const FILES_MAX: usize = 1_000;
+
+/// Most reads of the store for one page, if few files have the requested purpose.
+const READS_MAX: usize = 20;
+
+/// Most batches of one page that are asked for at the same time.
+const ASKED_MAX: usize = 8;
+
+/// What a request asks for.
+#[derive(Debug, PartialEq, Eq)]
+struct Page {
+    limit: usize,
+    /// The id that the page comes after.
+    after: Option<String>,
+    oldest_first: bool,
+    /// The page comes before the id, so it is read backwards.
+    is_reversed: bool,
+    purpose: Option<String>,
+}
+
+impl Page {
+    fn read(kind: ObjectKind, parameters: &[(String, String)]) -> Self {
+        let named = |names: [&str; 2]| {
+            let mut found = parameters.iter();
+            let found = found.find(|(name, value)| names.contains(&&**name) && !value.is_empty());
+            found.map(|(_, value)| value.clone())
+        };
+        let (unasked, most) = match kind {
+            ObjectKind::File => (FILES_MAX, FILES_MAX),
+            _ => (PAGE, PAGE_MAX),
+        };
+        let limit = named(["limit", ""]).and_then(|limit| limit.parse::<usize>().ok());
+        let before = named(["before", "before_id"]);
+        let ascending = named(["order", ""]).as_deref() == Some("asc");
+        Page {
+            limit: limit.map_or(unasked, |limit| limit.clamp(1, most)),
+            is_reversed: before.is_some(),
+            oldest_first: ascending != before.is_some(),
+            after: before.or_else(|| named(["after", "after_id"])),
+            purpose: named(["purpose", ""]).filter(|_| kind == ObjectKind::File),
+        }
+    }
+}
+
+pub(super) async fn serve(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    request: &ObjectRequest,
+    caller: &CallerIdentity,
+) -> Result<(), RequestError> {
+    let client = ClientHead::of(session);
+    let input = RuleInput {
+        headers: &client.headers,
+        query: client.query.as_deref(),
+    };
+    let page = Page::read(request.kind, &input.all_params());
+    let (found, has_more) = read(ctx, caller.owner(), request.kind, &page).await?;
+    let mut data = Vec::with_capacity(found.len());
+    for objects in found.chunks(ASKED_MAX) {
+        let objects = objects.iter();
+        let shown = objects.map(|object| shown(ctx, &client, request.kind, caller, object));
+        data.extend(until_disconnect(session, join_all(shown)).await?);
+    }
+    let id = |object: Option<&StoredObject>| object.map(|object| object.id.clone());
+    let mut list = json!({
+        "data": data.into_iter().flatten().collect::<Vec<_>>(),
+        "has_more": has_more,
+        "first_id": id(found.first()),
+        "last_id": id(found.last()),
+    });
+    if request.kind != ObjectKind::MessageBatch {
+        list["object"] = json!("list");
+    }
+    response::send_json(session, ctx, list.to_string().into()).await
+}
+
+/// Reads a page from the store. Returns also if there are more objects.
+async fn read(
+    ctx: &RequestContext,
+    owner: &str,
+    kind: ObjectKind,
+    page: &Page,
+) -> Result<(Vec<StoredObject>, bool), ErrorReply> {
+    let mut found = Vec::new();
+    let mut after = page.after.clone();
+    let mut has_more = true;
+    for _ in 0..READS_MAX {
+        let owner = owner.to_owned();
+        let after_id = after.clone();
+        let oldest_first = page.oldest_first;
+        // One more shows if there is another page.
+        let limit = page.limit + 1;
+        let reading = ctx.services.objects.read(move |stored| {
+            stored.list(ObjectQuery {
+                owner: &owner,
+                kind: kind.as_str(),
+                after: after_id.as_deref(),
+                limit: u32::try_from(limit).unwrap_or(u32::MAX),
+                oldest_first,
+            })
+        });
+        let read = reading.await.map_err(objects::store_error)?;
+        let is_last = read.len() < limit;
+        after = read.last().map(|object| object.id.clone());
+        found.extend(read.into_iter().filter(|object| has_purpose(object, page)));
+        if is_last || found.len() > page.limit {
+            has_more = found.len() > page.limit;
+            break;
+        }
+    }
+    found.truncate(page.limit);
+    if page.is_reversed {
+        found.reverse();
+    }
+    Ok((found, has_more))
+}
+
+fn has_purpose(object: &StoredObject, page: &Page) -> bool {
+    let Some(purpose) = &page.purpose else {
+        return true;
+    };
+    let file = StoredFile::read(object);
+    let file = file.and_then(|file| serde_json::from_str::<Value>(file.file.get()).ok());
+    file.is_some_and(|file| file["purpose"] == **purpose)
+}
+
+/// Returns an object as the provider describes it.
+async fn shown(
+    ctx: &RequestContext,
+    client: &ClientHead,
+    kind: ObjectKind,
+    caller: &CallerIdentity,
+    object: &StoredObject,
+) -> Option<Box<RawValue>> {
+    if kind == ObjectKind::File {
+        return StoredFile::read(object).map(|file| file.file);
+    }
+    let latest = match object.job {
+        Some(_) => latest(ctx, client, kind, caller, object).await,
+        None => None,
+    };
+    let shown = latest.or_else(|| object.body.clone().map(Bytes::from))?;
+    serde_json::from_slice(&shown_batch(kind, &shown)).ok()
+}
+
+async fn latest(
+    ctx: &RequestContext,
+    client: &ClientHead,
+    kind: ObjectKind,
+    caller: &CallerIdentity,
+    object: &StoredObject,
+) -> Option<Bytes> {
+    let account = ObjectAccount::of(&ctx.live, &caller.key, object).ok()?;
+    let request = ObjectRequest {
+        kind,
+        id: Some(object.id.as_str().into()),
+        effect: ObjectEffect::Read,
+        path: format!("{}/{}", kind.collection(), object.id).into(),
+    };
+    let client = ClientHead {
+        method: Method::GET,
+        headers: client.headers.clone(),
+        query: None,
+    };
+    let sent = exchange(ctx, &account.targets, &client, &request, Bytes::new()).await;
+    let response = sent.ok()?.response;
+    response.status().is_success().then(|| response.into_body())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_go_both_ways() {
+        let read = |kind, parameters: &[(&str, &str)]| {
+            let owned = parameters.iter();
+            let owned: Vec<_> = owned
+                .map(|(name, value)| (name.to_string(), value.to_string()))
+                .collect();
+            Page::read(kind, &owned)
+        };
+        let page = |kind, parameters: &[(&str, &str)]| {
+            let page = read(kind, parameters);
+            (page.limit, page.after, page.oldest_first, page.is_reversed)
+        };
+        let batch = ObjectKind::MessageBatch;
+        let a = || Some("a".to_owned());
+        for (parameters, expected) in [
+            (&[][..], (20, None, false, false)),
+            (&[("limit", "0"), ("after", "a")], (1, a(), false, false)),
+            (
+                &[("limit", "999"), ("after_id", "a")],
+                (100, a(), false, false),
+            ),
+            (&[("before_id", "a")], (20, a(), true, true)),
+            (&[("order", "asc"), ("after", "")], (20, None, true, false)),
+        ] {
+            assert_eq!(page(batch, parameters), expected, "{parameters:?}");
+        }
+        assert_eq!(page(ObjectKind::File, &[]).0, 1_000);
+        let purpose = [("purpose", "batch")];
+        assert_eq!(read(batch, &purpose).purpose, None);
+        let file = read(ObjectKind::File, &purpose);
+        assert_eq!(file.purpose.as_deref(), Some("batch"));
+    }
+}

@@ -1,0 +1,108 @@
+//! `POST /v1/files`: uploads a file, and checks it if it has the requests of a batch.
+
+use bytes::Bytes;
+use cluster_store::StoredObject;
+use gateway_protocol::request::batch::{BatchRequests, Upload};
+use gateway_protocol::request::{Separator, StoredState};
+use pingora_core::protocols::http::ServerSession;
+
+use super::exchange::{exchange, reply};
+use super::files::StoredFile;
+use super::plan::{Planner, READERS};
+use super::read::id_of;
+use crate::endpoints::objects::{self, ClientHead, ObjectAccount};
+use crate::intake::auth::CallerIdentity;
+use crate::intake::body;
+use crate::intake::route::{ObjectKind, ObjectRequest};
+use crate::provider::side_call::SideTargets;
+use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
+use crate::settlement::guard::RequestGuard;
+use crate::settlement::pending_jobs::BatchEstimate;
+use crate::state::context::RequestContext;
+use crate::state::request_error::{RequestError, until_disconnect};
+
+/// A file for a provider.
+struct PreparedUpload {
+    targets: SideTargets,
+    body: Bytes,
+    batch: Option<BatchEstimate>,
+}
+
+pub(super) async fn serve(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    guard: &mut RequestGuard,
+    request: &ObjectRequest,
+    caller: &CallerIdentity,
+) -> Result<(), RequestError> {
+    let client = ClientHead::of(session);
+    if !body::is_form(&client.headers) {
+        let message = "the content type must be multipart/form-data";
+        return Err(ErrorReply::new(ErrorReason::UnsupportedMediaType, message).into());
+    }
+    let form = Separator::read(&client.headers).map_err(invalid_body)?;
+    let body = objects::guarded::read_body(session, ctx).await?;
+    let received = body.as_ptr() as usize;
+    let max_depth = ctx.live.bounds.max_json_depth;
+    let reading = READERS.run_if_large(body.len(), {
+        let body = body.clone();
+        move || {
+            let upload = Upload::read(&body, &form).map_err(invalid_body)?;
+            let requests = upload
+                .is_batch()
+                .then(|| BatchRequests::from_file(&body, upload.content, max_depth));
+            requests.transpose().map_err(invalid_body)
+        }
+    });
+    let PreparedUpload {
+        targets,
+        body,
+        batch,
+    } = match reading.await? {
+        Some(requests) => {
+            let planner = Planner::new(session, ctx.call()?);
+            plan(ctx, planner, requests, body).await?
+        }
+        None => PreparedUpload {
+            targets: ObjectAccount::targets_for_new(&ctx.live, caller, ObjectKind::File)?,
+            body,
+            batch: None,
+        },
+    };
+    if body.as_ptr() as usize != received {
+        // The copy with other names of the models.
+        ctx.hold_bytes(body.len())?;
+    }
+    let sending = exchange(ctx, &targets, &client, request, body);
+    let (account, response) = until_disconnect(session, sending).await??.record(guard);
+    if let Some(id) = id_of(&response) {
+        let owner = caller.owner();
+        let file = StoredObject {
+            body: StoredFile::write(response.body(), batch),
+            ..account.object(ObjectKind::File, owner, &id, ctx.started_at)
+        };
+        objects::store(guard, vec![file]);
+    }
+    reply(session, ctx, &account, response).await
+}
+
+/// Chooses the provider for a file with the requests of a batch.
+async fn plan(
+    ctx: &RequestContext,
+    mut planner: Planner,
+    requests: BatchRequests,
+    body: Bytes,
+) -> Result<PreparedUpload, ErrorReply> {
+    let stored = StoredState {
+        files: requests.files.clone(),
+        ..StoredState::default()
+    };
+    planner.holder = objects::holder(ctx, planner.owner(), &stored).await?;
+    let planning = READERS.run_if_large(body.len(), move || planner.plan(&requests, &body));
+    let planned = planning.await?;
+    Ok(PreparedUpload {
+        targets: planned.targets,
+        body: planned.body,
+        batch: Some(planned.estimate),
+    })
+}

@@ -1,0 +1,55 @@
+//! Errors of calls in the protocol's form.
+
+use gateway_mcp::McpError;
+use rmcp::ErrorData;
+use rmcp::model::{CallToolRequestParams, ErrorCode};
+use serde_json::{Map, Value, json};
+
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
+
+/// A limit, a missing right or an MCP server refuses the call. `data.reason` says which, as in
+/// other error replies. The protocol leaves codes from -32019 to -32000 to implementations.
+const REFUSED: ErrorCode = ErrorCode(-32_010);
+
+/// Returns the error for a refusal of the gateway.
+pub(super) fn of_reply(reply: &ErrorReply) -> ErrorData {
+    let code = match reply.reason {
+        ErrorReason::InvalidRequest | ErrorReason::NotFound => ErrorCode::INVALID_PARAMS,
+        ErrorReason::Internal => ErrorCode::INTERNAL_ERROR,
+        _ => REFUSED,
+    };
+    let mut data = Map::new();
+    data.insert("reason".to_owned(), reply.reason.label().into());
+    if let Some(wait) = reply.retry_after {
+        let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        data.insert("retry_after_ms".to_owned(), ms.into());
+    }
+    if let Some(limit) = &reply.limit {
+        data.insert("limit".to_owned(), limit.as_ref().into());
+    }
+    ErrorData::new(code, reply.message.clone(), Some(Value::Object(data)))
+}
+
+/// Adds to the refusal of a call what an operator has to approve.
+pub(super) fn with_wanted_approval(
+    mut refused: ErrorData,
+    virtual_key: &str,
+    tool: &str,
+    params: &CallToolRequestParams,
+) -> ErrorData {
+    if let Some(Value::Object(data)) = &mut refused.data {
+        let arguments = params.arguments.clone().unwrap_or_default();
+        let approval = json!({"virtual_key": virtual_key, "tool": tool, "arguments": arguments});
+        data.insert("approval".to_owned(), approval);
+    }
+    refused
+}
+
+/// Returns the error for a failed call to a server, whose own errors are passed on.
+pub(super) fn of_server(server: &str, error: McpError) -> ErrorData {
+    if let McpError::Refused(error) = error {
+        return error;
+    }
+    let data = json!({"reason": error.label(), "server": server});
+    ErrorData::new(REFUSED, format!("{server}: {error}"), Some(data))
+}

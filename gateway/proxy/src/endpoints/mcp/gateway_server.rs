@@ -1,0 +1,528 @@
+//! The MCP server that clients see. It serves one request.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use gateway_mcp::{McpCaller, ServerLists, caller_token_header};
+use gateway_net::upstream::Secret;
+use http::HeaderMap;
+use policy::NanoUsd;
+use rmcp::model::{
+    CallToolRequestParams, CallToolResponse, CompleteRequestParams, CompleteResult,
+    GetPromptRequestParams, GetPromptResponse, Implementation, ListPromptsResult,
+    ListResourceTemplatesResult, ListResourcesResult, ListToolsResult, PaginatedRequestParams,
+    ReadResourceRequestParams, ReadResourceResponse, Reference, ServerCapabilities, ServerConfig,
+    ServerNotification, SubscriptionFilter, Tool,
+};
+use rmcp::service::{RequestContext, SubscriptionContext};
+use rmcp::{ErrorData, RoleServer, ServerHandler};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::changes::ListChanges;
+use super::page::MergedList;
+use super::server_call::{ServerCall, forbidden, not_approved, refuse};
+use super::{call_error, checked_list, names};
+use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::state::context::CallContext;
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(super) struct GatewayServer {
+    pub(super) call: CallContext,
+    /// The client's headers, which may have its own tokens for servers.
+    headers: Arc<HeaderMap>,
+    /// The only server that the client sees, if its path names one.
+    only: Option<Box<str>>,
+}
+
+/// A server with what it offers.
+type Offer = (Arc<str>, Arc<ServerLists>);
+
+impl GatewayServer {
+    pub(super) fn new(call: CallContext, headers: HeaderMap) -> Self {
+        GatewayServer {
+            call,
+            headers: Arc::new(headers),
+            only: None,
+        }
+    }
+
+    pub(super) fn restricted_to(self, only: Option<Box<str>>) -> Self {
+        GatewayServer { only, ..self }
+    }
+
+    fn shows(&self, server: &str) -> bool {
+        self.only.as_deref().is_none_or(|only| only == server)
+    }
+
+    /// The same for a further request to a server. `None` if the virtual key is gone.
+    pub(super) fn as_new_request(&self) -> Option<Self> {
+        let mut call = self.call.next();
+        call.reauthenticate().ok()?;
+        Some(GatewayServer {
+            call,
+            headers: self.headers.clone(),
+            only: self.only.clone(),
+        })
+    }
+
+    /// Answers unless the client leaves. `rmcp` would not answer after a panic.
+    async fn answer<T>(
+        &self,
+        context: RequestContext<RoleServer>,
+        answer: impl Future<Output = Result<T, ErrorData>>,
+    ) -> Result<T, ErrorData> {
+        tokio::select! {
+            answered = AssertUnwindSafe(answer).catch_unwind() => answered.unwrap_or_else(|_| {
+                tracing::error!(request_id = %self.call.origin.request_id, "a request panicked");
+                Err(ErrorData::internal_error("internal error of the gateway", None))
+            }),
+            () = context.ct.cancelled() => {
+                Err(ErrorData::internal_error("the request was cancelled", None))
+            }
+        }
+    }
+
+    /// Whom calls to a server are made for. A client sends its own token for a server in a header
+    /// `x-mcp-SERVER-authorization`.
+    fn caller(&self, server: &str) -> McpCaller {
+        let token = self.headers.get(caller_token_header(server));
+        let token = token.and_then(|token| token.to_str().ok()).map(|token| {
+            let (scheme, rest) = token.split_at_checked(7).unwrap_or_default();
+            match scheme.eq_ignore_ascii_case("bearer ") {
+                true => rest.trim(),
+                false => token,
+            }
+        });
+        McpCaller {
+            virtual_key: self.call.caller.owner().clone(),
+            token: token.map(|token| Secret::new(token.to_owned())),
+        }
+    }
+
+    fn may_use(&self, server: &str, tool: &str) -> bool {
+        let policy = &self.call.live.policy;
+        let key = &self.call.caller.key;
+        self.shows(server) && policy.may_use_tool(key, server, tool)
+    }
+
+    fn may_use_all(&self, server: &str) -> bool {
+        let policy = &self.call.live.policy;
+        let key = &self.call.caller.key;
+        self.shows(server) && policy.may_use_tool_server(key, server)
+    }
+
+    /// What the servers offer, by their names. Those that are unavailable are left out.
+    async fn offers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
+        let pool = &self.call.services.mcp;
+        let servers = self.call.live.policy.tool_servers();
+        let servers = servers.filter(|server| self.shows(&server.name) && wanted(&server.name));
+        let offers = servers.map(async |server| {
+            let caller = self.caller(&server.name);
+            let lists = pool.lists_for(&caller, &server.name).await;
+            let lists = lists.inspect_err(|error| {
+                tracing::debug!(server = %server.name, %error, "the lists of an MCP server are left out");
+            });
+            Some((server.name.clone(), lists.ok()?))
+        });
+        join_all(offers).await.into_iter().flatten().collect()
+    }
+
+    /// The lists of the servers that the key may use without restriction.
+    async fn whole_offers(&self) -> Vec<Offer> {
+        self.offers(|server| self.may_use_all(server)).await
+    }
+
+    /// The tools that the key may use, by the names that clients use.
+    pub(super) async fn tools(&self) -> MergedList<Tool> {
+        let key = &self.call.caller.key;
+        let has_tools = key.tools.is_some();
+        let mut all = MergedList::new();
+        for (server, lists) in self.offers(|_| has_tools).await {
+            let tools = lists.tools.iter();
+            for tool in tools.filter(|tool| self.may_use(&server, &tool.name)) {
+                let mut tool = tool.clone();
+                let name = names::exposed(&server, &tool.name);
+                tool.name = name.clone().into();
+                all.add(name, tool);
+            }
+        }
+        all
+    }
+
+    /// Returns the requested page as the guardrails let it pass, and the next cursor.
+    async fn page<T: Clone + Serialize + DeserializeOwned>(
+        &self,
+        method: &str,
+        all: MergedList<T>,
+        params: Option<PaginatedRequestParams>,
+    ) -> Result<(Vec<T>, Option<String>), ErrorData> {
+        let (entries, next) = all.page(params.and_then(|it| it.cursor));
+        let checked = Box::pin(checked_list::check(&self.call, method, entries)).await;
+        Ok((
+            checked.map_err(|reply| refuse(&self.call, method, &reply))?,
+            next,
+        ))
+    }
+
+    /// Finds the server and its own name for a tool or prompt. `list`: the names in the lists of a
+    /// server.
+    async fn find(
+        &self,
+        exposed: &str,
+        list: impl Fn(&ServerLists) -> Vec<String>,
+    ) -> Option<(Arc<str>, String)> {
+        let policy = &self.call.live.policy;
+        if let Some((server, name)) = names::split(exposed) {
+            let server = policy.tool_server(server)?;
+            return Some((server.name.clone(), name.to_owned()));
+        }
+        let offers = self.offers(|_| true).await.into_iter();
+        offers
+            .flat_map(|(server, lists)| {
+                let names = list(&lists).into_iter();
+                names.map(move |name| (server.clone(), name))
+            })
+            .find(|(server, name)| names::exposed(server, name) == exposed)
+    }
+
+    /// Finds the server that has a resource: the first one that lists it, or that has a template
+    /// with the same beginning. A tool may link to a resource that is in no list; it is read from the
+    /// only server, or the only one with its scheme. Other servers must not learn its URI.
+    async fn server_of(&self, uri: &str) -> Result<Arc<str>, ErrorData> {
+        let offers = self.whole_offers().await;
+        let lists_it = |(_, lists): &&Offer| lists.resources.iter().any(|it| it.uri == uri);
+        let fits = |(_, lists): &&Offer| {
+            let templates = lists.resource_templates.iter();
+            let mut starts = templates.map(|it| it.uri_template.split('{').next());
+            starts.any(|start| start.is_some_and(|start| uri.starts_with(start)))
+        };
+        let found = offers.iter().find(lists_it);
+        let found = found.or_else(|| offers.iter().find(fits));
+        let found = found.or_else(|| {
+            let may_have = |(_, lists): &&Offer| offers.len() == 1 || has_scheme(lists, uri);
+            let mut servers = offers.iter().filter(may_have);
+            servers.next().filter(|_| servers.next().is_none())
+        });
+        found.map(|(server, _)| server.clone()).ok_or_else(|| {
+            let message = "there is no such resource that this key may read";
+            ErrorData::resource_not_found(message, None)
+        })
+    }
+
+    fn unknown(&self, what: &str, name: &str) -> ErrorData {
+        let shown = truncated_name(name);
+        let message = format!("unknown {what}: {shown}");
+        let reply = ErrorReply::new(ErrorReason::NotFound, message);
+        refuse(&self.call, name, &reply)
+    }
+
+    /// Runs a tool within the limits of the caller.
+    pub(super) async fn run_tool(
+        &self,
+        mut params: CallToolRequestParams,
+    ) -> Result<CallToolResponse, ErrorData> {
+        let tools =
+            |lists: &ServerLists| lists.tools.iter().map(|it| it.name.to_string()).collect();
+        let Some((server, tool)) = self.find(&params.name, tools).await else {
+            return Err(self.unknown("tool", &params.name));
+        };
+        let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
+        let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
+        params = call.check_params(params).await?;
+        call.keep_arguments(&params.arguments);
+        params.name = tool.into();
+        let pool = &self.call.services.mcp;
+        let result = pool.call_tool(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
+        call.finish_tool(result)
+    }
+
+    async fn fill_prompt(
+        &self,
+        mut params: GetPromptRequestParams,
+    ) -> Result<GetPromptResponse, ErrorData> {
+        let (server, prompt) = self.find_prompt(&params.name).await?;
+        let mut call = self.admit(&server, "prompts/get").await?;
+        params = call.check_params(params).await?;
+        params.name = prompt;
+        let pool = &self.call.services.mcp;
+        let result = pool.prompt(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
+    }
+
+    async fn find_prompt(&self, name: &str) -> Result<(Arc<str>, String), ErrorData> {
+        let prompts =
+            |lists: &ServerLists| lists.prompts.iter().map(|it| it.name.clone()).collect();
+        match self.find(name, prompts).await {
+            None => Err(self.unknown("prompt", name)),
+            Some((server, _)) if !self.may_use_all(&server) => {
+                Err(refuse(&self.call, name, &forbidden(name)))
+            }
+            Some(found) => Ok(found),
+        }
+    }
+
+    async fn read(
+        &self,
+        mut params: ReadResourceRequestParams,
+    ) -> Result<ReadResourceResponse, ErrorData> {
+        let server = self.server_of(&params.uri).await?;
+        let mut call = self.admit(&server, "resources/read").await?;
+        params = call.check_params(params).await?;
+        let pool = &self.call.services.mcp;
+        let result = pool
+            .read_resource(&self.caller(&server), &server, params)
+            .await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
+    }
+
+    async fn complete_argument(
+        &self,
+        mut params: CompleteRequestParams,
+    ) -> Result<CompleteResult, ErrorData> {
+        let server = match &mut params.r#ref {
+            Reference::Resource(resource) => self.server_of(&resource.uri).await?,
+            Reference::Prompt(prompt) => {
+                let (server, name) = self.find_prompt(&prompt.name).await?;
+                prompt.name = name;
+                server
+            }
+            _ => return Err(ErrorData::invalid_params("unknown kind of reference", None)),
+        };
+        let mut call = self.admit(&server, "completion/complete").await?;
+        params = call.check_params(params).await?;
+        let pool = &self.call.services.mcp;
+        let result = pool.complete(&self.caller(&server), &server, params).await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
+    }
+
+    async fn admit(&self, server: &str, method: &str) -> Result<ServerCall, ErrorData> {
+        let authorize = |call: &CallContext| {
+            let policy = &call.live.policy;
+            let key = &call.caller.key;
+            match policy.may_use_tool_server(key, server) {
+                true => Ok(NanoUsd::ZERO),
+                false => Err(refuse(call, server, &forbidden(server))),
+            }
+        };
+        let mut call = ServerCall::admit(&self.call, server, method, authorize).await?;
+        call.guard.outcome.mcp_method = Some(method.to_owned());
+        Ok(call)
+    }
+}
+
+/// Returns the price of a call that the key may make, and that needs no approval or has it.
+fn authorize_tool(
+    context: &CallContext,
+    server: &str,
+    tool: &str,
+    params: &CallToolRequestParams,
+) -> Result<NanoUsd, ErrorData> {
+    let live = &context.live;
+    let key = &context.caller.key;
+    if !live.policy.may_use_tool(key, server, tool) {
+        return Err(refuse(context, &params.name, &forbidden(&params.name)));
+    }
+    let Some(policy) = live.policy.tool_server(server) else {
+        return Ok(NanoUsd::ZERO);
+    };
+    let name = format!("{server}/{tool}");
+    let now = context.services.clock.now();
+    if policy.needs_approval(tool)
+        && !live.approves(&key.name, &name, params.arguments.as_ref(), now)
+    {
+        let refused = refuse(context, &name, &not_approved(&params.name));
+        return Err(call_error::with_wanted_approval(
+            refused, &key.name, &name, params,
+        ));
+    }
+    Ok(policy.price_of(tool))
+}
+
+/// Returns true if a server lists resources with the scheme of `uri`.
+fn has_scheme(lists: &ServerLists, uri: &str) -> bool {
+    let templates = lists.resource_templates.iter().map(|it| &it.uri_template);
+    let mut known = lists.resources.iter().map(|it| &it.uri).chain(templates);
+    known.any(|known| known.split(':').next() == uri.split(':').next())
+}
+
+impl ServerHandler for GatewayServer {
+    fn get_info(&self) -> ServerConfig {
+        let capabilities = ServerCapabilities::builder()
+            .enable_tools()
+            .enable_tool_list_changed()
+            .enable_resources()
+            .enable_resources_list_changed()
+            .enable_prompts()
+            .enable_prompts_list_changed()
+            .enable_completions()
+            .build();
+        ServerConfig::new(capabilities)
+            .with_server_info(Implementation::new("tyr", env!("CARGO_PKG_VERSION")))
+    }
+
+    fn get_tool(&self, name: &str) -> Option<Tool> {
+        let (server, tool) = names::split(name)?;
+        let lists = self.call.services.mcp.lists(server);
+        let found = lists.tools.iter().find(|it| it.name == tool);
+        found.filter(|_| self.may_use(server, tool)).cloned()
+    }
+
+    async fn list_tools(
+        &self,
+        params: Option<PaginatedRequestParams>,
+        context: RequestContext<RoleServer>,
+    ) -> Result<ListToolsResult, ErrorData> {
+        let answer = async {
+            let (tools, next_cursor) = self.page("tools/list", self.tools().await, params).await?;
+            Ok(ListToolsResult {
+                next_cursor,
+                ..ListToolsResult::with_all_items(tools)
+            })
+        };
+        self.answer(context, answer).await
+    }
+
+    async fn call_tool(
+        &self,
+        params: CallToolRequestParams,
+        context: RequestContext<RoleServer>,
+    ) -> Result<CallToolResponse, ErrorData> {
+        self.answer(context, Box::pin(self.run_tool(params))).await
+    }
+
+    async fn list_resources(
+        &self,
+        params: Option<PaginatedRequestParams>,
+        context: RequestContext<RoleServer>,
+    ) -> Result<ListResourcesResult, ErrorData> {
+        let answer = async {
+            let mut all = MergedList::new();
+            for (_, lists) in self.whole_offers().await {
+                let resources = lists.resources.iter();
+                resources.for_each(|it| all.add(it.uri.clone(), it.clone()));
+            }
+            let (resources, next_cursor) = self.page("resources/list", all, params).await?;
+            Ok(ListResourcesResult {
+                next_cursor,
+                ..ListResourcesResult::with_all_items(resources)
+            })
+        };
+        self.answer(context, answer).await
+    }
+
+    async fn list_resource_templates(
+        &self,
+        params: Option<PaginatedRequestParams>,
+        context: RequestContext<RoleServer>,
+    ) -> Result<ListResourceTemplatesResult, ErrorData> {
+        let answer = async {
+            let mut all = MergedList::new();
+            for (_, lists) in self.whole_offers().await {
+                let templates = lists.resource_templates.iter();
+                templates.for_each(|it| all.add(it.uri_template.clone(), it.clone()));
+            }
+            let (templates, next_cursor) =
+                self.page("resources/templates/list", all, params).await?;
+            Ok(ListResourceTemplatesResult {
+                next_cursor,
+                ..ListResourceTemplatesResult::with_all_items(templates)
+            })
+        };
+        self.answer(context, answer).await
+    }
+
+    async fn read_resource(
+        &self,
+        params: ReadResourceRequestParams,
+        context: RequestContext<RoleServer>,
+    ) -> Result<ReadResourceResponse, ErrorData> {
+        self.answer(context, Box::pin(self.read(params))).await
+    }
+
+    async fn list_prompts(
+        &self,
+        params: Option<PaginatedRequestParams>,
+        context: RequestContext<RoleServer>,
+    ) -> Result<ListPromptsResult, ErrorData> {
+        let answer = async {
+            let mut all = MergedList::new();
+            for (server, lists) in self.whole_offers().await {
+                for prompt in lists.prompts.iter() {
+                    let mut prompt = prompt.clone();
+                    prompt.name = names::exposed(&server, &prompt.name);
+                    all.add(prompt.name.clone(), prompt);
+                }
+            }
+            let (prompts, next_cursor) = self.page("prompts/list", all, params).await?;
+            Ok(ListPromptsResult {
+                next_cursor,
+                ..ListPromptsResult::with_all_items(prompts)
+            })
+        };
+        self.answer(context, answer).await
+    }
+
+    async fn get_prompt(
+        &self,
+        params: GetPromptRequestParams,
+        context: RequestContext<RoleServer>,
+    ) -> Result<GetPromptResponse, ErrorData> {
+        self.answer(context, Box::pin(self.fill_prompt(params)))
+            .await
+    }
+
+    async fn complete(
+        &self,
+        params: CompleteRequestParams,
+        context: RequestContext<RoleServer>,
+    ) -> Result<CompleteResult, ErrorData> {
+        self.answer(context, Box::pin(self.complete_argument(params)))
+            .await
+    }
+
+    fn accepted_subscription_filter(
+        &self,
+        requested: &SubscriptionFilter,
+    ) -> Option<SubscriptionFilter> {
+        let mut accepted = requested.clone();
+        accepted.resource_subscriptions = None;
+        Some(accepted)
+    }
+
+    async fn listen(&self, context: SubscriptionContext) -> Result<(), ErrorData> {
+        let mut changes = ListChanges::new(&self.call.services, &self.call.caller);
+        loop {
+            tokio::select! {
+                changed = changes.next() => if !changed {
+                    return Ok(());
+                },
+                () = context.cancelled() => return Ok(()),
+            }
+            // It is not known which list has changed. Those that were not requested are refused.
+            let sink = context.sink();
+            let _ = sink
+                .send(ServerNotification::ToolListChangedNotification(
+                    Default::default(),
+                ))
+                .await;
+            let _ = sink
+                .send(ServerNotification::ResourceListChangedNotification(
+                    Default::default(),
+                ))
+                .await;
+            let _ = sink
+                .send(ServerNotification::PromptListChangedNotification(
+                    Default::default(),
+                ))
+                .await;
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Requests that refer to stored responses, conversations and files go to the account that has them.
+
+use std::sync::Arc;
+
+use cluster_store::StoredObject;
+use gateway_config::live::LiveConfig;
+use gateway_protocol::request::StoredState;
+use policy::Choice;
+
+use super::store_error;
+use crate::endpoints::object_directory::FoundObject;
+use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::state::context::RequestContext;
+
+/// The field that names a response only to compare its prompt. The request may go to any account.
+const COMPARED: &str = "prompt_cache_options";
+
+/// The object that decides where a request goes.
+#[derive(Debug)]
+pub(crate) struct ObjectHolder {
+    pub(crate) object: Arc<StoredObject>,
+    /// The field that names it.
+    field: &'static str,
+}
+
+/// Finds the objects that a request refers to. An unknown one decides nothing: it may be older than
+/// the store.
+///
+/// # Errors
+/// An object belongs to another virtual key, two are in different accounts, or the store does not
+/// answer.
+pub(crate) async fn holder(
+    ctx: &RequestContext,
+    owner: &str,
+    state: &StoredState,
+) -> Result<Option<ObjectHolder>, ErrorReply> {
+    let mut holder: Option<ObjectHolder> = None;
+    let previous = state.previous_response.iter();
+    let previous = previous.map(|id| ("previous_response_id", id));
+    let conversation = state.conversation.iter().map(|id| ("conversation", id));
+    let files = state.files.iter().map(|id| ("file_id", id));
+    let compared = state.compared_response.iter().map(|id| (COMPARED, id));
+    for (field, id) in previous.chain(conversation).chain(files).chain(compared) {
+        let objects = &ctx.services.objects;
+        let found = match field {
+            // Many of these ids are unknown to Tyr, and their requests should not wait.
+            "file_id" | COMPARED => objects.find_now(owner, id).await,
+            _ => objects.find(owner, id).await,
+        };
+        let object = match found {
+            Ok(FoundObject::Own(_)) if field == COMPARED => continue,
+            Ok(FoundObject::Own(object)) => object,
+            Ok(FoundObject::Unknown) => continue,
+            Ok(FoundObject::Foreign) => {
+                let shown = truncated_name(id);
+                let message = format!("'{shown}' in {field} was not found");
+                return Err(ErrorReply::new(ErrorReason::NotFound, message).param(Some(field)));
+            }
+            Err(error) => return Err(store_error(error)),
+        };
+        let account = |object: &StoredObject| (object.provider.clone(), object.credential.clone());
+        if holder.is_some_and(|other| account(&other.object) != account(&object)) {
+            let message = "the stored objects that the request refers to are in different accounts";
+            return Err(ErrorReply::invalid(message).param(Some(field)));
+        }
+        holder = Some(ObjectHolder { object, field });
+    }
+    Ok(holder)
+}
+
+impl ObjectHolder {
+    /// Keeps only choices at the account that has the object.
+    ///
+    /// # Errors
+    /// There is none: the model is not served there.
+    pub(crate) fn keep_account(
+        &self,
+        live: &LiveConfig,
+        choices: &mut Vec<Choice>,
+    ) -> Result<(), ErrorReply> {
+        let provider = &*self.object.provider;
+        choices.retain(|choice| {
+            let model = live.policy.model(choice.model);
+            *live.policy.provider(model.provider).name == *provider
+        });
+        for choice in &mut *choices {
+            choice.credential = Some(self.object.credential.as_str().into());
+        }
+        if choices.is_empty() {
+            let kind = &self.object.kind;
+            let field = self.field;
+            let message = format!(
+                "the {kind} in {field} is at the provider '{provider}', which does not serve this \
+                 model to this key; use a model of that provider"
+            );
+            return Err(ErrorReply::invalid(message).param(Some(field)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! Relays a response about a stored object. It costs nothing, so nothing is reserved for it.
+
+use bytes::Bytes;
+use gateway_protocol::meter::Meter;
+use gateway_protocol::{Endpoint, event_stream};
+use http::Response;
+use pingora_core::protocols::http::ServerSession;
+
+use super::ObjectAccount;
+use crate::content::inspection::Observation;
+use crate::intake::encoding::{Coding, ResponseDecoder};
+use crate::provider::upstream_response::Body;
+use crate::reply::relay::cut_off;
+use crate::reply::response;
+use crate::state::context::RequestContext;
+use crate::state::request_error::{RequestError, client_disconnected};
+
+/// A meter for a response object, which comes whole or as a stream of events.
+pub(super) fn meter(response: &Response<Body>) -> Meter {
+    match event_stream::is_labelled(response.headers()) {
+        true => Meter::for_stream(Endpoint::Responses, false),
+        false => Meter::for_json(Endpoint::Responses),
+    }
+}
+
+/// Relays the response to its end. `on_whole` is called before its last part is sent, if the meter has
+/// read it completely.
+pub(crate) async fn relay(
+    session: &mut ServerSession,
+    ctx: &RequestContext,
+    response: Response<Body>,
+    account: &ObjectAccount,
+    mut meter: Option<Meter>,
+    on_whole: impl FnOnce(&Meter),
+) -> Result<(), RequestError> {
+    let (parts, mut body) = response.into_parts();
+    let events = event_stream::is_labelled(&parts.headers);
+    let coding = Coding::of(&parts.headers);
+    if coding != Some(Coding::Identity) || !parts.status.is_success() {
+        meter = None;
+    }
+    let mut observation = Observation::of_response(ctx, parts.status, events);
+    let mut decoder = coding
+        .filter(|_| observation.is_some())
+        .and_then(ResponseDecoder::new);
+    let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at);
+    response::write_head(session, head).await?;
+    let idle = account.upstream.config.timeouts.idle;
+    let mut cut = ctx.services.cut.clone();
+    let mut on_whole = Some(on_whole);
+    while !body.is_over() {
+        let frame = tokio::select! {
+            biased;
+            frame = tokio::time::timeout(idle, body.frame()) => frame,
+            () = client_disconnected(session) => return Err(RequestError::ClientGone),
+            () = cut_off(&mut cut) => return Err(RequestError::Abort),
+        };
+        let data = match frame {
+            Ok(None) => break,
+            Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            // The client's SDK sees a closed connection, and can ask again.
+            Ok(Some(Err(_))) | Err(_) => return Err(RequestError::Abort),
+        };
+        if let Some(meter) = &mut meter {
+            meter.on_chunk(&data);
+            if meter.saw_terminal()
+                && let Some(on_whole) = on_whole.take()
+            {
+                on_whole(meter);
+            }
+        }
+        match (&mut observation, &mut decoder) {
+            (Some(observation), Some(decoder)) => {
+                decoder.push(&data, |piece| observation.push(piece))
+            }
+            (Some(observation), None) => observation.push(&data),
+            (None, _) => {}
+        }
+        if !data.is_empty() {
+            response::write_body(session, data, false).await?;
+        }
+    }
+    response::write_body(session, Bytes::new(), true).await
+}

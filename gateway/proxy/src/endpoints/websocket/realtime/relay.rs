@@ -1,0 +1,373 @@
+//! Passes the messages of a session on.
+//!
+//! Each direction reads the next message when the other side has taken the last one, so that at most
+//! one waits in each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_store::EndReason;
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt, StreamExt};
+use gateway_net::upstream::Upstream;
+use gateway_protocol::ClientProtocol;
+use gateway_protocol::openai::realtime::error_event;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use pingora_core::protocols::Stream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role};
+use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
+use uuid::Uuid;
+
+use super::super::counted_stream::{CountedStream, Traffic};
+use super::super::{
+    CLOSE_WAIT, LIFE_MAX, PING_EVERY, PING_FLOOD, SILENCE_MAX, discard_rest, is_sent, is_true,
+    open, reason_to_close,
+};
+use super::responses::{RequestedResponses, Responses};
+use crate::provider::provider_error;
+use crate::reply::error_reply::ErrorReply;
+use crate::state::services::Services;
+
+/// Longest wait for the usage of transcripts, and of responses that are cancelled.
+const USAGE_WAIT: Duration = Duration::from_secs(2);
+
+/// Longest reason of a close frame, in bytes.
+const REASON_MAX: usize = 123;
+
+/// For how long a session may go on after its time, until no response runs.
+const OVERTIME: Duration = Duration::from_secs(60);
+
+type Reader<S> = SplitStream<WebSocketStream<CountedStream<S>>>;
+type Writer<S> = SplitSink<WebSocketStream<CountedStream<S>>, Message>;
+
+/// One side of a session.
+struct Peer<S> {
+    reader: Reader<S>,
+    writer: Writer<S>,
+    traffic: Arc<Traffic>,
+}
+
+/// Why a direction ends.
+enum Stop {
+    /// The sender has closed the session.
+    Closed(Option<CloseFrame>),
+    /// Nothing more can be read from the sender.
+    Lost(Option<(CloseCode, &'static str)>),
+    /// The recipient takes nothing more.
+    Stalled,
+    /// A response may not run.
+    Refused(Box<ErrorReply>),
+}
+
+/// How a session ends.
+pub(super) struct Ending {
+    pub(super) end: EndReason,
+    /// The end of responses that still run.
+    cut: EndReason,
+    /// For the client.
+    frame: CloseFrame,
+    refusal: Option<Box<ErrorReply>>,
+}
+
+/// The two sides of a session.
+pub(super) struct Relay {
+    client: Peer<Stream>,
+    provider: Peer<TokioIo<Upgraded>>,
+    services: Arc<Services>,
+    /// Longest time in which a side takes nothing.
+    stall: Duration,
+}
+
+impl Relay {
+    pub(super) async fn new(
+        client: Stream,
+        provider: TokioIo<Upgraded>,
+        services: &Arc<Services>,
+    ) -> Self {
+        Relay {
+            client: Peer::new(client, Role::Server, services).await,
+            provider: Peer::new(provider, Role::Client, services).await,
+            services: services.clone(),
+            stall: services.live.load().bounds.write_stall,
+        }
+    }
+
+    /// Passes messages on until the session ends, and settles its responses.
+    pub(super) async fn run(&mut self, responses: &mut Responses) -> Ending {
+        let Relay {
+            client,
+            provider,
+            services,
+            stall,
+        } = self;
+        let idle = responses.idle();
+        let stall = *stall;
+        let sent = &client.traffic;
+        let taken = &provider.traffic;
+        let upstream = responses.upstream();
+        let requested = responses.requested();
+        let mut ending = {
+            let up = pass_on(
+                &mut client.reader,
+                sent,
+                &mut provider.writer,
+                taken,
+                stall,
+                Sender::Client(&requested),
+            );
+            let down = pass_on(
+                &mut provider.reader,
+                taken,
+                &mut client.writer,
+                sent,
+                stall,
+                Sender::Provider(responses, &upstream),
+            );
+            tokio::select! {
+                stop = up => Ending::of_client(stop),
+                stop = down => Ending::of_provider(stop),
+                ending = expiry(services, idle) => ending,
+            }
+        };
+        let reason = masked(&upstream, ending.frame.reason);
+        ending.frame.reason = reason[..reason.floor_char_boundary(REASON_MAX)].into();
+        if let Some(refusal) = &ending.refusal {
+            let body = refusal.body(ClientProtocol::OpenAi, "");
+            let id = format!("event_{}", Uuid::now_v7().simple());
+            let event = Message::text(error_event(&id, &body));
+            is_sent(client.writer.send(event), sent, stall).await;
+        }
+        let _ = timeout(USAGE_WAIT, cancel(provider, responses, ending.cut)).await;
+        responses.end(ending.cut);
+        ending
+    }
+
+    /// Closes both connections.
+    pub(super) async fn close(self, ending: Ending) {
+        let leave = CloseFrame {
+            code: CloseCode::Normal,
+            reason: "".into(),
+        };
+        tokio::join!(
+            self.client.close(ending.frame, self.stall),
+            self.provider.close(leave, self.stall)
+        );
+    }
+}
+
+/// A provider may accept a session, and then quote the credential that it refuses.
+fn masked(upstream: &Upstream, text: Utf8Bytes) -> Utf8Bytes {
+    Utf8Bytes::try_from(provider_error::masked(upstream, text.into())).unwrap_or_default()
+}
+
+/// Cancels the responses that still run or are about to begin, and reads their usage and that of transcripts.
+async fn cancel(
+    provider: &mut Peer<TokioIo<Upgraded>>,
+    responses: &mut Responses,
+    end: EndReason,
+) -> Option<()> {
+    loop {
+        for event in responses.cancel(end) {
+            provider.writer.send(Message::text(event)).await.ok()?;
+        }
+        if !responses.are_running() {
+            return Some(());
+        }
+        if let Message::Text(event) = provider.reader.next().await?.ok()? {
+            responses.on_event(event.as_bytes());
+        }
+    }
+}
+
+/// The side whose events are passed on, and what reads them.
+enum Sender<'a> {
+    Client(&'a RequestedResponses),
+    Provider(&'a mut Responses, &'a Upstream),
+}
+
+impl Sender<'_> {
+    /// Returns the event as the other side gets it, or the refusal that ends the session.
+    async fn inspect(&mut self, event: Utf8Bytes) -> Result<Utf8Bytes, Box<ErrorReply>> {
+        let (responses, upstream) = match self {
+            Self::Client(requested) => {
+                requested.on_event(event.as_bytes());
+                return Ok(event);
+            }
+            Self::Provider(responses, upstream) => (responses, upstream),
+        };
+        if let Some(refusal) = responses.on_event(event.as_bytes()) {
+            return Err(refusal);
+        }
+        match responses.await_lease().await {
+            Some(refusal) => Err(refusal),
+            None if event.contains("\"error\"") => Ok(masked(upstream, event)),
+            None => Ok(event),
+        }
+    }
+}
+
+/// Returns when the session is too old or the gateway shuts down, and no response runs.
+async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending {
+    let mut leaving = services.leaving.clone();
+    let mut cut = services.cut.clone();
+    let (code, reason) = tokio::select! {
+        () = is_true(&mut leaving) => (CloseCode::Away, "the gateway is shutting down"),
+        () = sleep(LIFE_MAX) => (CloseCode::Normal, "the session is 60 minutes old"),
+    };
+    tokio::select! {
+        () = is_true(&mut idle) => {}
+        () = is_true(&mut cut) => {}
+        () = sleep(OVERTIME) => {}
+    }
+    Ending::new(code, reason, EndReason::Success, EndReason::Shutdown)
+}
+
+/// Passes the messages of one side on to the other, until one of them ends the session. `inspect`
+/// gets them first, and returns what is sent.
+async fn pass_on<F, T>(
+    reader: &mut Reader<F>,
+    read: &Traffic,
+    writer: &mut Writer<T>,
+    written: &Traffic,
+    stall: Duration,
+    mut sender: Sender<'_>,
+) -> Stop
+where
+    F: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut heard = Instant::now();
+    let mut ping = interval_at(heard + PING_EVERY, PING_EVERY);
+    ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let received = tokio::select! {
+            received = timeout_at(heard + SILENCE_MAX, reader.next()) => received,
+            _ = ping.tick() => {
+                let ping = writer.send(Message::Ping(Bytes::new()));
+                match is_sent(ping, written, stall).await {
+                    true => continue,
+                    false => return Stop::Stalled,
+                }
+            }
+        };
+        let message = match received {
+            Ok(Some(Ok(Message::Close(frame)))) => return Stop::Closed(frame),
+            Ok(Some(Ok(Message::Ping(_)))) if !read.count_ping() => {
+                return Stop::Lost(Some(PING_FLOOD));
+            }
+            Ok(Some(Ok(message))) => message,
+            Ok(Some(Err(error))) => return Stop::Lost(reason_to_close(&error)),
+            Ok(None) | Err(_) => return Stop::Lost(None),
+        };
+        let message = match message {
+            Message::Text(event) => match sender.inspect(event).await {
+                Ok(event) => Message::Text(event),
+                Err(refusal) => return Stop::Refused(refusal),
+            },
+            other => other,
+        };
+        // Each side answers pings itself.
+        if (message.is_text() || message.is_binary())
+            && !is_sent(writer.send(message), written, stall).await
+        {
+            return Stop::Stalled;
+        }
+        read.clear_unfinished();
+        heard = Instant::now();
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
+    async fn new(inner: S, role: Role, services: &Arc<Services>) -> Self {
+        let (stream, traffic) = open(inner, role, services).await;
+        let (writer, reader) = stream.split();
+        Peer {
+            reader,
+            writer,
+            traffic,
+        }
+    }
+
+    async fn close(mut self, frame: CloseFrame, stall: Duration) {
+        let close = self.writer.send(Message::Close(Some(frame)));
+        is_sent(close, &self.traffic, stall).await;
+        let rest = async { while let Some(Ok(_)) = self.reader.next().await {} };
+        let _ = timeout(CLOSE_WAIT, rest).await;
+        // The rest of a message that is too large cannot be read as messages.
+        if let Ok(socket) = self.reader.reunite(self.writer) {
+            discard_rest(socket.into_inner().inner).await;
+        }
+    }
+}
+
+impl Ending {
+    fn new(code: CloseCode, reason: &'static str, end: EndReason, cut: EndReason) -> Self {
+        let reason = reason.into();
+        Ending {
+            end,
+            cut,
+            frame: CloseFrame { code, reason },
+            refusal: None,
+        }
+    }
+
+    /// The client's messages have ended.
+    fn of_client(stop: Stop) -> Self {
+        use EndReason::{ClientGone, Success};
+        match stop {
+            Stop::Closed(_) => Self::new(CloseCode::Normal, "", Success, ClientGone),
+            Stop::Lost(reason) => {
+                let (code, reason) = reason.unwrap_or((CloseCode::Away, "the client is silent"));
+                Self::new(code, reason, ClientGone, ClientGone)
+            }
+            Stop::Stalled | Stop::Refused(_) => Self::provider_lost(),
+        }
+    }
+
+    /// The provider's messages have ended.
+    fn of_provider(stop: Stop) -> Self {
+        use EndReason::{ClientGone, Refused, Success, UpstreamError};
+        match stop {
+            Stop::Closed(frame) => {
+                let reason = "the provider has closed the session";
+                let ending = Self::new(CloseCode::Normal, reason, Success, UpstreamError);
+                match frame.filter(|frame| frame.code.is_allowed()) {
+                    Some(frame) => Ending { frame, ..ending },
+                    None => ending,
+                }
+            }
+            Stop::Lost(Some((code @ (CloseCode::Size | CloseCode::Again), reason))) => {
+                Self::new(code, reason, UpstreamError, UpstreamError)
+            }
+            Stop::Lost(_) => Self::provider_lost(),
+            Stop::Stalled => Self::new(
+                CloseCode::Away,
+                "the client is silent",
+                ClientGone,
+                ClientGone,
+            ),
+            Stop::Refused(refusal) => Ending {
+                refusal: Some(refusal),
+                ..Self::new(
+                    CloseCode::Policy,
+                    "a response was refused",
+                    Success,
+                    Refused,
+                )
+            },
+        }
+    }
+
+    fn provider_lost() -> Self {
+        let reason = "the connection to the provider was lost";
+        let end = EndReason::UpstreamError;
+        Self::new(CloseCode::Error, reason, end, end)
+    }
+}

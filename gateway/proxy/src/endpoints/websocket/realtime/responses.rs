@@ -1,0 +1,399 @@
+//! The accounts of a session's responses and transcripts.
+//!
+//! The provider decides when a response begins, for example when the user has stopped speaking. If
+//! a limit then has no room for it, the session ends, and the usage until then is charged all the
+//! same.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use cluster_store::{Basis, EndReason};
+use gateway_net::upstream::Upstream;
+use gateway_protocol::meter::Meter;
+use gateway_protocol::openai::realtime::{
+    ResponseStage, cancel_event, may_request_response, response_of_event, transcript_event,
+};
+use gateway_protocol::request::{NamedTerms, StoredState};
+use gateway_protocol::{ClientProtocol, Endpoint};
+use http::{HeaderMap, StatusCode};
+use policy::{Candidate, Demand, Model, ModelId, Reservation, Usage};
+use tokio::sync::watch;
+
+use super::transcripts::{Transcript, Transcripts};
+use crate::limits::admission::{Reserved, conclude, with_leases};
+use crate::limits::demand::{self, RequestProfile};
+use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::routing::named_models::escapes_limit_by_model;
+use crate::settlement::account::{AdmittedRequest, AttemptTarget, RequestAccount};
+use crate::state::context::CallContext;
+
+/// Most responses at the same time.
+const RUNNING_MAX: usize = 16;
+
+/// Bytes that stand for a token in the estimate of a prompt.
+const BYTES_PER_TOKEN: u64 = 4;
+
+/// The number of responses that the client has asked for and the provider has not yet begun.
+/// Those that it refuses stay counted, because its errors need not name the event that they answer.
+#[derive(Clone, Default)]
+pub(super) struct RequestedResponses(Arc<AtomicUsize>);
+
+impl RequestedResponses {
+    /// Reads an event of the client.
+    pub(super) fn on_event(&self, event: &[u8]) {
+        self.0
+            .fetch_add(usize::from(may_request_response(event)), Relaxed);
+    }
+
+    fn count_begun(&self) {
+        let _ = self
+            .0
+            .fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+    }
+
+    fn any(&self) -> bool {
+        self.0.load(Relaxed) > 0
+    }
+}
+
+struct RunningResponse {
+    id: String,
+    account: RequestAccount,
+    is_cancelled: bool,
+    /// It has reserved nothing yet.
+    lacks_lease: bool,
+}
+
+/// The result of the admission of a response.
+enum Verdict {
+    Admitted,
+    LacksLease,
+    Refused(Box<ErrorReply>),
+}
+
+impl Verdict {
+    fn refusal(self) -> Option<Box<ErrorReply>> {
+        match self {
+            Self::Refused(refusal) => Some(refusal),
+            Self::Admitted | Self::LacksLease => None,
+        }
+    }
+}
+
+fn note_refusal(account: &mut RequestAccount, refusal: &ErrorReply) {
+    account
+        .guard
+        .refuse(refusal.reason, refusal.limit.as_deref());
+    account.guard.status = refusal.status(ClientProtocol::OpenAi).as_u16();
+}
+
+/// The responses of one session.
+pub(super) struct Responses {
+    call: CallContext,
+    /// Those of the handshake.
+    headers: HeaderMap,
+
+    served: AttemptTarget,
+    model_requested: String,
+    rule: Option<Arc<str>>,
+    /// What the next response probably needs.
+    profile: RequestProfile,
+    transcripts: Transcripts,
+    requested: RequestedResponses,
+    running: Vec<RunningResponse>,
+    /// Why the session ends before they are complete.
+    cut: Option<EndReason>,
+    /// `true` while none runs.
+    idle: watch::Sender<bool>,
+}
+
+impl Responses {
+    /// `account` is that of the session. Returns `None` if it has reached no provider.
+    pub(super) fn new(
+        call: CallContext,
+        account: &RequestAccount,
+        headers: HeaderMap,
+    ) -> Option<Self> {
+        Some(Responses {
+            call,
+            headers,
+
+            served: account.served.clone()?,
+            model_requested: account.request.model_requested.clone(),
+            rule: account.request.rule.clone(),
+            profile: account.request.profile.clone(),
+            transcripts: Transcripts::default(),
+            requested: RequestedResponses::default(),
+            running: Vec::new(),
+            cut: None,
+            idle: watch::Sender::new(true),
+        })
+    }
+
+    /// Tells when no response runs.
+    pub(super) fn idle(&self) -> watch::Receiver<bool> {
+        self.idle.subscribe()
+    }
+
+    /// The counter to which the client's events go.
+    pub(super) fn requested(&self) -> RequestedResponses {
+        self.requested.clone()
+    }
+
+    /// The session ends. Returns the events that cancel the running responses, once for each.
+    pub(super) fn cancel(&mut self, end: EndReason) -> Vec<String> {
+        self.cut = Some(end);
+        let running = self.running.iter_mut().filter(|it| !it.is_cancelled);
+        let events = running.map(|response| {
+            response.is_cancelled = true;
+            cancel_event(&response.id)
+        });
+        events.collect()
+    }
+
+    /// Returns true if the usage of a response or transcript is still to come.
+    pub(super) fn are_running(&self) -> bool {
+        self.requested.any() || !self.running.is_empty() || self.transcripts.are_pending()
+    }
+
+    /// The provider of the session.
+    pub(super) fn upstream(&self) -> Arc<Upstream> {
+        let provider = self.served.model().provider;
+        Arc::clone(&self.served.live.upstreams[usize::from(provider.0)])
+    }
+
+    /// Reads an event of the provider. Returns the refusal if a response may not run.
+    pub(super) fn on_event(&mut self, event: &[u8]) -> Option<Box<ErrorReply>> {
+        let Some((stage, id)) = response_of_event(event) else {
+            return match self.transcripts.on_event(transcript_event(event)?) {
+                Some(ended) => self.charge_transcript(&ended),
+                None => self.check_transcription_model(),
+            };
+        };
+        let place = self
+            .running
+            .iter()
+            .position(|known| known.id.as_bytes() == id);
+        let mut refusal = None;
+        let place = match place {
+            Some(place) => place,
+            None if stage == ResponseStage::Continues => return None,
+            None => {
+                let (account, verdict) = self.open_account(self.profile.clone());
+                self.requested.count_begun();
+                self.running.push(RunningResponse {
+                    id: String::from_utf8_lossy(id).into_owned(),
+                    account,
+                    is_cancelled: false,
+                    lacks_lease: matches!(verdict, Verdict::LacksLease),
+                });
+                refusal = verdict.refusal();
+                self.idle.send_replace(false);
+                self.running.len() - 1
+            }
+        };
+        let account = &mut self.running[place].account;
+        let elapsed = account.elapsed();
+        let mut has_failed = false;
+        if let Some(meter) = &mut account.meter {
+            meter.on_message(event);
+            has_failed = meter.saw_error();
+            if meter.output_seen() {
+                account.first_byte.get_or_insert(elapsed);
+            }
+        }
+        account.note_received_output();
+        account.note_relayed_output();
+        account.top_up();
+        if stage == ResponseStage::Ends {
+            let end = match account.guard.status {
+                200 if has_failed => EndReason::UpstreamError,
+                200 => self.cut.unwrap_or(EndReason::Success),
+                _ => EndReason::Refused,
+            };
+            self.finish(place, end);
+        }
+        refusal
+    }
+
+    /// Transcripts count as the session's model, so they would escape a limit on their own one.
+    fn check_transcription_model(&self) -> Option<Box<ErrorReply>> {
+        let name = self.transcripts.active_model()?;
+        let key = &self.call.caller.key;
+        escapes_limit_by_model(&self.served.live, key, self.served.model, name).then(|| {
+            let message = format!(
+                "a limit of this key names the transcription model '{}', and cannot count this \
+                 session; add the session's model to that limit",
+                truncated_name(name)
+            );
+            ErrorReply::new(ErrorReason::Forbidden, message).into()
+        })
+    }
+
+    /// Charges a transcript. Returns the refusal if a limit was used up before.
+    fn charge_transcript(&mut self, transcript: &Transcript) -> Option<Box<ErrorReply>> {
+        let name = self.transcripts.model().to_owned();
+        let session = self.served.model();
+        let price = self.served.live.price_of(session.provider, &name);
+        let price = price.as_deref().unwrap_or(&session.price).clone();
+        // The price may be for another unit than the reported one.
+        let (usage, basis) = RequestProfile::for_text(Endpoint::Transcriptions, 0).billed_usage(
+            &Model::new(session.provider, name.as_str(), price),
+            transcript.reported,
+            transcript.bytes.max(1),
+        );
+        // The work is done, so the least reservation is enough to find a limit without room.
+        let (mut account, verdict) = self.open_account(RequestProfile {
+            max_output_tokens: Some(0),
+            ..RequestProfile::for_text(Endpoint::Realtime, BYTES_PER_TOKEN)
+        });
+        let refusal = verdict.refusal();
+        account.meter = Some(Meter::for_transcript(name, usage, basis == Basis::Reported));
+        account.settle(match refusal {
+            Some(_) => EndReason::Refused,
+            None => EndReason::Success,
+        });
+        refusal
+    }
+
+    fn finish(&mut self, place: usize, end: EndReason) {
+        let mut account = self.running.swap_remove(place).account;
+        if let Some(usage) = account.meter.as_ref().and_then(Meter::reported) {
+            self.profile.prompt_bytes = next_prompt(&usage);
+        }
+        account.settle(end);
+        self.idle.send_replace(self.running.is_empty());
+    }
+
+    /// Ends those that still run.
+    pub(super) fn end(&mut self, end: EndReason) {
+        while let Some(last) = self.running.len().checked_sub(1) {
+            self.finish(last, end);
+        }
+        for transcript in self.transcripts.end() {
+            self.charge_transcript(&transcript);
+        }
+    }
+
+    /// Opens the account of a response, even if it is refused: the provider has begun, and bills it.
+    fn open_account(&mut self, profile: RequestProfile) -> (RequestAccount, Verdict) {
+        let mut refusal = self.refresh().err();
+        if self.running.len() >= RUNNING_MAX {
+            let message = "too many responses run at the same time";
+            refusal.get_or_insert(ErrorReply::new(ErrorReason::Overloaded, message));
+        }
+        let (reservation, candidates, verdict) = self.reserve(&profile);
+        let verdict = refusal.map_or(verdict, |refusal| Verdict::Refused(refusal.into()));
+        let request = AdmittedRequest {
+            profile,
+            caller: self.call.caller.clone(),
+            model_requested: self.model_requested.clone(),
+            stream: true,
+            rule: self.rule.clone(),
+            candidates,
+            named_models: Vec::new(),
+            named_terms: NamedTerms::default(),
+            stored: StoredState::default(),
+        };
+        let mut call = self.call.next();
+        // The model may be missing from a newer configuration.
+        call.live = self.served.live.clone();
+        let exporter = call.services.exporter.as_ref();
+        Arc::make_mut(&mut call.origin).trace = exporter.map(|it| it.trace(&self.headers));
+        let mut account = RequestAccount::open(call, request, reservation, 0);
+        account.begin_attempt(self.served.clone());
+        account.end_attempt("answered", None);
+        account.meter = Some(Meter::for_stream(Endpoint::Realtime, false));
+        account.guard.status = StatusCode::OK.as_u16();
+        if let Verdict::Refused(refusal) = &verdict {
+            note_refusal(&mut account, refusal);
+        }
+        (account, verdict)
+    }
+
+    /// Reserves what the next response probably needs, or nothing if a limit has no room or no lease.
+    fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
+        let now = self.call.services.clock.now();
+        let live = &self.served.live;
+        let model = self.served.model;
+        let key = &self.call.caller.key;
+        let user = self.call.caller.user_scope.as_ref();
+        let predictor = &self.call.services.predictor;
+        let mut candidates =
+            demand::candidates(&live.policy, predictor, &key.name, profile, [model]);
+        for candidate in &mut candidates {
+            candidate.demand.is_part = true;
+        }
+        let verdict = match self.try_reserve(&candidates) {
+            Err(rejection) if rejection.shortfall.is_some() => Verdict::LacksLease,
+            reserved => match conclude(&self.call, reserved) {
+                Ok(admitted) => return (admitted.reservation, candidates, Verdict::Admitted),
+                Err(refusal) => Verdict::Refused(refusal.reply.into()),
+            },
+        };
+        let nothing = Demand {
+            requests: 0,
+            ..Demand::default()
+        };
+        let reservation = policy::readmit(&live.policy, key, user, Some(model), &nothing, now);
+        (reservation, candidates, verdict)
+    }
+
+    fn try_reserve(&self, candidates: &[Candidate]) -> Reserved {
+        let caller = &self.call.caller;
+        let user = caller.user_scope.as_ref();
+        let now = self.call.services.clock.now();
+        policy::admit(&self.served.live.policy, &caller.key, user, candidates, now).into_result()
+    }
+
+    /// Completes the admission of a response that has begun without a lease, or returns its refusal.
+    /// The response is charged even if this is cancelled.
+    pub(super) async fn await_lease(&mut self) -> Option<Box<ErrorReply>> {
+        let place = self.running.iter().position(|it| it.lacks_lease)?;
+        let candidates = &self.running[place].account.request.candidates;
+        let admitted = with_leases(&self.call.services, || self.try_reserve(candidates)).await;
+        let admitted = conclude(&self.call, admitted).map_err(|refusal| Box::new(refusal.reply));
+        let response = &mut self.running[place];
+        response.lacks_lease = false;
+        let account = &mut response.account;
+        let refusal = admitted
+            .map(|it| account.guard.admit(it.reservation))
+            .err()?;
+        note_refusal(account, &refusal);
+        Some(refusal)
+    }
+
+    /// Takes over the present configuration. The key and the model must still be in it.
+    fn refresh(&mut self) -> Result<(), ErrorReply> {
+        self.call.reauthenticate()?;
+        let live = self.call.live.clone();
+        let name = &self.served.model().name;
+        let provider = live.policy.provider_named(&self.served.provider);
+        let mut models = live.policy.models().iter();
+        let place =
+            models.position(|model| Some(model.provider) == provider && model.name == *name);
+        let Some(model) = place.and_then(|place| u32::try_from(place).ok()) else {
+            let message = format!("the model '{name}' is not configured any more");
+            return Err(ErrorReply::new(ErrorReason::ModelNotFound, message));
+        };
+        let model = ModelId(model);
+        if live
+            .policy
+            .grant_of(&self.call.caller.key, live.policy.model(model))
+            .is_none()
+        {
+            let message = format!("this key may not use the model '{name}' any more");
+            return Err(ErrorReply::new(ErrorReason::Forbidden, message));
+        }
+        self.served.model = model;
+        self.served.live = live;
+        Ok(())
+    }
+}
+
+/// The prompt of a response has all that was said before.
+fn next_prompt(usage: &Usage) -> u64 {
+    let tokens = usage.prompt().saturating_add(usage.answer());
+    tokens.saturating_mul(BYTES_PER_TOKEN)
+}

@@ -1,0 +1,280 @@
+//! Reads the whole request body, within limits of size and time.
+//!
+//! Pingora's own replay of a request body hangs above 64 KiB. The body is
+//! therefore read once here, and each attempt sends it anew.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use gateway_config::live::RequestBounds;
+use gateway_net::clock;
+use gateway_protocol::{Endpoint, json_size};
+use http::{HeaderMap, header};
+use pingora_core::protocols::http::ServerSession;
+
+use crate::intake::encoding::{Coding, DecodeError};
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::state::context::RequestContext;
+use crate::state::held_bytes::{self, HeldBytes};
+use crate::state::offload::Offload;
+
+/// How long an upload may take before its minimum rate is enforced.
+const RATE_GRACE: Duration = Duration::from_secs(10);
+
+static DECODERS: Offload = Offload::new();
+/// Brotli can be far slower than the other codings, and must not hold them up.
+static BROTLI_DECODERS: Offload = Offload::new();
+
+/// How long the rest of a body is discarded after an early response. Closing at
+/// once would reset the connection, and the client could lose the response.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// Reading a body up to this size costs less than a new connection.
+const SMALL_BODY: u64 = 64 * 1024;
+
+/// How long a refusal waits for such a body.
+const SMALL_BODY_WITHIN: Duration = Duration::from_millis(100);
+
+/// OpenAI's limit for the files of batches.
+const UPLOAD_MAX: u64 = 200 * 1024 * 1024;
+
+/// Largest allocation that relies on `content-length` alone.
+const TRUSTED_CAPACITY: u64 = 1024 * 1024;
+
+/// Reading or scanning a larger body at once would delay the other requests of the thread.
+pub(crate) const LARGE_BODY: usize = 512 * 1024;
+
+/// Reads and decodes the body, or returns the refusal to send.
+pub(crate) async fn read(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+) -> Result<Bytes, ErrorReply> {
+    let mut bounds = ctx.live.bounds;
+    if ctx.endpoint.is_some_and(Endpoint::takes_uploads) {
+        bounds.max_body = max_upload(&bounds);
+    }
+    let headers = &session.req_header().headers;
+    judge_content_type(headers, ctx.endpoint)?;
+    let coding = coding(headers)?;
+    let declared = content_length(headers);
+    if declared.is_some_and(|length| length > bounds.max_body) {
+        return Err(too_large(bounds.max_body));
+    }
+    if expects_continue(headers) {
+        // The client waits for this before it sends a byte of its body.
+        let sent = session.write_continue_response().await;
+        sent.map_err(|error| cut_short(&error))?;
+    }
+    let raw = read_raw(session, ctx, &bounds, declared).await?;
+    let size = raw.len();
+    let body = decode(ctx, coding, raw, bounds.max_body).await?;
+    ctx.hold_bytes(body.len().saturating_sub(size))?;
+    Ok(body)
+}
+
+/// Refuses a body with more values than may be parsed.
+pub(crate) fn check_values(body: &[u8], bounds: &RequestBounds) -> Result<(), ErrorReply> {
+    let limit = bounds.max_json_values;
+    if !json_size::has_more_values(body, limit) {
+        return Ok(());
+    }
+    let message = format!("the body has more than {limit} JSON values (server.max_json_values)");
+    Err(ErrorReply::new(ErrorReason::BodyTooLarge, message))
+}
+
+/// The largest file, or batch of messages. One may take half of the memory for bodies, because its
+/// copy has other names for the models.
+fn max_upload(bounds: &RequestBounds) -> u64 {
+    let most = UPLOAD_MAX.min(bounds.max_held_bodies / 4);
+    most.max(bounds.max_body)
+}
+
+/// Discards what the client still sends, for at most `LINGER`.
+pub(crate) async fn linger(session: &mut ServerSession) {
+    discard(session, LINGER).await;
+}
+
+/// Discards a small body that arrives at once, so that its connection can be used again.
+pub(crate) async fn discard_if_small(session: &mut ServerSession) {
+    let headers = &session.req_header().headers;
+    let is_small = content_length(headers).is_some_and(|length| length <= SMALL_BODY);
+    if is_small && !expects_continue(headers) {
+        discard(session, SMALL_BODY_WITHIN).await;
+    }
+}
+
+async fn discard(session: &mut ServerSession, within: Duration) {
+    let rest = async { while let Ok(Some(_)) = session.read_request_body().await {} };
+    let _ = clock::lazy_timeout(|| within, pin!(rest)).await;
+}
+
+async fn read_raw(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    bounds: &RequestBounds,
+    declared: Option<u64>,
+) -> Result<Bytes, ErrorReply> {
+    let start = clock::monotonic();
+    let mut first = Bytes::new();
+    let mut rest = BytesMut::new();
+    loop {
+        let size = (first.len() + rest.len()) as u64;
+        let allowed = RATE_GRACE + Duration::from_secs(size / bounds.body_min_rate.max(1));
+        let left = || allowed.saturating_sub(start.elapsed());
+        let reading = pin!(session.read_request_body());
+        let chunk = match clock::lazy_timeout(left, reading).await {
+            Err(_) => {
+                return Err(ErrorReply::new(
+                    ErrorReason::RequestTimeout,
+                    format!(
+                        "the request body arrived slower than {} bytes per second",
+                        bounds.body_min_rate
+                    ),
+                )
+                .closing());
+            }
+            Ok(Err(error)) => return Err(cut_short(&error)),
+            Ok(Ok(None)) => break,
+            Ok(Ok(Some(chunk))) => chunk,
+        };
+        if size + chunk.len() as u64 > bounds.max_body {
+            return Err(too_large(bounds.max_body));
+        }
+        ctx.hold_bytes(chunk.len())?;
+        if first.is_empty() && rest.is_empty() {
+            first = chunk;
+            continue;
+        }
+        if rest.is_empty() {
+            let expected = declared.unwrap_or(0).min(TRUSTED_CAPACITY);
+            rest.reserve(usize::try_from(expected).unwrap_or(0).max(2 * first.len()));
+            rest.extend_from_slice(&std::mem::take(&mut first));
+        }
+        if rest.capacity() - rest.len() < chunk.len() {
+            // Each growth copies all of it, so the trust in the declared length grows quickly.
+            let expected = declared.unwrap_or(0).saturating_sub(size).min(7 * size);
+            rest.reserve(usize::try_from(expected).unwrap_or(0));
+        }
+        rest.extend_from_slice(&chunk);
+        // A fast client always has more, and would keep the thread to itself.
+        if rest.len() > LARGE_BODY {
+            tokio::task::yield_now().await;
+        }
+    }
+    let whole = if rest.is_empty() {
+        first
+    } else {
+        rest.freeze()
+    };
+    match declared {
+        Some(length) if length != whole.len() as u64 => Err(ErrorReply::invalid(format!(
+            "the body ended after {} of {length} bytes",
+            whole.len()
+        ))
+        .closing()),
+        _ => Ok(whole),
+    }
+}
+
+async fn decode(
+    ctx: &RequestContext,
+    coding: Coding,
+    raw: Bytes,
+    limit: u64,
+) -> Result<Bytes, ErrorReply> {
+    if coding == Coding::Identity {
+        return Ok(raw);
+    }
+    let mut held = HeldBytes::new(&ctx.services);
+    let decoders = match coding {
+        Coding::Brotli => &BROTLI_DECODERS,
+        _ => &DECODERS,
+    };
+    // Off the proxy thread at any size: a few bytes can decode to `max_body`.
+    let decode = move || coding.decode_while(&raw, limit, |bytes| held.add(bytes));
+    // Boxed: most requests are not compressed.
+    let decoded = Box::pin(decoders.run(decode)).await;
+    decoded.map_err(|error| {
+        let reason = match error {
+            DecodeError::TooLarge { .. } => ErrorReason::BodyTooLarge,
+            DecodeError::NoMemory => return held_bytes::refusal(),
+            DecodeError::Damaged { .. } => ErrorReason::InvalidRequest,
+        };
+        ErrorReply::new(reason, error.to_string())
+    })
+}
+
+pub(crate) fn too_large(limit: u64) -> ErrorReply {
+    // The unread rest stays on the connection, so it cannot be reused.
+    ErrorReply::new(
+        ErrorReason::BodyTooLarge,
+        format!("the body is larger than {limit} bytes"),
+    )
+    .closing()
+}
+
+fn cut_short(error: &pingora_core::Error) -> ErrorReply {
+    tracing::debug!(%error, "a request body ended early");
+    ErrorReply::invalid("the body ended early or its framing is broken").closing()
+}
+
+/// Accepts JSON types and a missing header; the parser refuses what is not
+/// JSON. Some endpoints accept forms, too.
+fn judge_content_type(headers: &HeaderMap, endpoint: Option<Endpoint>) -> Result<(), ErrorReply> {
+    let Some(value) = headers.get(header::CONTENT_TYPE) else {
+        return Ok(());
+    };
+    let bytes = value.as_bytes();
+    let essence = bytes.split(|byte| *byte == b';').next().unwrap_or(bytes);
+    let essence = essence.trim_ascii();
+    let json = essence.eq_ignore_ascii_case(b"application/json")
+        || essence.len() > 5 && essence[essence.len() - 5..].eq_ignore_ascii_case(b"+json");
+    let takes_forms = endpoint.is_some_and(Endpoint::takes_forms);
+    if json || takes_forms && is_form(headers) {
+        return Ok(());
+    }
+    let message = match takes_forms {
+        true => "the content type must be multipart/form-data or application/json",
+        false => "the content type must be application/json",
+    };
+    Err(ErrorReply::new(ErrorReason::UnsupportedMediaType, message))
+}
+
+/// Returns true if the content type is `multipart/form-data`.
+pub(crate) fn is_form(headers: &HeaderMap) -> bool {
+    let value = headers.get(header::CONTENT_TYPE);
+    value.is_some_and(|value| {
+        let kind = value.as_bytes().split(|byte| *byte == b';').next();
+        kind.is_some_and(|kind| {
+            kind.trim_ascii()
+                .eq_ignore_ascii_case(b"multipart/form-data")
+        })
+    })
+}
+
+fn coding(headers: &HeaderMap) -> Result<Coding, ErrorReply> {
+    let value = headers.get(header::CONTENT_ENCODING);
+    Coding::parse(value.map(http::HeaderValue::as_bytes)).ok_or_else(|| {
+        ErrorReply::new(
+            ErrorReason::UnsupportedMediaType,
+            "the content encoding must be one of identity, gzip, br and zstd",
+        )
+    })
+}
+
+fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers
+        .get(header::CONTENT_LENGTH)?
+        .to_str()
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
+}
+
+fn expects_continue(headers: &HeaderMap) -> bool {
+    headers
+        .get(header::EXPECT)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"))
+}

@@ -1,0 +1,284 @@
+//! Filters the headers that cross the gateway, in both directions.
+//!
+//! The provider receives the client's headers except hop-by-hop headers,
+//! credentials, identities and those meant for the gateway. The client receives only the
+//! headers on a list, because a provider may echo our credential in any header.
+
+mod personal;
+
+use std::borrow::Cow;
+
+use gateway_config::users::UserResolver;
+use gateway_net::upstream::UpstreamConfig;
+use http::Method;
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use pingora::http::RequestHeader;
+
+use self::personal::PersonalHeader;
+use crate::intake::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER, is_key_header};
+
+/// `x-tyr-prompt: greeting@production`. In responses: the version that was used.
+pub(crate) const PROMPT: HeaderName = HeaderName::from_static("x-tyr-prompt");
+
+/// A request with this header gets a response with the same one, which lists the attempts.
+pub(crate) const ATTEMPTS_HEADER: HeaderName = HeaderName::from_static("x-tyr-attempts");
+
+/// The id of a request. Names that every request needs are constants, so that none is parsed again.
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// The same, as Anthropic names it.
+pub(crate) const ANTHROPIC_REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
+
+/// The id that the provider gave the request.
+pub(crate) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-upstream-request-id");
+
+/// Names the model of the image tool at Azure.
+const IMAGE_DEPLOYMENT: HeaderName =
+    HeaderName::from_static("x-ms-oai-image-generation-deployment");
+
+/// Hop-by-hop headers (RFC 9110, section 7.6.1), headers that the gateway sets
+/// itself, and those that select an account, a model or a method at the provider.
+const DROPPED: [&str; 27] = [
+    "accept-encoding",
+    "anthropic-workspace-id",
+    "azureml-model-deployment",
+    "connection",
+    "content-encoding",
+    "content-length",
+    "cookie",
+    "expect",
+    "forwarded",
+    "host",
+    "http2-settings",
+    "keep-alive",
+    "openai-organization",
+    "openai-project",
+    // Anthropic answers a request of a web page with 401, as if our credential were wrong.
+    "origin",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "via",
+    // It can remove the usage from the response.
+    "x-goog-fieldmask",
+    "x-goog-user-project",
+    "x-http-method-override",
+    "x-real-ip",
+    "x-request-id",
+];
+
+/// The response headers that reach the client unchanged. Those that describe
+/// the account of our credential (its limits, plan, credits and organization)
+/// are not among them.
+const PASSED_BACK: [&str; 15] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "date",
+    "openai-model",
+    "openai-processing-ms",
+    "openai-version",
+    "vary",
+    // Codex reads these, and returns the turn state with its next request.
+    "x-codex-safety-buffering-enabled",
+    "x-codex-safety-buffering-faster-model",
+    "x-codex-turn-state",
+    "x-models-etag",
+    "x-reasoning-included",
+];
+
+/// How a request is sent to one provider.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UpstreamHeaderOptions<'a> {
+    /// The client uses another protocol.
+    pub is_translated: bool,
+    pub pass_client_credential: bool,
+    pub forward_identity_headers: bool,
+    pub request_id: &'a str,
+    /// Knows the headers that identify the user to the gateway only.
+    pub users: &'a UserResolver,
+}
+
+/// The part of a request's headers that comes from its client.
+#[derive(Debug)]
+pub(crate) struct ForwardedHeaders {
+    pub headers: HeaderMap,
+    /// They contain the client's own credential, so the request gets none of ours.
+    pub has_client_credential: bool,
+}
+
+impl<'a> UpstreamHeaderOptions<'a> {
+    /// The options for a request in the provider's own protocol.
+    pub(crate) fn new(
+        provider: &UpstreamConfig,
+        request_id: &'a str,
+        users: &'a UserResolver,
+    ) -> Self {
+        Self {
+            is_translated: false,
+            pass_client_credential: provider.pass_client_credential,
+            forward_identity_headers: provider.forward_identity_headers,
+            request_id,
+            users,
+        }
+    }
+
+    fn forwards(&self, header: &HeaderName) -> bool {
+        let name = header.as_str();
+        if !is_end_to_end(name) || self.is_translated && is_of_protocol(name) {
+            return false;
+        }
+        match personal::classify(name) {
+            Some(PersonalHeader::Identity) => self.forward_identity_headers,
+            Some(PersonalHeader::Address | PersonalHeader::Token) => false,
+            None => !self.users.is_private(header),
+        }
+    }
+}
+
+/// Returns the client's headers that may be forwarded, and the request id. `Upstream::request` adds
+/// those of the provider.
+pub(crate) fn towards_provider(
+    client: &HeaderMap,
+    sender: UpstreamHeaderOptions<'_>,
+) -> Result<ForwardedHeaders, header::InvalidHeaderValue> {
+    let mut headers = HeaderMap::with_capacity(client.len() + 6);
+    let named = named_by_connection(client);
+    let key = SentKey::new(client);
+    for (name, value) in client {
+        if sender.forwards(name) && !named.contains(name) && !key.is_in(value) {
+            headers.append(name.clone(), value.clone());
+        }
+    }
+    let pass = sender.pass_client_credential;
+    let has_client_credential = pass && copy_credential(client, sender.users, &mut headers);
+    headers.insert(REQUEST_ID, HeaderValue::from_str(sender.request_id)?);
+    Ok(ForwardedHeaders {
+        headers,
+        has_client_credential,
+    })
+}
+
+/// Returns true for headers that belong to the protocol of the client or describe its SDK.
+fn is_of_protocol(name: &str) -> bool {
+    const PREFIXES: [&str; 5] = [
+        "anthropic-",
+        "openai-",
+        "x-codex-",
+        "x-goog-",
+        "x-stainless-",
+    ];
+    name == "x-app" || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn is_end_to_end(name: &str) -> bool {
+    !(DROPPED.contains(&name)
+        || is_key_header(name)
+        || name.starts_with("x-tyr-")
+        || name.starts_with("x-mcp-") && name.ends_with("-authorization"))
+}
+
+/// The headers that `connection` declares as hop-by-hop.
+fn named_by_connection(headers: &HeaderMap) -> Vec<HeaderName> {
+    headers
+        .get_all(header::CONNECTION)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .filter_map(|name| HeaderName::from_bytes(name.trim().as_bytes()).ok())
+        .collect()
+}
+
+/// Copies the client's own provider credential, which it may send besides a
+/// virtual key in `x-tyr-key`. Returns false if there is none. The virtual key
+/// itself is never sent to a provider, in any header.
+fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut HeaderMap) -> bool {
+    let own = client
+        .get(TYR_KEY_HEADER)
+        .map(|key| key.as_bytes().trim_ascii());
+    if own.is_none_or(<[u8]>::is_empty) {
+        return false;
+    }
+    let key = SentKey::new(client);
+    let mut any = false;
+    for name in &KEY_HEADERS {
+        if users.is_private(name) {
+            continue; // a user's token, not a provider credential
+        }
+        for value in client.get_all(name) {
+            if !key.is_in(value) {
+                headers.append(name.clone(), value.clone());
+                any = true;
+            }
+        }
+    }
+    any
+}
+
+/// The response headers that reach the client.
+pub(crate) fn towards_client(
+    upstream: &HeaderMap,
+) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+    upstream
+        .iter()
+        .filter(|(name, _)| PASSED_BACK.contains(&name.as_str()))
+}
+
+/// The provider's own id of the request, for its support.
+pub(crate) fn upstream_request_id(upstream: &HeaderMap) -> Option<&HeaderValue> {
+    upstream
+        .get(REQUEST_ID)
+        .or_else(|| upstream.get(ANTHROPIC_REQUEST_ID))
+}
+
+/// Removes headers whose names contain an underscore. Servers behind the
+/// gateway may treat `x_a` and `x-a` as one header, and could read a value that
+/// was not checked here.
+pub(crate) fn drop_underscored(head: &mut RequestHeader) {
+    let names = head.headers.keys();
+    let underscored = names.filter(|name| name.as_str().contains('_'));
+    for name in underscored.cloned().collect::<Vec<_>>() {
+        head.remove_header(&name);
+    }
+}
+
+/// The models that the headers of a request name for its image tool.
+pub(crate) fn image_models(client: &HeaderMap) -> impl Iterator<Item = Cow<'_, str>> {
+    let values = client.get_all(IMAGE_DEPLOYMENT).into_iter();
+    values.map(|value| String::from_utf8_lossy(value.as_bytes()))
+}
+
+/// A caller's request id, if it is at most 128 safe characters. Providers and logs get it, so it
+/// must not contain the virtual key.
+pub(crate) fn accepted_request_id(client: &HeaderMap) -> Option<&str> {
+    let id = client
+        .get(REQUEST_ID)
+        .filter(|id| !SentKey::new(client).is_in(id));
+    let id = id?.to_str().ok()?;
+    let safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+    ((1..=128).contains(&id.len()) && id.bytes().all(safe)).then_some(id)
+}
+
+/// Returns true if a request wants to open a WebSocket.
+pub(crate) fn is_handshake(method: &Method, headers: &HeaderMap) -> bool {
+    let upgrade = headers.get(header::UPGRADE);
+    *method == Method::GET
+        && upgrade.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Turns a request with the client's headers into a WebSocket handshake.
+pub(crate) fn make_handshake<B>(request: &mut http::Request<B>) {
+    *request.method_mut() = Method::GET;
+    let headers = request.headers_mut();
+    headers.remove(header::CONTENT_TYPE);
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+//! Refuses new requests while the node has more than it can serve, so that it finishes the
+//! others in time.
+//!
+//! Each thread has an [`AdmissionQueue`]. This module drives it: while requests wait, a task ends
+//! one cycle for each turn of the thread's event loop.
+
+mod queue;
+#[cfg(test)]
+mod tests;
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gateway_config::live::RequestBounds;
+use gateway_net::clock;
+use pingora_core::protocols::http::ServerSession;
+use tokio::sync::oneshot;
+
+use crate::reply::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
+use crate::state::request_error::RequestError;
+use queue::{AdmissionQueue, Verdict};
+
+/// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
+const TCP_CLOSED_STATES: [u8; 2] = [7, 8];
+
+thread_local! {
+    /// Each thread that serves requests has a runtime of its own, and tasks never move.
+    static QUEUE: ThreadQueue = ThreadQueue::default();
+}
+
+/// What the threads of a node share to detect an overload.
+#[derive(Debug, Default)]
+pub struct Overload {
+    /// The memory of the process, in bytes.
+    memory: AtomicU64,
+    /// The requests that go on although their clients have disconnected.
+    completing: Arc<AtomicU64>,
+}
+
+/// Counts a request among those that go on without a client, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct CompletionPermit(Arc<AtomicU64>);
+
+impl Drop for CompletionPermit {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Overload {
+    /// Records the memory of the process.
+    pub fn set_memory(&self, bytes: u64) {
+        self.memory.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Lets a request go on without its client, unless such requests take half of `max_requests`.
+    /// Those at a provider that hangs would otherwise leave no room for other providers.
+    pub(crate) fn permit_completion(&self, bounds: &RequestBounds) -> Option<CompletionPermit> {
+        let others = self.completing.fetch_add(1, Ordering::Relaxed);
+        let permit = CompletionPermit(Arc::clone(&self.completing));
+        (others < bounds.max_requests / 2).then_some(permit)
+    }
+
+    /// Returns what the node has too much of for a new request. `running`: the requests in flight,
+    /// with the new one.
+    fn reason(&self, running: u64, bounds: &RequestBounds) -> Option<&'static str> {
+        if running > bounds.max_requests {
+            Some("too many requests are running on this node; retry later")
+        } else if self.memory.load(Ordering::Relaxed) > bounds.max_memory {
+            Some("this node has no memory left for new requests; retry later")
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns true if the accept loop has to wait for the next cycle. `open`: the connections of the
+/// node.
+///
+/// An overloaded thread replaces only one closed connection per cycle. Clients that time out connect
+/// again, and accepting all of them would leave no time for requests. They wait in the kernel's
+/// backlog instead.
+pub fn delays_accept(open: usize) -> bool {
+    QUEUE.with(|queue| queue.lock().delays_accept(open, clock::monotonic()))
+}
+
+/// Waits until the thread has time for the request, or refuses it. Needs nothing of its body.
+///
+/// A busy thread drops the request of a client that has left. Otherwise it would parse those in the
+/// kernel's backlog for so long that the clients behind them leave too.
+pub(crate) async fn admit(
+    session: &ServerSession,
+    overload: &Overload,
+    running: u64,
+    bounds: &RequestBounds,
+) -> Result<(), RequestError> {
+    if let Some(message) = overload.reason(running, bounds) {
+        return Err(refusal(message).into());
+    }
+    if QUEUE.with(|queue| queue.lock().try_admit()) {
+        return Ok(());
+    }
+    check_open(session)?;
+    let verdict = QUEUE.with(|queue| queue.enter(bounds.max_thread_delay));
+    let verdict = verdict.await;
+    check_open(session)?;
+    match verdict {
+        Ok(Verdict::Admit) => Ok(()),
+        Ok(Verdict::Refuse) | Err(_) => Err(refusal("this node is overloaded; retry later").into()),
+    }
+}
+
+/// Fails if the client has closed its connection. The kernel knows that before the body is read.
+fn check_open(session: &ServerSession) -> Result<(), RequestError> {
+    let socket = session.digest().and_then(|it| it.socket_digest.as_ref());
+    match socket.and_then(|socket| socket.tcp_info()) {
+        Some(info) if TCP_CLOSED_STATES.contains(&info.tcpi_state) => Err(RequestError::ClientGone),
+        _ => Ok(()),
+    }
+}
+
+/// Sends a refusal, and charges the time that it takes to the thread's budget for refusals.
+pub(crate) async fn charged<F: Future>(mut refusing: Pin<&mut F>) -> F::Output {
+    poll_fn(|context| {
+        let begun = clock::monotonic();
+        let polled = refusing.as_mut().poll(context);
+        QUEUE.with(|queue| queue.lock().charge_refusal(begun, begun.elapsed()));
+        polled
+    })
+    .await
+}
+
+fn refusal(message: &'static str) -> ErrorReply {
+    ErrorReply {
+        retry_after: Some(SHED_RETRY),
+        ..ErrorReply::new(ErrorReason::Overloaded, message)
+    }
+}
+
+/// The queue of one thread. The mutex is never contended; Tokio requires tasks to be `Send`.
+#[derive(Clone, Default)]
+struct ThreadQueue(Arc<Mutex<AdmissionQueue<oneshot::Sender<Verdict>>>>);
+
+impl ThreadQueue {
+    /// Adds a request, and returns its verdict to wait for.
+    fn enter(&self, max_delay: Duration) -> oneshot::Receiver<Verdict> {
+        let mut queue = self.lock();
+        if queue.is_empty() {
+            tokio::spawn(self.clone().run_cycles());
+        }
+        let (waiter, verdict) = oneshot::channel();
+        queue.push(waiter, clock::monotonic(), max_delay);
+        verdict
+    }
+
+    /// Ends cycles until no request waits.
+    async fn run_cycles(self) {
+        loop {
+            // Resumes after Tokio has polled the sockets and run the tasks that were ready.
+            tokio::task::yield_now().await;
+            let mut queue = self.lock();
+            queue.end_cycle(clock::monotonic(), |waiter, verdict| {
+                // An error means that the request has ended.
+                let _ = waiter.send(verdict);
+            });
+            if queue.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, AdmissionQueue<oneshot::Sender<Verdict>>> {
+        // The queue is valid after each of its steps.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,346 @@
+//! Estimates what a request needs of its limits, for each upstream choice.
+//!
+//! A strict limit reserves the most that the request can use, an eventual one
+//! what it is likely to use. Admission and `tyr explain` use the same estimate.
+//! Nothing is reserved here.
+
+use gateway_config::live::LiveConfig;
+use gateway_protocol::request::{OutputModality, RequestFacts};
+use gateway_protocol::{Endpoint, PriceTerms};
+use policy::{
+    BillingUnit, Candidate, Demand, Dialect, Model, ModelId, NanoUsd, OutputLengthPredictor, Price,
+    Rates, Rejection, Snapshot, Tokens, Usage,
+};
+
+use crate::limits::clamp::Clamp;
+use crate::limits::tokenizer::PromptCount;
+
+/// Predicted output of a response, in tokens, while none has been seen.
+pub(crate) const COLD_OUTPUT: u64 = 1024;
+
+/// Longest response of a model without `max_output_tokens`, in tokens.
+pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
+
+/// What is known of a request before it is sent.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct RequestProfile {
+    /// The requested endpoint.
+    pub endpoint: Endpoint,
+    /// Bytes that stand for the prompt (`RequestFacts::prompt_bytes`).
+    pub prompt_bytes: u64,
+    /// The output bound that the request states for each response, in tokens.
+    pub max_output_tokens: Option<u64>,
+    /// What limits have left of that bound.
+    pub clamp: Clamp,
+    /// Number of requested responses, at least 1.
+    pub answers: u64,
+    /// The tokens of the prompt in OpenAI's vocabulary, if they were counted.
+    pub counted: Option<PromptCount>,
+    /// The prompt contains inlined media.
+    pub has_media: bool,
+    /// The requested kind of output.
+    pub answer: OutputModality,
+    /// What the price depends on besides tokens.
+    pub terms: PriceTerms,
+    /// Replaces `terms` at Vertex AI, which also takes the tier from a header.
+    pub vertex_terms: Option<Box<PriceTerms>>,
+    /// The images, seconds, characters and searches asked for. Audio at an address has no seconds.
+    pub units: Usage,
+    /// The profile at each choice, if the `parameters` of any change the request.
+    pub by_model: Vec<(ModelId, RequestProfile)>,
+}
+
+impl RequestProfile {
+    /// The profile of a request with this body.
+    pub(crate) fn from_body(endpoint: Endpoint, facts: &RequestFacts) -> Self {
+        Self {
+            max_output_tokens: facts.reserved_bound(),
+            answers: facts.choices_n,
+            has_media: facts.has_media,
+            answer: facts.answer,
+            terms: facts.terms.clone(),
+            units: facts.units,
+            ..Self::for_text(endpoint, facts.prompt_bytes)
+        }
+    }
+
+    /// The profile of a request for one text response at the standard price.
+    pub(crate) fn for_text(endpoint: Endpoint, prompt_bytes: u64) -> Self {
+        Self {
+            endpoint,
+            prompt_bytes,
+            max_output_tokens: None,
+            clamp: Clamp::default(),
+            answers: 1,
+            counted: None,
+            has_media: false,
+            answer: OutputModality::Text,
+            terms: PriceTerms::default(),
+            vertex_terms: None,
+            units: Usage::default(),
+            by_model: Vec::new(),
+        }
+    }
+
+    /// Becomes the profile at one choice. What admission has found out stays.
+    pub(crate) fn select(&mut self, model: ModelId) {
+        if let Some((_, own)) = self.by_model.iter().find(|(id, _)| *id == model) {
+            let own = own.clone();
+            let added = own.prompt_bytes.saturating_sub(self.prompt_bytes);
+            let counted = self.counted.map(|it| PromptCount {
+                rest_bytes: it.rest_bytes + added,
+                ..it
+            });
+            *self = Self {
+                clamp: self.clamp,
+                counted,
+                by_model: std::mem::take(&mut self.by_model),
+                ..own
+            };
+        }
+    }
+
+    /// The requested terms that the provider of a model reads.
+    pub(crate) fn terms_at(&self, live: &LiveConfig, model: ModelId) -> &PriceTerms {
+        let upstream = || &live.upstreams[usize::from(live.policy.model(model).provider.0)];
+        let at_vertex = self.vertex_terms.as_deref();
+        at_vertex
+            .filter(|_| upstream().is_vertex())
+            .unwrap_or(&self.terms)
+    }
+
+    /// The most tokens that one response can have.
+    pub(crate) fn most_output(&self, model: &Model) -> u64 {
+        if self.endpoint.is_input_only() {
+            return 0;
+        }
+        let model_max = model.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
+        let bound = self.clamp.of(model).unwrap_or(u64::MAX);
+        bound
+            .min(self.max_output_tokens.unwrap_or(u64::MAX))
+            .min(model_max)
+    }
+
+    /// Calls [`Clamp::lower`] with the bound of this request.
+    pub(crate) fn lower_bound(&mut self, rejection: &Rejection, least: u64) -> bool {
+        let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
+        let requested = self
+            .by_model
+            .iter()
+            .map(|(_, it)| bound(it))
+            .max()
+            .unwrap_or(bound(self));
+        self.clamp.lower(rejection, requested, least)
+    }
+
+    /// The tokens that one response is likely to have. `predicted` comes from
+    /// earlier responses, if there were enough.
+    pub(crate) fn likely_output(&self, model: &Model, predicted: Option<u64>) -> u64 {
+        self.most_output(model)
+            .min(predicted.unwrap_or(COLD_OUTPUT))
+    }
+
+    /// An upper estimate of the prompt's tokens.
+    fn strict_prompt(&self, model: &Model, dialect: Dialect) -> Tokens {
+        match self.counted {
+            Some(count) if dialect == Dialect::OpenAi => {
+                let rest = model.estimate.estimate_strict(count.rest_bytes);
+                Tokens(count.tokens).saturating_add(rest)
+            }
+            _ => model.estimate.estimate_strict(self.prompt_bytes),
+        }
+    }
+
+    /// What the request may need of one model.
+    pub(crate) fn demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
+        let mut demand = match self.endpoint.unit() {
+            BillingUnit::Token => self.token_demand(model, dialect, predicted),
+            _ => self.unit_demand(model),
+        };
+        // A spent budget admits a reservation of zero, and an estimate of zero may be wrong.
+        if !self.endpoint.counts_tokens() && !model.price.is_free() {
+            demand.cost = demand.cost.max(NanoUsd(1));
+            demand.strict_cost = demand.strict_cost.max(NanoUsd(1));
+        }
+        demand
+    }
+
+    fn token_demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
+        let responses = self.answers.max(1);
+        let mut demand = Demand {
+            choices: responses,
+            ..Demand::default()
+        };
+        // Counting tokens is free and takes nothing from a limit of tokens.
+        if self.endpoint.counts_tokens() {
+            return demand;
+        }
+        let prompt = model.estimate.estimate(self.prompt_bytes);
+        let strict_prompt = self.strict_prompt(model, dialect);
+        let usage = |prompt: Tokens, output: u64| {
+            let output = output.saturating_mul(responses);
+            self.answer.usage(prompt.0, output)
+        };
+        let likely = usage(prompt, self.likely_output(model, predicted));
+        let most = usage(strict_prompt, self.most_output(model));
+        let highest_rates = self.highest_rates(&model.price, strict_prompt);
+        demand.tokens = likely.counted_tokens();
+        demand.cost = model.price.cost(&likely, self.terms.as_terms());
+        demand.strict_tokens = most.counted_tokens();
+        demand.strict_cost = highest_rates.cost(&most);
+        demand.prompt_tokens = strict_prompt;
+        demand.prompt_cost = highest_rates.cost(&usage(strict_prompt, 0));
+        demand.output_price = highest_rates.output;
+        demand
+    }
+
+    /// The most tokens and cost of one response with these lengths, for strict
+    /// limits.
+    pub(crate) fn most_demand(&self, price: &Price, prompt: Tokens, output: u64) -> Demand {
+        let most = self.answer.usage(prompt.0, output);
+        Demand {
+            strict_tokens: most.counted_tokens(),
+            strict_cost: self.highest_rates(price, prompt).cost(&most),
+            ..Demand::default()
+        }
+    }
+
+    /// The highest rates that a token can cost. A strict budget assumes that
+    /// the prompt is written to the most expensive cache.
+    fn highest_rates(&self, price: &Price, prompt: Tokens) -> Rates {
+        let mut terms = self.terms.as_terms();
+        // A provider may ignore this tier, and bill the standard one.
+        terms.tier = terms.tier.filter(|tier| *tier != "flex");
+        let rates = price.quote(terms, prompt.0).rates;
+        let mut input = rates.input.max(rates.cache_write).max(rates.cache_write_1h);
+        if self.has_media {
+            let media = [rates.audio_input, rates.image_input, rates.video_input];
+            input = media.into_iter().fold(input, Ord::max);
+        }
+        // A model that makes videos does so without being asked for that modality.
+        let output = rates.output.max(rates.reasoning).max(rates.video_output);
+        let output = match self.answer {
+            OutputModality::Text => output,
+            OutputModality::Audio => output.max(rates.audio_output),
+            OutputModality::Image => output.max(rates.image_output),
+        };
+        Rates {
+            input,
+            output,
+            audio_output: output,
+            image_output: output,
+            ..rates
+        }
+    }
+}
+
+/// One candidate for each of `models`, in their order, for the key named `key`.
+pub(crate) fn candidates(
+    snapshot: &Snapshot,
+    predictor: &OutputLengthPredictor,
+    key: &str,
+    profile: &RequestProfile,
+    models: impl IntoIterator<Item = ModelId>,
+) -> Vec<Candidate> {
+    let candidate = |id: ModelId| {
+        let model = snapshot.model(id);
+        let dialect = snapshot.provider(model.provider).dialect;
+        let predicted = predictor.predict(key, &model.name);
+        Candidate {
+            model: id,
+            demand: profile.demand(model, dialect, predicted),
+        }
+    };
+    models.into_iter().map(candidate).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::{PerMillion, ProviderId};
+
+    use super::*;
+
+    fn model() -> Model {
+        let price = Price::from(Rates {
+            input: PerMillion(1_000_000),
+            cache_write: PerMillion(2_000_000),
+            output: PerMillion(4_000_000),
+            reasoning: PerMillion(4_000_000),
+            audio_output: PerMillion(32_000_000),
+            ..Rates::default()
+        });
+        Model {
+            max_output_tokens: Some(5_000),
+            ..Model::new(ProviderId(0), "m", price)
+        }
+    }
+
+    fn text() -> RequestProfile {
+        RequestProfile {
+            answers: 2,
+            ..RequestProfile::for_text(Endpoint::ChatCompletions, 400)
+        }
+    }
+
+    #[test]
+    fn an_eventual_limit_holds_the_likely_answer_and_a_strict_one_the_longest() {
+        let demand = |profile: RequestProfile, predicted| {
+            profile.demand(&model(), Dialect::OpenAi, predicted)
+        };
+        let cold = demand(text(), None);
+        assert_eq!(cold.tokens, Tokens(100 + 2 * 1024));
+        assert_eq!(cold.strict_tokens, Tokens(100 + 2 * 5_000));
+        assert_eq!(cold.cost, NanoUsd(100 + 4 * 2 * 1024));
+        assert_eq!(cold.prompt_cost, NanoUsd(200), "as if written to a cache");
+        assert_eq!(demand(text(), Some(30)).tokens, Tokens(160));
+        assert_eq!(demand(text(), Some(9_000)).tokens, Tokens(100 + 2 * 5_000));
+        let bounded = RequestProfile {
+            max_output_tokens: Some(10),
+            ..text()
+        };
+        let bounded = demand(bounded, Some(30));
+        assert_eq!(
+            (bounded.tokens, bounded.strict_tokens),
+            (Tokens(120), Tokens(120))
+        );
+    }
+
+    #[test]
+    fn what_is_asked_for_decides_the_price() {
+        let cost =
+            |profile: RequestProfile| profile.demand(&model(), Dialect::OpenAi, Some(10)).cost;
+        assert_eq!(cost(text()), NanoUsd(100 + 4 * 20));
+        let spoken = RequestProfile {
+            answer: OutputModality::Audio,
+            ..text()
+        };
+        assert_eq!(cost(spoken), NanoUsd(100 + 32 * 20));
+        let mut priority = text();
+        priority.terms.read_tier("priority", Dialect::OpenAi);
+        assert_eq!(cost(priority), NanoUsd(2 * (100 + 4 * 20)));
+    }
+
+    #[test]
+    fn a_count_replaces_the_strict_estimate_of_its_own_vocabulary() {
+        let counted = RequestProfile {
+            counted: Some(PromptCount {
+                tokens: 60,
+                rest_bytes: 40,
+            }),
+            ..text()
+        };
+        let prompt = |dialect| counted.demand(&model(), dialect, None).prompt_tokens;
+        assert_eq!(prompt(Dialect::OpenAi), Tokens(70));
+        assert_eq!(prompt(Dialect::Anthropic), Tokens(100));
+    }
+
+    #[test]
+    fn some_calls_have_no_output_and_one_takes_nothing() {
+        let of = |endpoint| {
+            let profile = RequestProfile { endpoint, ..text() };
+            profile.demand(&model(), Dialect::OpenAi, None)
+        };
+        assert_eq!(of(Endpoint::Embeddings).strict_tokens, Tokens(100));
+        assert_eq!(of(Endpoint::CountTokens).strict_tokens, Tokens(0));
+    }
+}

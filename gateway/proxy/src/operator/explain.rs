@@ -1,0 +1,514 @@
+//! Explains what would happen to a request, with the functions that decide on
+//! real ones.
+//!
+//! Nothing is sent, reserved or counted. Where weights decide at random, the
+//! result is one possible outcome.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gateway_config::live::LiveConfig;
+use gateway_protocol::request::{NamedTerms, min_output_tokens};
+use gateway_protocol::{ClientProtocol, Endpoint};
+use policy::{
+    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
+    OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
+    Snapshot, Tenant, Timestamp, VirtualKey,
+};
+use rand::RngExt;
+
+use crate::intake::auth::{is_key_header, key_error_reply};
+use crate::intake::route::{client_protocol, endpoint_at_path};
+use crate::limits::clamp;
+use crate::limits::demand::{self, RequestProfile};
+use crate::operator::explanation::{
+    ExplainRequest, ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedKey,
+    ExplainedLimit, ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule,
+    ExplainedSkip, content,
+};
+use crate::operator::limit_status::{amount, dollars};
+use crate::operator::share_status::LimitShares;
+use crate::reply::error_reply::ErrorReply;
+use crate::routing::named_models;
+use crate::routing::named_models::NamedModels;
+use crate::routing::provider_api::keep_serving;
+use crate::routing::route_lookup::route_error_reply;
+
+/// Returns true if the reader may see the limits of the entity with this kind and name.
+type LimitVisibility<'a> = &'a dyn Fn(ScopeKind, &str) -> bool;
+
+const HIDDEN_LIMIT: &str = "a limit outside your teams has no room for this request";
+
+/// Returns the whole decision, or what is wrong with `question`.
+pub fn explain(
+    live: &LiveConfig,
+    predictor: &OutputLengthPredictor,
+    question: &ExplainRequest,
+    is_visible: LimitVisibility<'_>,
+    now: Timestamp,
+) -> Result<ExplainResponse, String> {
+    let endpoint = endpoint(question.endpoint.as_deref())?;
+    let mut explanation = ExplainResponse {
+        verdict: "refuse".to_owned(),
+        key: ExplainedKey {
+            name: question.key.clone(),
+            ..ExplainedKey::default()
+        },
+        user: question.user.clone(),
+        endpoint: endpoint.as_str().to_owned(),
+        model: question.model.clone(),
+        ..ExplainResponse::default()
+    };
+    let outcome = decide(
+        live,
+        predictor,
+        question,
+        endpoint,
+        is_visible,
+        now,
+        &mut explanation,
+    );
+    match outcome {
+        Ok(()) => explanation.verdict = "admit".to_owned(),
+        Err(refusal) => explanation.refusal = Some(shown(&refusal, client_protocol(endpoint))),
+    }
+    Ok(explanation)
+}
+
+/// Fills in the explanation, up to the step that refuses the request.
+fn decide(
+    live: &LiveConfig,
+    predictor: &OutputLengthPredictor,
+    question: &ExplainRequest,
+    endpoint: Endpoint,
+    is_visible: LimitVisibility<'_>,
+    now: Timestamp,
+    explanation: &mut ExplainResponse,
+) -> Result<(), ErrorReply> {
+    let policy = &live.policy;
+    let key = policy.key_named(&question.key);
+    explanation.key = of_this_key(live, key.map(|key| &**key), &question.key, now);
+    let key = match key {
+        Some(key) => policy.authenticate(&key.hash, now),
+        None => Err(KeyRefusal::Unknown),
+    };
+    let key = key.map_err(|refusal| {
+        let unresolved = live.unresolved.get(question.key.as_str());
+        key_error_reply(refusal, unresolved.map(|why| &**why))
+    })?;
+    content::describe(live, key, explanation)?;
+    // `peek` does not register the user, which could evict an active one.
+    let user_scope = question
+        .user
+        .as_deref()
+        .and_then(|user| policy.users()?.peek(user, now));
+    let routed = route(live, key, question, endpoint, user_scope.as_ref(), now);
+    explanation.rules = routed.trace.iter().map(of_rule).collect();
+    let decided = routed.trace.iter().rev();
+    explanation.decided_by = decided
+        .clone()
+        .find(|step| step.outcome == RuleOutcome::Matched)
+        .map(|step| step.rule.as_ref().to_owned());
+    explanation.region = region(policy);
+    explanation.skipped = routed.skipped.iter().map(of_skipped).collect();
+    let mut choices = routed
+        .outcome
+        .map_err(|refusal| route_error_reply(refusal, &question.model))?;
+    let mut profile = RequestProfile {
+        max_output_tokens: question.max_tokens,
+        answers: question.answers.max(1),
+        ..RequestProfile::for_text(endpoint, question.prompt_bytes)
+    }
+    .with_units(question.prompt_bytes);
+    profile.by_model = content::changed_profiles(live, &profile, &choices);
+    let judged = AdmissionDryRun {
+        live,
+        predictor,
+        key,
+        user: user_scope.as_ref(),
+        is_visible,
+        now,
+    }
+    .evaluate(profile, &mut choices, &mut explanation.skipped);
+    explanation.clamped_to = judged.clamp;
+    explanation.limits = shown_limits(&judged.foreseen.common, is_visible);
+    explanation.shares = own_shares(policy, key, &judged.foreseen, now);
+    explanation.choices = shown_choices(live, &choices, &judged, is_visible);
+    for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
+        shown.changes = content::changes(live, choice.model, endpoint);
+        shown
+            .changes
+            .extend(content::exemptions(live, key, choice.model));
+    }
+    explanation.retries = retries(live, &choices);
+    match judged.foreseen.outcome {
+        Ok(chosen) => {
+            explanation.chosen = choices.get(chosen).map(|one| full_name(live, one.model));
+            Ok(())
+        }
+        Err(rejection) => {
+            let status = live.budget_status;
+            let protocol = client_protocol(endpoint);
+            let reply = ErrorReply::from_rejection(&rejection, status, protocol, now);
+            if is_visible(rejection.scope, &rejection.entity) {
+                return Err(reply);
+            }
+            // The message and the headers have the name and the amounts of the limit.
+            Err(ErrorReply {
+                status: reply.status,
+                should_retry: reply.should_retry,
+                ..ErrorReply::new(reply.reason, HIDDEN_LIMIT)
+            })
+        }
+    }
+}
+
+fn shown_choices(
+    live: &LiveConfig,
+    choices: &[Choice],
+    judged: &DryRunResult,
+    is_visible: LimitVisibility<'_>,
+) -> Vec<ExplainedChoice> {
+    choices
+        .iter()
+        .zip(&judged.candidates)
+        .zip(&judged.foreseen.choices)
+        .map(|((choice, candidate), limits)| of_choice(live, choice, candidate, limits, is_visible))
+        .collect()
+}
+
+/// The node's region, if it affects the order of choices.
+fn region(policy: &Snapshot) -> Option<String> {
+    let region = policy.region().filter(|_| policy.is_regional());
+    region.map(|region| region.as_ref().to_owned())
+}
+
+fn route(
+    live: &LiveConfig,
+    key: &VirtualKey,
+    question: &ExplainRequest,
+    endpoint: Endpoint,
+    user_scope: Option<&Arc<Scope>>,
+    now: Timestamp,
+) -> RouteExplanation {
+    // Lower-case names, as in a request, without the headers that rules never
+    // see.
+    let lower: Vec<(String, &str)> = question
+        .headers
+        .iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
+        .filter(|(name, _)| !is_key_header(name))
+        .collect();
+    let headers: Vec<(&str, &str)> = lower
+        .iter()
+        .map(|(name, value)| (&**name, *value))
+        .collect();
+    let params = question.params.iter();
+    let params: Vec<(&str, &str)> = params.map(|(name, value)| (&**name, &**value)).collect();
+    let call = policy::RouteRequest {
+        model: &question.model,
+        request_type: endpoint.as_str(),
+        dialect: endpoint.dialect(),
+        is_translated: endpoint.crosses_protocols(),
+        unit: endpoint.unit(),
+        headers: &headers,
+        params: &params,
+        user: question.user.as_deref(),
+        user_scope,
+        random: rand::rng().random(),
+        now,
+    };
+    let mut route = policy::explain_route(&live.policy, key, &call);
+    route.outcome = route
+        .outcome
+        .and_then(|choices| keep_serving(live, endpoint, choices));
+    route
+}
+
+/// Evaluates the limits for a routed request.
+struct AdmissionDryRun<'a> {
+    live: &'a LiveConfig,
+    predictor: &'a OutputLengthPredictor,
+    key: &'a VirtualKey,
+    user: Option<&'a Arc<Scope>>,
+    is_visible: LimitVisibility<'a>,
+    now: Timestamp,
+}
+
+struct DryRunResult {
+    candidates: Vec<Candidate>,
+    foreseen: AdmissionPreview,
+    clamp: Option<u64>,
+}
+
+impl AdmissionDryRun<'_> {
+    fn describe(&self, rejection: &Rejection) -> String {
+        if (self.is_visible)(rejection.scope, &rejection.entity) {
+            rejection.to_string()
+        } else {
+            HIDDEN_LIMIT.to_owned()
+        }
+    }
+
+    /// Checks the request against its limits, and narrows it as admission does. Choices that a
+    /// budget removes move to `skipped`.
+    fn evaluate(
+        &self,
+        mut profile: RequestProfile,
+        choices: &mut Vec<Choice>,
+        skipped: &mut Vec<ExplainedSkip>,
+    ) -> DryRunResult {
+        let policy = &self.live.policy;
+        loop {
+            let mut candidates = Vec::new();
+            for choice in choices.iter() {
+                profile.select(choice.model);
+                candidates.extend(demand::candidates(
+                    policy,
+                    self.predictor,
+                    &self.key.name,
+                    &profile,
+                    [choice.model],
+                ));
+            }
+            let named = NamedModels {
+                named: &[],
+                terms: &NamedTerms::default(),
+            };
+            named_models::add_to_candidates(self.live, named, &profile, &mut candidates);
+            let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
+            let least = min_output_tokens(profile.endpoint, b"", None);
+            if let Err(rejection) = &foreseen.outcome {
+                if profile.lower_bound(rejection, least) {
+                    continue;
+                }
+                let paid = clamp::remove_paid(choices, &candidates, rejection);
+                skipped.extend(paid.iter().map(|choice| ExplainedSkip {
+                    model: full_name(self.live, choice.model),
+                    why: self.describe(rejection),
+                }));
+                if !paid.is_empty() {
+                    continue;
+                }
+            }
+            let chosen = choices.get(*foreseen.outcome.as_ref().unwrap_or(&0));
+            return DryRunResult {
+                clamp: chosen.and_then(|choice| profile.clamp.of(policy.model(choice.model))),
+                candidates,
+                foreseen,
+            };
+        }
+    }
+}
+
+/// Finds an endpoint by its name or path, with or without a protocol's prefix.
+fn endpoint(asked: Option<&str>) -> Result<Endpoint, String> {
+    let Some(asked) = asked else {
+        return Ok(Endpoint::ChatCompletions);
+    };
+    let mut all = Endpoint::ALL.into_iter();
+    let named = all.find(|endpoint| endpoint.as_str() == asked);
+    named.or_else(|| endpoint_at_path(asked)).ok_or_else(|| {
+        let names = Endpoint::ALL.map(Endpoint::as_str).join(", ");
+        format!("no such endpoint: expected one of {names}, or a path such as /v1/messages")
+    })
+}
+
+/// Returns the state of a virtual key, such as `active`, `revoked` or `expired`.
+pub fn key_state(live: &LiveConfig, name: &str, now: Timestamp) -> String {
+    of_this_key(live, live.policy.seen_key(name).as_deref(), name, now).state
+}
+
+fn of_this_key(
+    live: &LiveConfig,
+    key: Option<&VirtualKey>,
+    name: &str,
+    now: Timestamp,
+) -> ExplainedKey {
+    let Some(key) = key else {
+        return ExplainedKey {
+            name: name.to_owned(),
+            state: "unknown".to_owned(),
+            ..ExplainedKey::default()
+        };
+    };
+    let (state, says) = match live.policy.authenticate(&key.hash, now) {
+        Ok(_) => ("active", None),
+        Err(KeyRefusal::Unknown) => ("unknown", None),
+        Err(KeyRefusal::Revoked) => ("revoked", None),
+        Err(KeyRefusal::Expired { at }) => ("expired", Some(at.to_rfc3339())),
+        Err(KeyRefusal::NotYetValid { from }) => ("not_yet_valid", Some(from.to_rfc3339())),
+        Err(KeyRefusal::Inactive) => match live.unresolved.get(name) {
+            Some(why) => ("unresolved", Some(why.as_ref().to_owned())),
+            None => ("inactive", None),
+        },
+    };
+    let owned = |name: &Arc<str>| name.as_ref().to_owned();
+    ExplainedKey {
+        name: name.to_owned(),
+        state: state.to_owned(),
+        says,
+        team: key.team.as_ref().map(owned),
+        access_profile: key.access_profile().map(str::to_owned),
+        customer: live.policy.customer_of(key).map(owned),
+    }
+}
+
+fn of_rule(step: &policy::RuleStep) -> ExplainedRule {
+    let (outcome, says) = match &step.outcome {
+        RuleOutcome::Matched => ("matched", None),
+        RuleOutcome::Shadowed => ("shadowed", None),
+        RuleOutcome::NotMatched => ("not_matched", None),
+        RuleOutcome::Failed(why) => ("failed", Some(why.clone())),
+        RuleOutcome::DepthExceeded => ("depth_exceeded", None),
+    };
+    ExplainedRule {
+        rule: step.rule.as_ref().to_owned(),
+        outcome: outcome.to_owned(),
+        says,
+    }
+}
+
+fn of_skipped(skipped: &policy::SkippedChoice) -> ExplainedSkip {
+    ExplainedSkip {
+        model: skipped.name.clone(),
+        why: skipped.why.to_string(),
+    }
+}
+
+fn of_choice(
+    live: &LiveConfig,
+    choice: &Choice,
+    candidate: &Candidate,
+    limits: &[LimitCheck],
+    is_visible: LimitVisibility<'_>,
+) -> ExplainedChoice {
+    let demand = &candidate.demand;
+    let provider = live.policy.model(choice.model).provider;
+    let provider = live.policy.provider(provider);
+    ExplainedChoice {
+        model: full_name(live, choice.model),
+        credential: choice.credential.as_deref().map(str::to_owned),
+        profile: live.profiles[choice.model.0 as usize]
+            .name
+            .map(str::to_owned),
+        region: provider.region.as_deref().map(str::to_owned),
+        nearness: live.policy.nearness(choice.model).as_str().to_owned(),
+        changes: Vec::new(),
+        demand: ExplainedDemand {
+            tokens: demand.tokens.0,
+            cost_usd: dollars(demand.cost),
+            strict_tokens: demand.strict_tokens.0,
+            strict_cost_usd: dollars(demand.strict_cost),
+        },
+        fits: limits.iter().all(|limit| limit.fits || limit.shadow),
+        limits: shown_limits(limits, is_visible),
+    }
+}
+
+/// The retry policies of the providers of `choices`.
+fn retries(live: &LiveConfig, choices: &[Choice]) -> Vec<ExplainedRetries> {
+    let mut shown: Vec<ExplainedRetries> = Vec::new();
+    for choice in choices {
+        let provider = live.policy.model(choice.model).provider;
+        let Some(upstream) = live.upstreams.get(usize::from(provider.0)) else {
+            continue;
+        };
+        let config = &upstream.config;
+        if shown.iter().any(|one| one.provider == *config.name) {
+            continue;
+        }
+        let policy = &config.retries.policy;
+        let configured = policy
+            .rules()
+            .iter()
+            .map(|rule| (rule.to_string(), rule.action));
+        let defaults = RetryAction::ALL.into_iter().filter_map(|action| {
+            let mut faults = Fault::ALL.to_vec();
+            faults.retain(|fault| policy.default_action(*fault) == action);
+            let names: Vec<&str> = faults.into_iter().map(Fault::as_str).collect();
+            (!names.is_empty()).then(|| (names.join(" or "), action))
+        });
+        let rules = configured.chain(defaults);
+        let rules = rules.map(|(when, action)| ExplainedRetryRule {
+            when,
+            action: action.as_str().to_owned(),
+        });
+        shown.push(ExplainedRetries {
+            provider: config.name.as_ref().to_owned(),
+            max: config.retries.max,
+            rules: rules.collect(),
+        });
+    }
+    shown
+}
+
+fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<ExplainedLimit> {
+    limits
+        .iter()
+        .filter(|limit| is_visible(limit.standing.scope, &limit.standing.name))
+        .map(of_limit)
+        .collect()
+}
+
+/// Returns the caller's part of each fair limit. That is its own even where the limit is not visible.
+fn own_shares(
+    policy: &Snapshot,
+    key: &VirtualKey,
+    preview: &AdmissionPreview,
+    now: Timestamp,
+) -> Vec<LimitShares> {
+    let checks = preview
+        .common
+        .iter()
+        .chain(preview.choices.iter().flatten());
+    let mut shares = BTreeMap::new();
+    for standing in checks
+        .map(|check| &check.standing)
+        .filter(|standing| standing.fair)
+    {
+        let id = standing.id_text();
+        let caller = Tenant::of(key, standing.scope);
+        if let Some(scope) = policy.scope(standing.scope, &standing.name, now)
+            && let Some(limit) = scope
+                .limits
+                .iter()
+                .find(|limit| limit.id.without_generation().to_string() == id)
+        {
+            shares.insert(id, LimitShares::new(limit, |tenant| *tenant == caller));
+        }
+    }
+    shares
+        .into_values()
+        .filter(|limit| !limit.shares.is_empty())
+        .collect()
+}
+
+fn of_limit(judged: &LimitCheck) -> ExplainedLimit {
+    ExplainedLimit {
+        asked: amount(judged.standing.unit, judged.requested),
+        fits: judged.fits,
+        standing: (&judged.standing).into(),
+    }
+}
+
+fn full_name(live: &LiveConfig, model: ModelId) -> String {
+    let model = live.policy.model(model);
+    format!(
+        "{}/{}",
+        live.policy.provider(model.provider).name,
+        model.name
+    )
+}
+
+fn shown(refusal: &ErrorReply, protocol: ClientProtocol) -> ExplainedRefusal {
+    let headers = refusal.headers().into_iter();
+    let headers: BTreeMap<String, String> = headers
+        .map(|(name, value)| (name.as_str().to_owned(), value))
+        .collect();
+    ExplainedRefusal {
+        status: refusal.status(protocol).as_u16(),
+        headers,
+        body: serde_json::from_slice(&refusal.body(protocol, "explained")).unwrap_or_default(),
+    }
+}

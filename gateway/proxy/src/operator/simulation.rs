@@ -1,0 +1,425 @@
+//! Decides recorded requests again, under the policy of another configuration.
+//!
+//! A record passes the decisions of a live request in their order, through the same functions:
+//! authentication, routing, the estimate of its demand, admission, and the checks of each choice. Nothing
+//! is sent. The first usable choice serves the request, which then uses the recorded tokens and time.
+//!
+//! Some decisions read what no record has, such as the length of the prompt in bytes or its `max_tokens`.
+//! The simulation takes the likely branch, and reports an [`Uncertainty`] if the other one is possible.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_store::UsageRecord;
+use gateway_config::preview::PolicySandbox;
+use gateway_protocol::{Endpoint, PriceTerms};
+use policy::{
+    ActualUsage, Admitted, Candidate, Choice, Enforcement, LimitCheck, Model, ModelId, NanoUsd,
+    OnTight, Rejection, Reservation, RouteRequest, Scope, Snapshot, Timestamp, Unit, VirtualKey,
+};
+
+use crate::limits::clamp;
+use crate::limits::demand::RequestProfile;
+use crate::provider::translate::is_prompt_too_long;
+use crate::routing::provider_api::serves;
+
+/// The models of a sandbox learn no other ratio, so their estimate is the recorded number of tokens.
+const BYTES_PER_TOKEN: u64 = 4;
+
+/// One configuration, and the requests that are in flight there.
+#[derive(Debug)]
+pub struct Simulation {
+    pub sandbox: PolicySandbox,
+    /// By their end and their number.
+    in_flight: BTreeMap<(Timestamp, u64), (Reservation, ActualUsage)>,
+    count: u64,
+}
+
+/// What became of one request.
+#[derive(Debug)]
+pub struct SimulatedOutcome {
+    pub result: Result<SimulatedResponse, SimulatedRefusal>,
+    pub uncertainties: Vec<Uncertainty>,
+}
+
+impl SimulatedOutcome {
+    /// Returns the model that has served the request, if any.
+    pub fn model(&self) -> Option<ModelId> {
+        self.result.as_ref().ok()?.model
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SimulatedResponse {
+    /// `None` for a response from the cache.
+    pub model: Option<ModelId>,
+    pub cost: NanoUsd,
+}
+
+#[derive(Debug)]
+pub enum SimulatedRefusal {
+    Key,
+    Model,
+    /// With the id of the limit.
+    Limit(String),
+}
+
+/// A decision that the record does not determine.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Uncertainty {
+    /// The prompt is within a factor of two of the model's limit.
+    PromptLength {
+        model: String,
+        max_input_tokens: Option<u64>,
+    },
+    /// A strict limit has room for the response, but not for the longest possible one.
+    OutputBound { limit: String, remaining: u64 },
+    /// The limit that refused would shorten or queue the request first.
+    ClampOrQueue { limit: String, remaining: u64 },
+}
+
+/// A record on its way through one policy.
+struct RoutedRequest<'a> {
+    policy: &'a Snapshot,
+    record: &'a UsageRecord,
+    key: Arc<VirtualKey>,
+    user: Option<Arc<Scope>>,
+    choices: Vec<Choice>,
+    profile: RequestProfile,
+    uncertainties: Vec<Uncertainty>,
+}
+
+impl Simulation {
+    pub fn new(sandbox: PolicySandbox) -> Self {
+        Self {
+            sandbox,
+            in_flight: BTreeMap::new(),
+            count: 0,
+        }
+    }
+
+    /// Decides the next request. Records must come in the order of their start.
+    pub fn send(&mut self, record: &UsageRecord, endpoint: Endpoint) -> SimulatedOutcome {
+        self.settle_until(record.started_at);
+        self.count += 1;
+        // Evenly spread, and the same in every simulation of these records.
+        let random = self.count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let (served, uncertainties) =
+            match RoutedRequest::new(&mut self.sandbox, record, endpoint, random) {
+                Ok(mut request) => (request.serve(), request.uncertainties),
+                Err(refusal) => (Err(refusal), Vec::new()),
+            };
+        let result = served.map(|(response, reservation)| {
+            let usage = ActualUsage {
+                requests: 1,
+                tokens: record.usage.counted_tokens(),
+                cost: response.cost,
+            };
+            let end = record
+                .started_at
+                .plus(Duration::from_millis(record.duration_ms));
+            self.in_flight
+                .insert((end, self.count), (reservation, usage));
+            response
+        });
+        SimulatedOutcome {
+            result,
+            uncertainties,
+        }
+    }
+
+    /// Charges the requests that have ended by `now`.
+    pub fn settle_until(&mut self, now: Timestamp) {
+        while let Some(ended) = self
+            .in_flight
+            .first_entry()
+            .filter(|entry| entry.key().0 <= now)
+        {
+            let ((end, _), (reservation, usage)) = ended.remove_entry();
+            drop(reservation.settle(&usage, end));
+        }
+    }
+
+    /// Returns the limits that a request would meet at each of its choices. Reserves nothing.
+    pub fn limits_by_choice(
+        &mut self,
+        record: &UsageRecord,
+        endpoint: Endpoint,
+    ) -> Result<Vec<Vec<LimitCheck>>, SimulatedRefusal> {
+        let request = RoutedRequest::new(&mut self.sandbox, record, endpoint, 0)?;
+        Ok(request
+            .unbounded_candidates()
+            .iter()
+            .map(|candidate| request.check_limits(candidate))
+            .collect())
+    }
+}
+
+/// Returns `provider/model`.
+pub fn qualified_name(policy: &Snapshot, model: &Model) -> String {
+    format!("{}/{}", policy.provider(model.provider).name, model.name)
+}
+
+impl<'a> RoutedRequest<'a> {
+    fn new(
+        sandbox: &'a mut PolicySandbox,
+        record: &'a UsageRecord,
+        endpoint: Endpoint,
+        random: u64,
+    ) -> Result<Self, SimulatedRefusal> {
+        let now = record.started_at;
+        let key = sandbox
+            .authenticate(&record.key, now)
+            .ok_or(SimulatedRefusal::Key)?;
+        let policy = sandbox.policy();
+        let user = record
+            .user
+            .as_deref()
+            .and_then(|user| policy.users()?.scope(user, now));
+        let request = RouteRequest {
+            model: &record.model_requested,
+            request_type: endpoint.as_str(),
+            dialect: endpoint.dialect(),
+            is_translated: endpoint.crosses_protocols(),
+            unit: endpoint.unit(),
+            headers: &[],
+            params: &[],
+            user: record.user.as_deref(),
+            user_scope: user.as_ref(),
+            random,
+            now,
+        };
+        let mut route =
+            policy::route(policy, &key, &request).map_err(|_| SimulatedRefusal::Model)?;
+        route.choices.retain(|choice| {
+            let model = policy.model(choice.model);
+            let upstream = sandbox.config.upstreams.get(usize::from(model.provider.0));
+            upstream.is_none_or(|upstream| {
+                let config = &upstream.config;
+                serves(endpoint, config.dialect, || {
+                    config.resolve_profile(&model.base_model, &model.upstream_name)
+                })
+            })
+        });
+        if route.choices.is_empty() {
+            return Err(SimulatedRefusal::Model);
+        }
+        Ok(Self {
+            policy,
+            record,
+            key,
+            user,
+            choices: route.choices,
+            profile: recorded_profile(record, endpoint),
+            uncertainties: Vec::new(),
+        })
+    }
+
+    fn serve(&mut self) -> Result<(SimulatedResponse, Reservation), SimulatedRefusal> {
+        let now = self.record.started_at;
+        if self
+            .record
+            .details
+            .as_ref()
+            .is_some_and(|details| details.saved_nano_usd.is_some())
+        {
+            return self.serve_from_cache();
+        }
+        let Admitted {
+            mut reservation,
+            chosen,
+            ..
+        } = self.admit()?;
+        let mut refusal = SimulatedRefusal::Model;
+        for index in chosen..self.choices.len() {
+            let model = self.choices[index].model;
+            if index > chosen
+                && let Err(rejection) = reservation.move_to(
+                    self.policy,
+                    &self.key,
+                    &self.candidate(&self.profile, model),
+                    false,
+                    now,
+                )
+            {
+                refusal = self.refusal_by(&rejection);
+            } else if self.is_usable(index) {
+                let cost = self
+                    .policy
+                    .model(model)
+                    .price
+                    .cost(&self.record.usage, self.profile.terms.as_terms());
+                return Ok((
+                    SimulatedResponse {
+                        model: Some(model),
+                        cost,
+                    },
+                    reservation,
+                ));
+            }
+        }
+        drop(reservation.release(now));
+        Err(refusal)
+    }
+
+    fn serve_from_cache(&mut self) -> Result<(SimulatedResponse, Reservation), SimulatedRefusal> {
+        let cost = NanoUsd::ZERO;
+        let admitted = policy::admit_tool_call(
+            self.policy,
+            &self.key,
+            self.user.as_ref(),
+            None,
+            cost,
+            self.record.started_at,
+        )
+        .into_result()
+        .map_err(|rejection| self.refusal_by(&rejection))?;
+        Ok((
+            SimulatedResponse { model: None, cost },
+            admitted.reservation,
+        ))
+    }
+
+    fn admit(&mut self) -> Result<Admitted, SimulatedRefusal> {
+        self.note_tight_limits();
+        loop {
+            let candidates: Vec<_> = self
+                .choices
+                .iter()
+                .map(|choice| self.candidate(&self.profile, choice.model))
+                .collect();
+            let decision = policy::admit(
+                self.policy,
+                &self.key,
+                self.user.as_ref(),
+                &candidates,
+                self.record.started_at,
+            );
+            let rejection = match decision.into_result() {
+                Ok(admitted) => return Ok(admitted),
+                Err(rejection) => rejection,
+            };
+            let refusal = self.refusal_by(&rejection);
+            if clamp::remove_paid(&mut self.choices, &candidates, &rejection).is_empty() {
+                return Err(refusal);
+            }
+        }
+    }
+
+    /// Returns true if an attempt would go to this choice. The last one gets prompts of any length.
+    fn is_usable(&mut self, index: usize) -> bool {
+        let choice = &self.choices[index];
+        let model = self.policy.model(choice.model);
+        let has_alternative = index + 1 < self.choices.len();
+        let is_too_long =
+            |bytes| has_alternative && is_prompt_too_long(model, self.profile.endpoint, bytes);
+        let bytes = self.profile.prompt_bytes;
+        if is_too_long(bytes / 2) != is_too_long(bytes.saturating_mul(2)) {
+            self.uncertainties.push(Uncertainty::PromptLength {
+                model: qualified_name(self.policy, model),
+                max_input_tokens: model.max_input_tokens,
+            });
+        }
+        let provider = self.policy.provider(model.provider);
+        !is_too_long(bytes)
+            && policy::credential(
+                provider,
+                &model.name,
+                choice.credential.as_deref(),
+                &[],
+                &[],
+                0,
+            )
+            .is_some()
+    }
+
+    fn candidate(&self, profile: &RequestProfile, id: ModelId) -> Candidate {
+        let model = self.policy.model(id);
+        let dialect = self.policy.provider(model.provider).dialect;
+        Candidate {
+            model: id,
+            demand: profile.demand(model, dialect, profile.max_output_tokens),
+        }
+    }
+
+    /// The candidates if the client has sent no `max_tokens`.
+    fn unbounded_candidates(&self) -> Vec<Candidate> {
+        let profile = RequestProfile {
+            max_output_tokens: None,
+            ..self.profile.clone()
+        };
+        self.choices
+            .iter()
+            .map(|choice| self.candidate(&profile, choice.model))
+            .collect()
+    }
+
+    fn check_limits(&self, candidate: &Candidate) -> Vec<LimitCheck> {
+        policy::check_limits(
+            self.policy,
+            &self.key,
+            self.user.as_ref(),
+            candidate,
+            self.record.started_at,
+        )
+    }
+
+    fn note_tight_limits(&mut self) {
+        let candidates = self.unbounded_candidates();
+        if !policy::is_near_strict_limit(
+            self.policy,
+            &self.key,
+            self.user.as_ref(),
+            &candidates,
+            self.record.started_at,
+        ) {
+            return;
+        }
+        let checks = candidates
+            .iter()
+            .flat_map(|candidate| self.check_limits(candidate));
+        let tight: Vec<_> = checks
+            .filter(|check| !check.fits && !check.shadow)
+            .map(|check| check.standing)
+            .filter(|limit| {
+                limit.enforcement == Enforcement::Strict
+                    && matches!(limit.unit, Unit::Usd | Unit::Tokens)
+            })
+            .map(|limit| Uncertainty::OutputBound {
+                limit: limit.id_text(),
+                remaining: limit.remaining,
+            })
+            .collect();
+        self.uncertainties.extend(tight);
+    }
+
+    fn refusal_by(&mut self, rejection: &Rejection) -> SimulatedRefusal {
+        if rejection.on_tight != OnTight::Refuse {
+            self.uncertainties.push(Uncertainty::ClampOrQueue {
+                limit: rejection.id_text(),
+                remaining: rejection.remaining,
+            });
+        }
+        SimulatedRefusal::Limit(rejection.id_text())
+    }
+}
+
+/// The profile of a request that asks for exactly what the record has used.
+fn recorded_profile(record: &UsageRecord, endpoint: Endpoint) -> RequestProfile {
+    let terms = record.details.as_deref().map(|details| PriceTerms {
+        tier: details.service_tier.as_deref().map(Box::from),
+        speed: details.speed.as_deref().map(Box::from),
+        region: details.inference_geo.as_deref().map(Box::from),
+        picture: None,
+    });
+    RequestProfile {
+        max_output_tokens: Some(record.usage.answer()),
+        terms: terms.unwrap_or_default(),
+        units: record.usage.units(),
+        ..RequestProfile::for_text(
+            endpoint,
+            record.usage.prompt().saturating_mul(BYTES_PER_TOKEN),
+        )
+    }
+}

@@ -1,0 +1,64 @@
+//! Takes out of a request what its provider has refused, if the request can do without it.
+
+use gateway_config::live::Destination;
+use gateway_protocol::conversation::Parameter;
+use gateway_protocol::{json_size, translation};
+
+use crate::provider::provider_error::ProviderError;
+use crate::provider::translate::{OutgoingRequest, ProviderRequest};
+use crate::settlement::account::RequestAccount;
+use crate::state::context::RequestContext;
+
+/// How often a request is amended for one credential. An error usually names one fault.
+pub(crate) const AMENDMENTS_MAX: usize = 3;
+
+impl OutgoingRequest<'_> {
+    /// Changes `written` after an error. Returns true if it is worth another attempt.
+    pub(crate) async fn amend(
+        &self,
+        ctx: &RequestContext,
+        account: &RequestAccount,
+        destination: Destination<'_>,
+        written: &mut ProviderRequest,
+        error: &ProviderError,
+    ) -> bool {
+        if error.is_about_reasoning() {
+            return remove_signed_reasoning(ctx, written);
+        }
+        if written.amend_bound(error) {
+            return true;
+        }
+        // A client with the provider's protocol has chosen these parameters for this model.
+        if written.endpoint == self.endpoint
+            && !destination.changes.is_some_and(|it| it.drops_refused)
+        {
+            return false;
+        }
+        for parameter in Parameter::ALL {
+            if !error.refuses(parameter) || written.omitted.contains(&parameter) {
+                continue;
+            }
+            let omitted = [&written.omitted[..], &[parameter]].concat();
+            if let Ok(amended) = self.write_for(ctx, account, destination, omitted).await
+                && amended.body != written.body
+            {
+                *written = amended;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Removes earlier reasoning, which another account may have signed. Returns true if there was any.
+fn remove_signed_reasoning(ctx: &RequestContext, written: &mut ProviderRequest) -> bool {
+    if json_size::has_more_values(&written.body, ctx.live.bounds.max_json_values) {
+        return false;
+    }
+    let body = translation::without_signed_reasoning(written.endpoint, &written.body);
+    let Some(body) = body.filter(|body| written.body != *body) else {
+        return false;
+    };
+    written.body = body.into();
+    true
+}

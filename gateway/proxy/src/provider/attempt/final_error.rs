@@ -1,0 +1,103 @@
+//! What the client receives when every attempt has failed.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use gateway_net::clock;
+use gateway_net::upstream::Upstream;
+use policy::ModelId;
+
+use crate::content::inspection;
+use crate::provider::attempt::error::AttemptError;
+use crate::provider::translate::OutgoingRequest;
+use crate::provider::upstream_response::{Body, UpstreamResponse};
+use crate::settlement::account::RequestAccount;
+use crate::state::context::RequestContext;
+use crate::state::request_error::RequestError;
+
+/// An upstream choice whose attempts have all failed.
+pub(super) struct FailedChoice {
+    pub model: ModelId,
+    pub failure: AttemptError,
+    pub upstream: Arc<Upstream>,
+    pub deadline: Instant,
+}
+
+/// The gateway's own reply, for a failure without a response in the client's protocol.
+fn error_reply(
+    account: &RequestAccount,
+    failure: AttemptError,
+    upstream: &Upstream,
+) -> RequestError {
+    let running = account.has_timed_out();
+    let name = &upstream.config.name;
+    let mut reply = match failure {
+        AttemptError::ErrorResponse(error) => error.into_reply(name),
+        other => other.reply(name),
+    };
+    if running {
+        reply.should_retry = Some(false);
+    }
+    RequestError::Reply(Box::new(reply))
+}
+
+/// What the client receives after the last attempt: the provider's own error if
+/// it may be shown, else an error reply.
+pub(crate) async fn final_response(
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
+    outgoing: &OutgoingRequest<'_>,
+    last: FailedChoice,
+) -> Result<UpstreamResponse, RequestError> {
+    let FailedChoice {
+        model,
+        mut failure,
+        upstream,
+        deadline,
+    } = last;
+    // A later choice may have been considered, and then not tried.
+    if let Some(guardrails) = &ctx.guardrails {
+        guardrails.set_destination(&upstream.config.name);
+    }
+    let endpoint = outgoing.endpoint;
+    let is_translated = outgoing.is_translated_for(ctx.live.destination(model));
+    // The relay checks a stream that is passed on.
+    if let AttemptError::ErrorResponse(error) = &mut failure
+        && (is_translated || error.stream.is_none())
+    {
+        inspection::errors::check(ctx, error).await;
+    }
+    if is_translated {
+        return Err(error_reply(account, failure, &upstream));
+    }
+    // A provider may still run a timed-out attempt, and would bill a retry too.
+    let running = account.has_timed_out();
+    let reason = failure.reason();
+    let as_it_is = |(parts, body)| UpstreamResponse {
+        parts,
+        body,
+        upstream: upstream.clone(),
+        active: None,
+        hide_usage: false,
+        endpoint,
+        translation: None,
+        deadline,
+        head_at: clock::monotonic(),
+    };
+    let error = match failure {
+        AttemptError::ErrorResponse(mut error) => match error.stream.take() {
+            // The client finds the error in the stream.
+            Some(stream) => return Ok(as_it_is(stream)),
+            None => error,
+        },
+        AttemptError::StreamLost(stream) => return Ok(as_it_is(*stream)),
+        other => return Err(error_reply(account, other, &upstream)),
+    };
+    let (parts, body) = error
+        .into_response(&upstream.config.name, !running)
+        .map_err(RequestError::Reply)?;
+    if let Some(reason) = reason {
+        account.guard.refuse(reason, None);
+    }
+    Ok(as_it_is((parts, Body::Whole(Some(body)))))
+}

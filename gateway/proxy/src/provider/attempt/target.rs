@@ -1,0 +1,403 @@
+//! Chooses the endpoint and the credential of each attempt at an upstream choice.
+
+use std::cell::OnceCell;
+use std::time::{Duration, Instant};
+
+use gateway_net::clock;
+use gateway_net::upstream::{AttemptFacts, Availability, CircuitStatus, Endpoint, FailureHistory};
+use gateway_telemetry::Metrics;
+use policy::{Affinity, EndpointCandidate};
+use rand::RngExt;
+
+use crate::provider::attempt::availability::UsableCredentials;
+use crate::provider::attempt::choice_queue::Priority;
+use crate::provider::attempt::error::AttemptError;
+use crate::provider::attempt::target_query::TargetQuery;
+use crate::routing::affinity::{conversation, is_first_turn};
+
+/// After so many attempts, a request without another choice also uses endpoints in a cooldown.
+const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
+
+/// Where an attempt goes: places among the endpoints and credentials of a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) endpoint: usize,
+    pub(crate) credential: usize,
+}
+
+/// The next attempt at an upstream choice.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NextAttempt {
+    pub(crate) target: Target,
+    /// The credential was not tried at this endpoint.
+    pub(crate) is_new: bool,
+    /// No credential was.
+    pub(crate) is_new_endpoint: bool,
+}
+
+/// An attempt that is about to be sent.
+#[derive(Clone, Copy)]
+pub(crate) struct PlannedAttempt<'a> {
+    pub(crate) target: Target,
+    pub(crate) facts: AttemptFacts<'a>,
+}
+
+/// What to do next at an upstream choice.
+pub(crate) enum NextTarget {
+    /// An attempt.
+    Attempt(NextAttempt),
+    /// The provider wants no request before this time has passed.
+    Paused(Duration),
+    /// The endpoints are likely to fail; another upstream choice comes first.
+    Avoided,
+    /// All working endpoints are at their capacity.
+    Full,
+    /// No credential may be used for the model.
+    None,
+}
+
+/// The attempts of one request at one upstream choice.
+pub(crate) struct TargetSelector<'a> {
+    query: TargetQuery<'a>,
+    /// Targets that are likely to fail are used, because there is nothing else.
+    is_last_resort: bool,
+    /// A requested pause was waited for.
+    has_waited: bool,
+    tried: Vec<Target>,
+    failed_endpoints: Vec<usize>,
+    /// They were not tried, because they are in a cooldown.
+    avoided_endpoints: Vec<usize>,
+    refused_credentials: Vec<usize>,
+    /// One for each failure that may be due to the credential as well as to the endpoint.
+    failed_credentials: Vec<usize>,
+    conversation: OnceCell<Option<u64>>,
+}
+
+impl<'a> TargetSelector<'a> {
+    pub(crate) fn new(query: TargetQuery<'a>, is_last_resort: bool) -> Self {
+        TargetSelector {
+            query,
+            is_last_resort,
+            has_waited: false,
+            tried: Vec::new(),
+            failed_endpoints: Vec::new(),
+            avoided_endpoints: Vec::new(),
+            refused_credentials: Vec::new(),
+            failed_credentials: Vec::new(),
+            conversation: OnceCell::new(),
+        }
+    }
+
+    /// Returns `None` if an endpoint with a usable credential is likely to respond, so that the
+    /// choice keeps its place. A provider that recovers keeps it for only a part of the requests.
+    pub(crate) fn lowered_priority(&self) -> Option<Priority> {
+        let now = clock::monotonic();
+        let endpoints = self.query.upstream.endpoints.iter().enumerate();
+        let available = endpoints.filter(|(place, endpoint)| {
+            endpoint.state.health.weight_permille() > 0 && self.have_credential(*place)
+        });
+        let best = available
+            .map(|(_, endpoint)| self.status(endpoint, now).availability)
+            .min();
+        match best {
+            Some(Availability::Available) => None,
+            Some(Availability::SlowStart { diverted_permille }) => {
+                let is_diverted =
+                    rand::rng().random_range(0..policy::FULL_LOAD) < diverted_permille;
+                is_diverted.then_some(Priority::Recovering)
+            }
+            _ => Some(Priority::LastResort),
+        }
+    }
+
+    /// `has_alternative`: another upstream choice is left.
+    pub(crate) fn next(&mut self, has_alternative: bool) -> NextTarget {
+        let uses_avoided = !has_alternative && self.tried.len() >= ATTEMPTS_BEFORE_AVOIDED;
+        if uses_avoided {
+            self.avoided_endpoints.clear();
+        }
+        loop {
+            let now = clock::monotonic();
+            let (mut candidates, mut resumes_at) = self.candidates(&self.failed_endpoints, now);
+            if candidates.is_empty() && !self.failed_endpoints.is_empty() {
+                (candidates, resumes_at) = self.candidates(&[], now);
+            }
+            if self.query.needs_slot && !self.remove_full(&mut candidates) {
+                return NextTarget::Full;
+            }
+            self.prefer_zone(&mut candidates);
+            let affinity = match candidates.len() {
+                0 | 1 => None,
+                _ => self.affinity(),
+            };
+            let random = rand::rng().random();
+            let Some(place) = policy::endpoint(&candidates, affinity, random) else {
+                return match resumes_at {
+                    Some(at) => NextTarget::Paused(at.saturating_duration_since(now)),
+                    // Another request may have taken the probe since `lowered_priority`.
+                    None if !self.is_last_resort && self.has_failures() => NextTarget::Avoided,
+                    None => NextTarget::None,
+                };
+            };
+            let endpoint = &self.query.upstream.endpoints[place];
+            let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
+            // If this request has failed there, its failure decides whether it may be repeated.
+            let obeys_circuit = is_new_endpoint && !self.is_last_resort && !uses_avoided;
+            if obeys_circuit && self.status(endpoint, now).availability >= Availability::LastResort
+            {
+                self.avoided_endpoints.push(place);
+                match self.avoided_endpoints.len() == self.query.upstream.endpoints.len() {
+                    true => return NextTarget::Avoided,
+                    false => continue,
+                }
+            }
+            let tried = self.tried.iter().filter(|it| it.endpoint == place);
+            let tried = tried.map(|it| it.credential);
+            let tried: Vec<usize> = tried
+                .chain(self.refused_credentials.iter().copied())
+                .collect();
+            let Some(credential) = self.pick_credential(place, &tried) else {
+                return NextTarget::None;
+            };
+            let target = Target {
+                endpoint: place,
+                credential,
+            };
+            self.tried.push(target);
+            self.remember(place);
+            return NextTarget::Attempt(NextAttempt {
+                target,
+                is_new: !tried.contains(&credential),
+                is_new_endpoint,
+            });
+        }
+    }
+
+    /// Commits to the attempt that `next` has returned. Returns `None` for a retry that the provider's
+    /// budget does not cover. The caller may go on, because another target may need no budget.
+    pub(crate) fn plan(
+        &mut self,
+        next: &NextAttempt,
+        metrics: &Metrics,
+    ) -> Option<PlannedAttempt<'a>> {
+        let target = next.target;
+        if !self.charge_retry_budget(next) {
+            metrics.skipped_retry(&self.query.upstream.config.name, "retry_budget");
+            self.failed_endpoints.push(target.endpoint);
+            self.failed_credentials.push(target.credential);
+            return None;
+        }
+        let facts = AttemptFacts {
+            credential: Some(target.credential),
+            model: self.query.model,
+            request: self.query.request,
+            repeats_endpoint: !next.is_new_endpoint,
+            repeats_credential: !next.is_new,
+        };
+        Some(PlannedAttempt { target, facts })
+    }
+
+    fn charge_retry_budget(&self, next: &NextAttempt) -> bool {
+        let upstream = self.query.upstream;
+        let Some(config) = upstream.config.retries.budget else {
+            return true;
+        };
+        let credential = upstream.credential_ids.get(next.target.credential).copied();
+        let circuits = &upstream.endpoints[next.target.endpoint].state.circuits;
+        let history = circuits.history(credential, self.query.model, clock::monotonic());
+        if self.tried.len() == 1 {
+            upstream.retry_budget.deposit(config, history);
+            return true;
+        }
+        // Moving to a credential or endpoint that works is failover, and adds no load to an outage.
+        next.is_new && history == FailureHistory::None
+            || upstream.retry_budget.try_withdraw(config, history)
+    }
+
+    /// The status of the model at an endpoint, whatever the credential.
+    fn status(&self, endpoint: &Endpoint, now: Instant) -> CircuitStatus {
+        endpoint
+            .state
+            .circuits
+            .status(None, self.query.model, self.query.request, now)
+    }
+
+    fn has_failures(&self) -> bool {
+        self.query
+            .upstream
+            .endpoints
+            .iter()
+            .any(|endpoint| !endpoint.state.circuits.is_empty())
+    }
+
+    /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
+    fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
+        let health = self.credentials(place).health;
+        let pick = |tried: &[usize]| self.query.credential(tried, &health, rand::rng().random());
+        let used = [tried, &self.failed_credentials].concat();
+        // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
+        let is_due = |credential: usize| {
+            self.query.provider.credentials[credential].weight > 0
+                || self.failed_credentials.len() > 1
+        };
+        let unused = pick(&used).filter(|found| !used.contains(found) && is_due(*found));
+        unused.or_else(|| pick(tried))
+    }
+
+    /// The provider's pause is over.
+    pub(crate) fn note_waited(&mut self) {
+        self.has_waited = true;
+    }
+
+    /// Excludes what another attempt should not use again.
+    pub(crate) fn note_failure(&mut self, target: Target, failure: &AttemptError) {
+        if failure.is_of_endpoint() {
+            self.failed_endpoints.push(target.endpoint);
+        }
+        if failure.is_credential_refused() {
+            self.refused_credentials.push(target.credential);
+        }
+        if failure.may_be_of_credential() {
+            self.failed_credentials.push(target.credential);
+        }
+    }
+
+    /// The endpoints that the next attempt may use, and when the first paused credential
+    /// can be used again.
+    fn candidates(
+        &self,
+        left_out: &[usize],
+        now: Instant,
+    ) -> (Vec<EndpointCandidate>, Option<Instant>) {
+        let endpoints = &self.query.upstream.endpoints;
+        let mut resumes_at: Option<Instant> = None;
+        let mut candidates = Vec::with_capacity(endpoints.len());
+        for (place, endpoint) in endpoints.iter().enumerate() {
+            if left_out.contains(&place) {
+                continue;
+            }
+            if self.avoided_endpoints.contains(&place) || self.held_elsewhere(endpoint.id) {
+                continue;
+            }
+            let credentials = self.credentials(place);
+            if !credentials.leave_any(&self.query) {
+                resumes_at = resumes_at.into_iter().chain(credentials.resumes_at).min();
+                continue;
+            }
+            candidates.push(EndpointCandidate {
+                place,
+                id: endpoint.id,
+                priority: endpoint.config.priority,
+                nearness: endpoint.config.nearness,
+                weight: endpoint.config.weight,
+                health: self
+                    .status(endpoint, now)
+                    .scale(endpoint.state.health.weight_permille()),
+                in_flight: endpoint.state.health.in_flight(),
+            });
+        }
+        (candidates, resumes_at)
+    }
+
+    /// Returns true if another endpoint has the objects that the request refers to.
+    fn held_elsewhere(&self, endpoint: u64) -> bool {
+        let Some(held_at) = self.query.pinned_endpoint else {
+            return false;
+        };
+        let mut endpoints = self.query.upstream.endpoints.iter();
+        endpoint != held_at && endpoints.any(|known| known.id == held_at)
+    }
+
+    /// Leaves out endpoints that are as good as one in the node's zone but for the zone.
+    fn prefer_zone(&self, candidates: &mut Vec<EndpointCandidate>) {
+        let is_near =
+            |one: &EndpointCandidate| self.query.upstream.endpoints[one.place].config.is_in_zone;
+        if !candidates.iter().any(is_near) {
+            return;
+        }
+        let level = |one: &EndpointCandidate| (one.priority, one.nearness);
+        let working = candidates
+            .iter()
+            .filter(|one| one.weight > 0 && one.health > 0);
+        let best = working.min_by_key(|one| (level(one), !is_near(one)));
+        if let Some(best) = best.copied().filter(is_near) {
+            candidates.retain(|one| is_near(one) || level(one) != level(&best));
+        }
+    }
+
+    fn credentials(&self, place: usize) -> UsableCredentials {
+        // What is known of ours does not apply to the client's.
+        if self.query.has_client_credential || self.has_waited {
+            return UsableCredentials::default();
+        }
+        let endpoint = &self.query.upstream.endpoints[place];
+        let mut usable = UsableCredentials::new(&self.query, endpoint, self.is_last_resort);
+        // If one that has failed for this request may be tried again, the failure says so.
+        for tried in self.tried.iter().filter(|tried| tried.endpoint == place) {
+            if let Some(health) = usable.health.get_mut(tried.credential) {
+                *health = (*health).max(1);
+            }
+        }
+        usable
+    }
+
+    fn have_credential(&self, place: usize) -> bool {
+        let usable = self.credentials(place);
+        usable.leave_any(&self.query)
+    }
+
+    /// Returns false if the request has to wait, because only failed endpoints or none have room.
+    fn remove_full(&self, candidates: &mut Vec<EndpointCandidate>) -> bool {
+        let works = |one: &EndpointCandidate| one.weight > 0 && one.health > 0;
+        let (before, any_works) = (candidates.len(), candidates.iter().any(works));
+        candidates.retain(|one| !self.query.upstream.endpoints[one.place].is_full());
+        candidates.len() == before || candidates.iter().any(|one| works(one) || !any_works)
+    }
+
+    /// Another request has taken the last slot of the endpoint that `next` returned.
+    pub(crate) fn note_not_sent(&mut self) {
+        self.tried.pop();
+    }
+
+    /// A hosted endpoint is never busy, so the hash alone decides there, which is the same on all nodes.
+    fn affinity(&self) -> Option<Affinity> {
+        if let Some(hash) = self.query.affinity_hash {
+            return Some(Affinity::from(hash));
+        }
+        let mut affinity = Affinity::from(self.conversation()?);
+        if self.query.upstream.config.is_self_hosted {
+            affinity.cached_at = self
+                .query
+                .upstream
+                .endpoints
+                .iter()
+                .position(|it| it.state.conversations.contains(affinity.conversation));
+            let prompt = self.query.prompt?;
+            affinity.is_new = is_first_turn(prompt.body, prompt.index);
+        }
+        Some(affinity)
+    }
+
+    fn remember(&self, chosen: usize) {
+        let endpoints = &self.query.upstream.endpoints;
+        if self.query.upstream.config.is_self_hosted
+            && endpoints.len() > 1
+            && let Some(conversation) = self.conversation()
+        {
+            for (place, endpoint) in endpoints.iter().enumerate() {
+                endpoint
+                    .state
+                    .conversations
+                    .set(conversation, place == chosen);
+            }
+        }
+    }
+
+    fn conversation(&self) -> Option<u64> {
+        *self.conversation.get_or_init(|| {
+            let header = self.query.upstream.config.session_header.as_ref()?;
+            let prompt = self.query.prompt?;
+            conversation(prompt.body, prompt.index, prompt.headers.get(header))
+        })
+    }
+}

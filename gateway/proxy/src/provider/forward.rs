@@ -1,0 +1,81 @@
+//! Sends an admitted request to a provider, and relays the response.
+
+use gateway_protocol::Endpoint;
+use pingora_core::protocols::http::ServerSession;
+
+use crate::endpoints::websocket;
+use crate::intake::auth;
+use crate::intake::headers::ATTEMPTS_HEADER;
+use crate::provider::attempt;
+use crate::provider::translate::{OutgoingRequest, ParsedRequest};
+use crate::provider::upstream_response::UpstreamResponse;
+use crate::reply::error_reply::ErrorReply;
+use crate::reply::relay;
+use crate::settlement::account::RequestAccount;
+use crate::state::context::RequestContext;
+use crate::state::request::{ModelRequest, ProxyRequest};
+use crate::state::request_error::{Flow, RequestError, check_connected};
+
+pub(crate) async fn forward(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+) -> Result<Flow, RequestError> {
+    let ProxyRequest {
+        ctx,
+        model,
+        account,
+        ..
+    } = request;
+    let account = account.as_mut().ok_or_else(ErrorReply::internal)?;
+    account.guard.outcome.guardrails.clone_from(&ctx.guardrails);
+    if ctx.endpoint != Some(Endpoint::Realtime) {
+        let fill = model.cache_fill.take();
+        account.begin_copy(&model.body, &model.facts()?.index, fill);
+    }
+    // Boxed, so that a stream does not keep the state of the attempts.
+    let response = Box::pin(send(session, ctx, account, model)).await?;
+    *model = ModelRequest::default();
+    ctx.release_bytes();
+    if ctx.endpoint == Some(Endpoint::Realtime) {
+        Box::pin(websocket::serve_session(session, ctx, account, response)).await?;
+        return Ok(Flow::Responded);
+    }
+    if let Some(translation) = &response.translation {
+        // Its reader and writer have copies. The response goes on even without room: it is paid for.
+        let _ = ctx.hold_bytes(3 * translation.kept_bytes());
+    }
+    relay::relay(session, ctx, account, response).await?;
+    Ok(Flow::Responded)
+}
+
+/// Returns the response as soon as it is known to be the one to relay.
+async fn send(
+    session: &mut ServerSession,
+    ctx: &mut RequestContext,
+    account: &mut RequestAccount,
+    request: &ModelRequest,
+) -> Result<UpstreamResponse, RequestError> {
+    let endpoint = account.request.profile.endpoint;
+    account.overhead = account.elapsed().saturating_sub(request.upload_time);
+    account.shows_attempts = request.headers.contains_key(ATTEMPTS_HEADER);
+    let mut query = request.query.clone();
+    // The handshake of a session has filtered its query already.
+    if endpoint != Endpoint::Realtime {
+        query = query.as_deref().and_then(auth::upstream_query);
+    }
+    // The client may have given up while its request waited, and a provider would bill it.
+    check_connected(session)?;
+    let outgoing = OutgoingRequest {
+        endpoint,
+        body: &request.body,
+        unchecked_body: request.unchecked_body.as_ref(),
+        facts: request.facts()?,
+        client_headers: &request.headers,
+        // An `api-version` is for Azure only.
+        query: query.as_deref().filter(|_| request.path_model.is_none()),
+        plan: request.plan.as_ref().ok_or_else(ErrorReply::internal)?,
+        held_at: request.holder.as_ref().map(|holder| holder.object.endpoint),
+        parsed: ParsedRequest::new(&ctx.live.bounds),
+    };
+    attempt::send_with_failover(session, ctx, account, &outgoing).await
+}

@@ -1,0 +1,167 @@
+//! Applies the `parameters` of a model to a request, and remembers those that it has refused.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use gateway_config::content::RequestChanges;
+use gateway_config::live::{Destination, LiveConfig};
+use gateway_content::parameters::{self, Changed, Stage};
+use gateway_protocol::Endpoint;
+use gateway_protocol::conversation::{Parameter, TranslationError};
+use gateway_protocol::openai::chat::with_newer_bound;
+use gateway_protocol::request::{BodyReader, PathModel, RequestFacts};
+use moka::sync::Cache;
+use policy::ModelId;
+
+use crate::content::cache::{Digest, digest};
+use crate::provider::translate::ProviderRequest;
+use crate::state::offload::Offload;
+
+static EDITORS: Offload = Offload::new();
+
+/// The parameters without which a model has accepted a request.
+#[derive(Debug)]
+pub struct RefusedParameters(pub(crate) Cache<Digest, Vec<Parameter>>);
+
+impl Default for RefusedParameters {
+    fn default() -> Self {
+        Self(
+            Cache::builder()
+                .max_capacity(10_000)
+                .time_to_live(Duration::from_secs(3_600))
+                .build(),
+        )
+    }
+}
+
+/// A client's request with the parameters of one model.
+pub(crate) struct ChangedRequest {
+    pub(crate) body: Bytes,
+    pub(crate) facts: RequestFacts,
+    pub(crate) ignored: Vec<String>,
+}
+
+/// Returns `None` if the model has no rules for this endpoint.
+pub(crate) async fn change_request(
+    live: &Arc<LiveConfig>,
+    model: ModelId,
+    stage: Stage,
+    endpoint: Endpoint,
+    body: &Bytes,
+    facts: &RequestFacts,
+) -> Result<Option<ChangedRequest>, TranslationError> {
+    if live
+        .content
+        .changes(model)
+        .and_then(|it| it.rules(endpoint))
+        .is_none()
+    {
+        return Ok(None);
+    }
+    let named = Some(PathModel {
+        name: facts.model.clone(),
+        stream: facts.stream,
+    });
+    let reader = BodyReader {
+        endpoint,
+        named,
+        form: None,
+        max_depth: live.bounds.max_json_depth,
+    };
+    let (live, body) = (live.clone(), body.clone());
+    let change = move || {
+        let changed = change_body(
+            live.destination(model),
+            stage,
+            endpoint,
+            &String::from_utf8_lossy(&body),
+        );
+        let Changed { body, ignored } = changed.map_err(invalid)?;
+        Ok(Some(ChangedRequest {
+            facts: reader.facts(body.as_bytes()).map_err(invalid)?,
+            body: body.into(),
+            ignored,
+        }))
+    };
+    EDITORS
+        .run_if_large(facts.index.structure_bytes(), change)
+        .await
+}
+
+pub(crate) fn change_body(
+    to: Destination<'_>,
+    stage: Stage,
+    endpoint: Endpoint,
+    body: &str,
+) -> serde_json::Result<Changed> {
+    let Some(rules) = to.changes.and_then(|it| it.rules(endpoint)) else {
+        return Ok(Changed {
+            body: body.to_owned(),
+            ignored: Vec::new(),
+        });
+    };
+    let mut changed = rules.apply(stage, endpoint, body, to.model.max_output_tokens)?;
+    if endpoint == Endpoint::ChatCompletions
+        && !crate::limits::output_bound::serves_open_model(to)
+        && let Some(body) = with_newer_bound(to.profile, &changed.body)
+    {
+        changed.body = body;
+    }
+    Ok(changed)
+}
+
+/// Identifies the requests that a model refuses alike; `None` unless it has `drop_refused`.
+pub(crate) fn refusal_key(to: Destination<'_>, endpoint: Endpoint, body: &[u8]) -> Option<Digest> {
+    to.changes.filter(|it| it.drops_refused)?;
+    let combination = parameters::combination(endpoint, std::str::from_utf8(body).ok()?).ok()?;
+    Some(digest(
+        [
+            &to.upstream.config.name,
+            &to.model.upstream_name,
+            endpoint.as_str(),
+            &combination,
+        ]
+        .map(str::as_bytes),
+    ))
+}
+
+impl ProviderRequest {
+    /// Adds the vendor's own fields, and removes those that it has refused.
+    pub(crate) fn apply(
+        &mut self,
+        changes: &RequestChanges,
+        client: Endpoint,
+    ) -> Result<(), TranslationError> {
+        if let Some(rules) = changes.rules(client) {
+            let changed = rules.apply(
+                Stage::Provider(client),
+                self.endpoint,
+                &String::from_utf8_lossy(&self.body),
+                None,
+            );
+            self.adopt(changed.map_err(invalid)?);
+        }
+        if !self.omitted.is_empty() {
+            let changed = parameters::without(
+                &self.omitted,
+                self.endpoint,
+                &String::from_utf8_lossy(&self.body),
+            );
+            changed
+                .map_err(invalid)?
+                .into_iter()
+                .for_each(|it| self.adopt(it));
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, changed: Changed) {
+        self.body = changed.body.into();
+        self.ignored.extend(changed.ignored);
+    }
+}
+
+fn invalid(error: impl ToString) -> TranslationError {
+    TranslationError::invalid("body", error.to_string())
+}

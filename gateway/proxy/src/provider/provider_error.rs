@@ -1,0 +1,495 @@
+//! Error responses of providers: what they are about, whether to retry, and
+//! what the client may see.
+//!
+//! Status, type, code and details reach the client as the provider wrote them.
+//! Our credentials never do, and neither does text about them or their account.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use gateway_net::upstream::{ResponseBody, SECRET_MIN, Secret, Upstream, mask_secrets};
+use gateway_protocol::PriceTerms;
+use gateway_protocol::conversation::Parameter;
+use gateway_protocol::provider_error::{ProviderErrorBody, TOO_LONG, seconds, short};
+use gateway_protocol::surrogates::to_unicode;
+use http::header::{self, HeaderMap, HeaderValue};
+use http::response::Parts;
+use http::{Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use policy::{FailedAttempt, Fault, Timestamp};
+use serde_json::Value;
+
+use crate::intake::encoding::Coding;
+use crate::provider::upstream_response::Body;
+use crate::reply::error_reply::{self, ErrorReason, ErrorReply};
+
+/// Most bytes of an error body that are read; some quote the request.
+const BODY_MAX: usize = 1024 * 1024;
+
+/// How long reading it may take.
+const BODY_TIME: Duration = Duration::from_secs(2);
+
+/// What an error is about. This decides on retries and on what the client may
+/// see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorCategory {
+    /// The request, its user or its content: any provider would refuse it.
+    Request,
+    /// Our credential or its account. The caller can do nothing about it.
+    Credential,
+    /// A rate limit or quota of our credential.
+    Limit,
+    /// A failure of the provider.
+    Provider,
+    /// A redirect: the configured `base_url` is not the final address.
+    Address,
+}
+
+/// An error as a provider sent it, without our credentials.
+#[derive(Debug)]
+pub(crate) struct ProviderError {
+    pub(crate) status: StatusCode,
+    pub(crate) category: ErrorCategory,
+    /// How long to wait before a retry.
+    pub(crate) retry_after: Option<Duration>,
+    /// The provider's `x-should-retry`.
+    pub(crate) should_retry: Option<bool>,
+    /// The stream that the error came in, with all of its events.
+    pub(crate) stream: Option<(Parts, Body)>,
+    /// True if a model on the operator's own server is too small for the request. Another may not be.
+    pub(crate) exceeds_model: bool,
+    headers: HeaderMap,
+    body: Option<Bytes>,
+    said: ProviderErrorBody,
+}
+
+impl ProviderError {
+    /// Reads an unsuccessful response. `ours`: the request carried our own
+    /// credential, not the client's.
+    pub(crate) async fn read(
+        response: Response<ResponseBody>,
+        upstream: &Upstream,
+        ours: bool,
+        now: Timestamp,
+    ) -> Self {
+        let (parts, body) = response.into_parts();
+        // Read to its end, so that the connection can be reused.
+        let reading = Limited::new(body, BODY_MAX).collect();
+        let body = match tokio::time::timeout(BODY_TIME, reading).await {
+            Ok(Ok(collected)) => Some(collected.to_bytes()),
+            _ => None,
+        };
+        Self::new(parts, body, &texts(&upstream.secrets()), ours, now).at(upstream)
+    }
+
+    /// An error that came as an event of a stream, with its data.
+    pub(crate) fn in_stream(data: Bytes, upstream: &Upstream, ours: bool, now: Timestamp) -> Self {
+        let mut parts = Response::new(()).into_parts().0;
+        parts.status = ProviderErrorBody::read(&data).status();
+        Self::new(parts, Some(data), &texts(&upstream.secrets()), ours, now).at(upstream)
+    }
+
+    fn at(mut self, upstream: &Upstream) -> Self {
+        self.exceeds_model = upstream.config.is_self_hosted
+            && matches!(
+                self.category,
+                ErrorCategory::Request | ErrorCategory::Provider
+            )
+            && (self.said.is_about_context() || self.said.is_about_unsupported_input());
+        if self.exceeds_model {
+            self.category = ErrorCategory::Request;
+        }
+        self
+    }
+
+    pub(crate) fn new(
+        parts: Parts,
+        body: Option<Bytes>,
+        secrets: &[&str],
+        ours: bool,
+        now: Timestamp,
+    ) -> Self {
+        let body = body.and_then(|body| decoded(&parts.headers, &body));
+        let body = body.map(|body| without(secrets, body));
+        let said = ProviderErrorBody::read(body.as_deref().unwrap_or_default());
+        ProviderError {
+            status: parts.status,
+            category: category(parts.status, &said, ours),
+            retry_after: retry_after(&parts.headers, now).or(said.retry_delay),
+            should_retry: should_retry(&parts.headers),
+            stream: None,
+            exceeds_model: false,
+            headers: parts.headers,
+            body,
+            said,
+        }
+    }
+
+    /// The status and the codes, as in `400 invalid_request_error context_length_exceeded`. Some
+    /// servers put a sentence there, which may quote the prompt and is left out.
+    pub(crate) fn codes(&self) -> String {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+        let codes = self
+            .said
+            .codes
+            .iter()
+            .filter(|code| code.len() <= 64 && code.bytes().all(is_plain));
+        let mut words: Vec<&str> = [self.status.as_str()]
+            .into_iter()
+            .chain(codes.map(String::as_str))
+            .collect();
+        words.dedup();
+        words.join(" ")
+    }
+
+    /// Returns true if another credential of the provider may succeed at once.
+    pub(crate) fn is_credential_error(&self) -> bool {
+        matches!(
+            self.category,
+            ErrorCategory::Credential | ErrorCategory::Limit
+        )
+    }
+
+    /// Returns true if the provider refuses the reasoning in the request.
+    pub(crate) fn is_about_reasoning(&self) -> bool {
+        self.category == ErrorCategory::Request && self.said.is_about_reasoning()
+    }
+
+    /// Returns true if the provider refuses this parameter, or its value.
+    pub(crate) fn refuses(&self, parameter: Parameter) -> bool {
+        self.is_invalid_request()
+            && self.said.is_about_parameter(parameter.spellings())
+            && !(self.said.is_about_context()
+                || self.said.names_caller()
+                || self.needs_other_account())
+    }
+
+    /// Returns true if the model cannot generate as much as the output bound allows.
+    pub(crate) fn refuses_large_bound(&self) -> bool {
+        self.is_invalid_request() && self.said.is_about_large_bound()
+    }
+
+    /// Returns true if the provider refuses the field `max_tokens` and not its value, as OpenAI's
+    /// reasoning models do.
+    pub(crate) fn refuses_max_tokens(&self) -> bool {
+        self.is_invalid_request() && self.said.is_about_unknown_parameter("max_tokens")
+    }
+
+    fn is_invalid_request(&self) -> bool {
+        self.category == ErrorCategory::Request && matches!(self.status.as_u16(), 400 | 422)
+    }
+
+    /// Returns true if another account may accept the request: it has the model or the objects, it
+    /// can read the reasoning of the conversation, or its limit of tokens per minute is larger than
+    /// the request.
+    pub(crate) fn needs_other_account(&self) -> bool {
+        let said = &self.said;
+        self.category == ErrorCategory::Request
+            && (said.is_about_unknown_model(self.status)
+                || said.is_about_unknown_object()
+                || said.is_about_reasoning()
+                || said.exceeds_rate_limit())
+    }
+
+    /// The fault and the details of the error, for the retry policy.
+    pub(crate) fn as_failed_attempt(&self) -> FailedAttempt<'_> {
+        FailedAttempt {
+            fault: match self.category {
+                ErrorCategory::Request if self.needs_other_account() => Fault::Credential,
+                ErrorCategory::Request => Fault::Request,
+                ErrorCategory::Credential => Fault::Credential,
+                ErrorCategory::Limit => Fault::RateLimit,
+                ErrorCategory::Provider => Fault::ServerError,
+                ErrorCategory::Address => Fault::Redirect,
+            },
+            status: Some(self.status.as_u16()),
+            codes: &self.said.codes,
+        }
+    }
+
+    /// Returns true if the same credential may be used again for the request,
+    /// provided that the retry policy wants it.
+    pub(crate) fn may_repeat(&self) -> bool {
+        match self.category {
+            ErrorCategory::Credential | ErrorCategory::Address => false,
+            ErrorCategory::Request => {
+                self.should_retry != Some(false) && !self.needs_other_account()
+            }
+            ErrorCategory::Limit | ErrorCategory::Provider => self.is_retryable(),
+        }
+    }
+
+    /// Returns true if the provider does not offer the model, or not to this account.
+    pub(crate) fn is_model_unknown(&self) -> bool {
+        self.said.is_about_unknown_model(self.status)
+    }
+
+    /// Returns true if the quota of the account is spent. Waiting does not restore
+    /// it.
+    pub(crate) fn is_quota_spent(&self) -> bool {
+        self.said.is_quota_spent()
+    }
+
+    /// Returns true if the account behind the credential has no credit or quota left.
+    pub(crate) fn is_account_empty(&self) -> bool {
+        self.is_credential_error() && self.said.is_account_empty(self.status)
+    }
+
+    /// Returns true if the error of a request with these terms says nothing about other requests.
+    pub(crate) fn spares_others(&self, terms: &PriceTerms) -> bool {
+        let is_of_capacity = match self.category {
+            ErrorCategory::Limit => !self.is_quota_spent(),
+            category => category == ErrorCategory::Provider,
+        };
+        is_of_capacity && terms.has_own_capacity() || self.said.admits_smaller_requests()
+    }
+
+    /// Returns true if a retry with the same credential may succeed.
+    pub(crate) fn is_retryable(&self) -> bool {
+        match (self.category, self.status.as_u16()) {
+            (ErrorCategory::Credential | ErrorCategory::Address, _)
+            | (ErrorCategory::Request, 401 | 403 | 404) => false,
+            (ErrorCategory::Limit, _) => self.should_retry.unwrap_or(!self.is_quota_spent()),
+            (ErrorCategory::Provider, _) => self.should_retry.unwrap_or(true),
+            // The official SDKs repeat a timeout and a conflict.
+            (ErrorCategory::Request, status) => {
+                self.should_retry.unwrap_or(matches!(status, 408 | 409))
+            }
+        }
+    }
+
+    /// A description for the log: the status with the codes or the target of a redirect. The message
+    /// is left out, because it may quote the prompt, the model's output or a part of the credential.
+    pub(crate) fn text(&self) -> String {
+        let status = self.status.as_u16();
+        match (self.category, self.headers.get(header::LOCATION)) {
+            (ErrorCategory::Credential, _) => format!("status {status}"),
+            (ErrorCategory::Address, Some(location)) => {
+                let target = short(location.as_bytes().split(|byte| *byte == b'?').next());
+                format!("status {status}: redirect to {target}")
+            }
+            _ => format!("status {}", self.codes()),
+        }
+    }
+
+    /// Returns the body, unless the client gets none of its text.
+    pub(crate) fn visible_body(&self) -> Option<Bytes> {
+        self.body.clone().filter(|_| self.replacement("").is_none())
+    }
+
+    pub(crate) fn replace_body(&mut self, body: Bytes) {
+        self.said = ProviderErrorBody::read(&body);
+        self.body = Some(body);
+    }
+
+    /// Makes `reason` the only text that the client gets.
+    pub(crate) fn withhold_body(&mut self, reason: String) {
+        // The decision may depend on the provider's message.
+        self.should_retry = Some(self.is_retryable());
+        self.body = Some(reason.clone().into());
+        self.said.is_readable = false;
+        self.said.message = reason;
+    }
+
+    /// What the client receives after the last attempt: the provider's error as
+    /// it is, or an error reply instead. `again`: whether the client may retry.
+    pub(crate) fn into_response(
+        self,
+        provider: &str,
+        again: bool,
+    ) -> Result<(Parts, Bytes), Box<ErrorReply>> {
+        let again = again && self.is_retryable();
+        let instead = self.replacement(provider);
+        let mut reply = match (instead, self.body) {
+            (Some(message), _) => ErrorReply::new(ErrorReason::UpstreamFailed, message),
+            (None, Some(body)) if self.said.is_readable => {
+                let headers = passed_on(self.headers, self.retry_after, again, body.len());
+                let mut parts = Response::new(()).into_parts().0;
+                (parts.status, parts.headers) = (self.status, headers);
+                return Ok((parts, body));
+            }
+            (None, body) => {
+                let said = short(body.as_deref());
+                let colon = if said.is_empty() { "" } else { ": " };
+                let status = self.status.as_u16();
+                let message = format!("provider '{provider}' returned {status}{colon}{said}");
+                let mut reply = ErrorReply::new(reason_of(self.status), message);
+                reply.status = Some(status);
+                reply
+            }
+        };
+        reply.retry_after = self.retry_after;
+        reply.should_retry = Some(again);
+        Err(Box::new(reply))
+    }
+
+    /// The same for a client with another protocol: the provider's status and text in the client's
+    /// form.
+    pub(crate) fn into_reply(self, provider: &str) -> ErrorReply {
+        let status = self.status.as_u16();
+        let mut reply = match self.replacement(provider) {
+            Some(message) => ErrorReply::new(ErrorReason::UpstreamFailed, message),
+            None => {
+                let reason = match self.said.is_about_context() {
+                    true => ErrorReason::ContextTooLong,
+                    false => reason_of(self.status),
+                };
+                let said = &self.said.message;
+                let message = match reason {
+                    ErrorReason::ContextTooLong if !self.said.mentions(&[TOO_LONG]) => {
+                        format!("{TOO_LONG}: {said}")
+                    }
+                    _ if said.is_empty() => format!("provider '{provider}' returned {status}"),
+                    _ => said.clone(),
+                };
+                let mut reply = ErrorReply::new(reason, message);
+                reply.status = Some(status);
+                reply
+            }
+        };
+        reply.retry_after = self.retry_after;
+        reply.should_retry = Some(self.is_retryable());
+        reply
+    }
+
+    /// The text that replaces the provider's if that is about the gateway's account.
+    fn replacement(&self, provider: &str) -> Option<String> {
+        match self.category {
+            ErrorCategory::Credential => Some(not_available(provider)),
+            ErrorCategory::Address => Some(format!(
+                "provider '{provider}' returned a redirect ({}), which the gateway does not \
+                 follow; its base_url must be the final address",
+                self.status.as_u16()
+            )),
+            _ => None,
+        }
+    }
+}
+
+/// An error of a provider that came with the status 200, without our credentials.
+pub(crate) fn masked(upstream: &Upstream, error: Bytes) -> Bytes {
+    let secrets = upstream.secrets();
+    let mut secrets = texts(&secrets);
+    // Output may stand beside the error, and a placeholder such as `none` may be one of its words.
+    secrets.retain(|secret| secret.len() >= SECRET_MIN);
+    without(&secrets, error)
+}
+
+fn texts(secrets: &[Secret]) -> Vec<&str> {
+    let secrets = secrets.iter().map(Secret::expose);
+    secrets.filter(|secret| !secret.is_empty()).collect()
+}
+
+/// What clients read if a provider refuses our credential. It is no concern of theirs.
+pub(crate) fn not_available(provider: &str) -> String {
+    format!(
+        "provider '{provider}' is not available to this gateway; contact the operator of the \
+         gateway"
+    )
+}
+
+fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {
+    match status.as_u16() {
+        ..=399 => ErrorCategory::Address,
+        // Waiting does not help, and smaller requests pass.
+        429 if error.exceeds_rate_limit() => ErrorCategory::Request,
+        429 => ErrorCategory::Limit,
+        // 498 is Groq's status for a service tier without capacity.
+        498 | 500.. => ErrorCategory::Provider,
+        // A model of Bedrock has failed. With a code, it is OpenAI about an MCP server of the client.
+        424 if error.codes.is_empty() => ErrorCategory::Provider,
+        // Errors about the client's own credential are for the client.
+        _ if !ours => ErrorCategory::Request,
+        401 | 407 => ErrorCategory::Credential,
+        _ if error.names_caller() => ErrorCategory::Request,
+        402 => ErrorCategory::Credential,
+        // Without a readable body, a proxy in front of the API refused the
+        // request.
+        403 if !error.is_readable => ErrorCategory::Credential,
+        _ if error.is_about_account(status) => ErrorCategory::Credential,
+        _ => ErrorCategory::Request,
+    }
+}
+
+/// The reason that corresponds to a status.
+fn reason_of(status: StatusCode) -> ErrorReason {
+    match status.as_u16() {
+        403 => ErrorReason::Forbidden,
+        404 => ErrorReason::NotFound,
+        413 => ErrorReason::BodyTooLarge,
+        429 => ErrorReason::UpstreamRateLimited,
+        504 => ErrorReason::UpstreamTimeout,
+        503 | 529 => ErrorReason::Overloaded,
+        500.. => ErrorReason::UpstreamFailed,
+        _ => ErrorReason::InvalidRequest,
+    }
+}
+
+/// The headers of an error that is passed on.
+fn passed_on(
+    mut headers: HeaderMap,
+    retry_after: Option<Duration>,
+    again: bool,
+    length: usize,
+) -> HeaderMap {
+    // The body was decoded, and `retry-after` is written anew in seconds.
+    for name in [header::CONTENT_ENCODING, header::RETRY_AFTER] {
+        headers.remove(name);
+    }
+    headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+    let json = HeaderValue::from_static("application/json");
+    headers.entry(header::CONTENT_TYPE).or_insert(json);
+    for (name, value) in error_reply::retry_headers(retry_after, again) {
+        if let Ok(value) = HeaderValue::from_str(&value) {
+            headers.insert(name, value);
+        }
+    }
+    headers
+}
+
+fn decoded(headers: &HeaderMap, body: &Bytes) -> Option<Bytes> {
+    Coding::of(headers)?.decode(body, BODY_MAX as u64).ok()
+}
+
+/// The body with `***` in place of each secret, also where JSON spells one with
+/// escapes.
+fn without(secrets: &[&str], body: Bytes) -> Bytes {
+    let quotes = |text: &[u8]| {
+        let mut secrets = secrets.iter();
+        secrets.any(|secret| memchr::memmem::find(text, secret.as_bytes()).is_some())
+    };
+    let escapes = memchr::memchr(b'\\', &body).is_some();
+    let plain: Option<Value> = match escapes {
+        true => serde_json::from_slice(&to_unicode(&body)).ok(),
+        false => None,
+    };
+    let text = match plain.map(|value| value.to_string()) {
+        Some(plain) if quotes(plain.as_bytes()) => plain,
+        _ if quotes(&body) => String::from_utf8_lossy(&body).into_owned(),
+        _ => return body,
+    };
+    mask_secrets(&text, secrets).into()
+}
+
+/// `retry-after` in seconds or as a date (RFC 9110, section 10.2.3), or
+/// OpenAI's `retry-after-ms`.
+pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
+    let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.trim());
+    let date = |text: &str| {
+        let at = httpdate::parse_http_date(text).ok()?;
+        let since_1970 = at.duration_since(UNIX_EPOCH).ok()?;
+        Some(since_1970.saturating_sub(Duration::from_millis(now.millis())))
+    };
+    let millis = text("retry-after-ms").and_then(seconds);
+    millis
+        .map(|thousandfold| thousandfold / 1000)
+        .or_else(|| text("retry-after").and_then(|text| seconds(text).or_else(|| date(text))))
+}
+
+fn should_retry(headers: &HeaderMap) -> Option<bool> {
+    let value = headers.get("x-should-retry")?.to_str().ok()?;
+    value.trim().to_ascii_lowercase().parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

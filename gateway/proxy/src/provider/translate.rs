@@ -1,0 +1,558 @@
+//! Writes requests for providers, in the protocol of each.
+//!
+//! A provider with the caller's protocol gets the original body, with a few bytes replaced and without
+//! the parts of earlier responses that it refuses. For any other, or if the body has signatures of another
+//! protocol, the request is translated, and its response is translated back by `relay`.
+//!
+//! Token counts and embeddings differ: their attempts already return the client's format.
+
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use gateway_config::live::{Destination, RequestBounds};
+use gateway_net::upstream::Upstream;
+use gateway_protocol::conversation::{
+    Caller, MediaKind, Notes, OutputFormat, Parameter, Request, Target, TranslationError, call_ids,
+    limits, replace_tool_names,
+};
+use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
+use gateway_protocol::openai::{realtime, responses};
+use gateway_protocol::request::RequestFacts;
+use gateway_protocol::token_count::CountApi;
+use gateway_protocol::translation::{self, ResponseTranslation};
+use gateway_protocol::vendor::Profile;
+use gateway_protocol::{Endpoint, anthropic, gemini, request};
+use http::HeaderMap;
+use policy::{Capability, Choice, Dialect, Model};
+
+use crate::limits::clamp::Clamp;
+use crate::limits::output_bound::UnboundedBody;
+use crate::provider::embedding_parts::EmbeddingParts;
+use crate::routing::provider_api::{count_api, provider_dialect, provider_endpoint};
+use crate::settlement::account::RequestAccount;
+use crate::state::context::RequestContext;
+use crate::state::offload::Offload;
+
+/// Reads and writes large requests, which can take a second.
+static TRANSLATORS: Offload = Offload::new();
+
+/// A request in the neutral model, and what it has lost on the way there.
+#[derive(Clone, Debug)]
+struct NeutralRequest {
+    request: Request,
+    notes: Notes,
+}
+
+/// The upstream choices of an admitted request.
+#[derive(Debug)]
+pub(crate) struct UpstreamPlan {
+    /// In order of preference.
+    pub choices: Vec<Choice>,
+    /// Index of the first choice with room; the limits of those before it are
+    /// used up.
+    pub first: usize,
+    /// The output bounds that limits have set.
+    pub clamp: Clamp,
+}
+
+/// The parts of a request that all its attempts share.
+pub(crate) struct OutgoingRequest<'a> {
+    /// The endpoint that the client called.
+    pub endpoint: Endpoint,
+    pub body: &'a Bytes,
+    /// The body before the guardrails, if they depend on the provider.
+    pub unchecked_body: Option<&'a Bytes>,
+    pub facts: &'a RequestFacts,
+    pub client_headers: &'a HeaderMap,
+    pub query: Option<&'a str>,
+    pub plan: &'a UpstreamPlan,
+    /// The provider's address that has the objects which the request refers to.
+    pub held_at: Option<u64>,
+    pub parsed: ParsedRequest,
+}
+
+/// How an attempt gets the response to a request.
+pub(crate) enum Exchange {
+    /// It sends the body, and the provider's response is relayed.
+    Relayed,
+    /// It gets a token count from an API with another protocol.
+    Count(CountApi),
+    /// It sends nothing, because the provider cannot count tokens.
+    Estimate,
+    /// It sends these parts instead of the body.
+    Embeddings(Box<EmbeddingParts>),
+}
+
+/// A request as one provider gets it.
+pub(crate) struct ProviderRequest {
+    /// The endpoint whose format the response of an attempt has.
+    pub(crate) endpoint: Endpoint,
+    /// The protocol of the provider's API.
+    pub(crate) dialect: Dialect,
+    pub(crate) exchange: Exchange,
+    /// Relative to the provider's `base_url`.
+    pub(crate) path: Cow<'static, str>,
+    pub(crate) query: Option<String>,
+    /// The service tier, if it goes into Vertex AI's header.
+    pub(crate) vertex_tier: Option<&'static str>,
+    pub(crate) body: Bytes,
+    /// Set if a strict limit has changed the output bound in `body`.
+    pub(crate) unbounded: Option<Box<UnboundedBody>>,
+    /// The parameters that the provider has refused.
+    pub(crate) omitted: Vec<Parameter>,
+    /// The fields that `parameters` have removed or replaced.
+    pub(crate) ignored: Vec<String>,
+    /// The provider sends a usage chunk that the client did not ask for.
+    pub(crate) hides_usage: bool,
+    /// How to translate the response; `None` if it passes unmodified.
+    pub(crate) translation: Option<Arc<ResponseTranslation>>,
+}
+
+/// The caller's request, read once for all providers that it is translated for.
+#[derive(Debug)]
+pub(crate) struct ParsedRequest {
+    max_values: usize,
+    read: OnceLock<Result<Arc<NeutralRequest>, TranslationError>>,
+}
+
+impl ParsedRequest {
+    /// Reads nothing yet.
+    pub(crate) fn new(bounds: &RequestBounds) -> Self {
+        ParsedRequest {
+            max_values: bounds.max_json_values,
+            read: OnceLock::new(),
+        }
+    }
+}
+
+/// Returns true if a prompt of this length should go to another choice than `model`.
+pub(crate) fn is_prompt_too_long(model: &Model, endpoint: Endpoint, prompt_bytes: u64) -> bool {
+    model.checks_prompt_length
+        && endpoint != Endpoint::Embeddings
+        && model
+            .max_input_tokens
+            .is_some_and(|most| model.estimate.estimate_strict(prompt_bytes).0 > most)
+}
+
+/// Refuses media and tools that the model is known not to take.
+fn check_capabilities(request: &Request, model: &Model) -> Result<(), TranslationError> {
+    let lacks = |capability| model.capabilities.lacks(capability);
+    if !request.tools.is_empty() && lacks(Capability::Tools) {
+        return Err(TranslationError::unsupported("tools", "it calls no tools"));
+    }
+    for media in request.media() {
+        let reason = match media.kind {
+            MediaKind::Image if lacks(Capability::Vision) => "it reads no images",
+            MediaKind::Audio if lacks(Capability::AudioInput) => "it takes no audio",
+            _ => continue,
+        };
+        return Err(TranslationError::unsupported("messages", reason));
+    }
+    Ok(())
+}
+
+/// The name of a model in the body of a request.
+fn model_name<'a>(upstream: &Upstream, model: &'a Model) -> Cow<'a, str> {
+    let path = upstream
+        .endpoints
+        .first()
+        .map_or("", |it| it.config.base_url.path());
+    gemini::name_at(path, &model.upstream_name)
+}
+
+fn asks_for_usage(destination: Destination<'_>) -> bool {
+    destination.upstream.config.usage_in_stream && !destination.profile.always_streams_usage
+}
+
+impl ProviderRequest {
+    fn new(endpoint: Endpoint, path: Cow<'static, str>, body: Bytes) -> Self {
+        ProviderRequest {
+            endpoint,
+            dialect: endpoint.dialect(),
+            exchange: Exchange::Relayed,
+            path,
+            query: None,
+            vertex_tier: None,
+            body,
+            unbounded: None,
+            omitted: Vec::new(),
+            ignored: Vec::new(),
+            hides_usage: false,
+            translation: None,
+        }
+    }
+
+    /// The handshake of a realtime session, whose query names the model.
+    fn for_session(model: &str, query: Option<&str>) -> Self {
+        let path = Endpoint::Realtime.upstream_path(model, true);
+        ProviderRequest {
+            query: Some(realtime::query(model, query)),
+            ..Self::new(Endpoint::Realtime, path, Bytes::new())
+        }
+    }
+
+    /// Returns what replaces `base_path`, the path of one of the provider's base URLs.
+    pub(crate) fn prefix_at(
+        &self,
+        profile: &Profile,
+        base_path: &str,
+    ) -> Option<Cow<'static, str>> {
+        match &profile.second_api {
+            Some(api) if api.dialect() == self.dialect => Some(api.prefix(base_path).into()),
+            _ => profile.path_prefix.map(Cow::Borrowed),
+        }
+    }
+
+    /// Turns a translated conversation into a count of its prompt, for a client of `caller`.
+    fn adapt_to_count(
+        &mut self,
+        caller: Endpoint,
+        destination: Destination<'_>,
+    ) -> Result<(), TranslationError> {
+        if let Some(api) = count_api(self.endpoint, destination) {
+            self.exchange = Exchange::Count(api);
+            self.path = api.path(destination.model).into();
+            self.body = api.write_request(destination.model, &self.body)?.into();
+        } else {
+            self.exchange = Exchange::Estimate;
+        }
+        self.endpoint = caller;
+        if let Some(translation) = self.translation.take() {
+            self.ignored.extend(translation.notes.header());
+        }
+        Ok(())
+    }
+
+    /// Translates OpenAI's request for embeddings into the parts that the model takes.
+    async fn split_embeddings(
+        &mut self,
+        ctx: &RequestContext,
+        destination: Destination<'_>,
+    ) -> Result<(), TranslationError> {
+        let body = self.body.clone();
+        let name = destination.model.upstream_name.clone();
+        let profile = *destination.profile;
+        let split = move || gateway_embeddings::split(&body, &name, &profile);
+        let split = TRANSLATORS.run_if_large(self.body.len(), split).await?;
+        self.path = split.path.into();
+        self.ignored.extend(split.notes.header());
+        let parts = EmbeddingParts::new(split.parts, split.reader, &ctx.services);
+        self.exchange = Exchange::Embeddings(Box::new(parts));
+        Ok(())
+    }
+
+    /// Applies what Vertex AI needs for Claude.
+    fn adapt_to_raw_predict(
+        &mut self,
+        model: &str,
+        stream: bool,
+        version: Option<&str>,
+    ) -> Result<(), TranslationError> {
+        let (path, body) =
+            anthropic::vertex::raw_predict(self.endpoint, model, stream, version, &self.body)?;
+        self.path = path.into();
+        self.body = body.into();
+        // Anthropic's SDKs add `beta=true`, but not for Vertex AI.
+        self.query = None;
+        Ok(())
+    }
+
+    /// Applies what Google needs in the query and the headers of `generateContent`.
+    fn adapt_to_google(&mut self, upstream: &Upstream, stream: bool) {
+        // It streams an array of JSON documents unless it is asked for events.
+        if stream {
+            self.query = Some("alt=sse".to_owned());
+        }
+        if upstream.config.vendor.is_some_and(|it| it.has_tier_header)
+            && let Some((body, tier)) = gemini::take_tier(&self.body)
+        {
+            (self.body, self.vertex_tier) = (body.into(), tier);
+        }
+    }
+}
+
+impl OutgoingRequest<'_> {
+    /// The endpoint at which a provider serves this request, or the conversation that it counts.
+    fn provider_endpoint(&self, destination: Destination<'_>) -> Endpoint {
+        provider_endpoint(self.endpoint.counted(), self.body, destination)
+    }
+
+    /// Returns true if a provider's responses have another format than the client expects.
+    pub(crate) fn is_translated_for(&self, destination: Destination<'_>) -> bool {
+        self.provider_endpoint(destination) != self.endpoint.counted()
+            || provider_dialect(self.endpoint, self.body, destination) != self.endpoint.dialect()
+    }
+
+    /// Writes the request for a provider that has the model. It leaves out `omitted`.
+    pub(crate) async fn write_for(
+        &self,
+        ctx: &RequestContext,
+        account: &RequestAccount,
+        destination: Destination<'_>,
+        omitted: Vec<Parameter>,
+    ) -> Result<ProviderRequest, TranslationError> {
+        let Destination {
+            model,
+            upstream,
+            profile,
+            ..
+        } = destination;
+        let endpoint = self.provider_endpoint(destination);
+        let name = &*model.upstream_name;
+        if endpoint == Endpoint::Realtime {
+            return Ok(ProviderRequest::for_session(name, self.query));
+        }
+        // A provider refuses the signatures of others from earlier in the conversation.
+        let is_native = endpoint == self.endpoint.counted()
+            && !(self.facts.may_have_marks
+                && translation::has_foreign_signature(self.endpoint, self.body));
+        let mut request = if is_native {
+            let path = self.endpoint.upstream_path(name, self.facts.stream);
+            ProviderRequest {
+                query: self.query.map(str::to_owned),
+                omitted,
+                hides_usage: self.facts.hides_usage(asks_for_usage(destination)),
+                ..ProviderRequest::new(self.endpoint, path, self.body_for(ctx, destination)?)
+            }
+        } else {
+            // Boxed, so that the futures of other requests stay small.
+            Box::pin(self.translate(ctx, endpoint, destination, omitted)).await?
+        };
+        if let Some(changes) = destination.changes {
+            request.apply(changes, self.endpoint)?;
+        }
+        if !is_native && self.endpoint.counts_tokens() {
+            request.adapt_to_count(self.endpoint, destination)?;
+        }
+        if endpoint == Endpoint::Embeddings {
+            request.dialect = provider_dialect(endpoint, self.body, destination);
+            if request.dialect != endpoint.dialect() {
+                Box::pin(request.split_embeddings(ctx, destination)).await?;
+            }
+        }
+        if profile.uses_raw_predict {
+            let version = self
+                .client_headers
+                .get(anthropic::VERSION_HEADER)
+                .filter(|_| is_native)
+                .and_then(|version| version.to_str().ok());
+            request.adapt_to_raw_predict(name, self.facts.stream, version)?;
+        }
+        if request.endpoint == Endpoint::GenerateContent {
+            request.adapt_to_google(upstream, self.facts.stream);
+        }
+        // The client's index describes the body only if nothing has rewritten it.
+        let index = std::ptr::eq(&request.body[..], &self.body[..]).then_some(&self.facts.index);
+        request.bound_output(account, destination, index)?;
+        Ok(request)
+    }
+
+    async fn translate(
+        &self,
+        ctx: &RequestContext,
+        to: Endpoint,
+        destination: Destination<'_>,
+        omitted: Vec<Parameter>,
+    ) -> Result<ProviderRequest, TranslationError> {
+        let Destination {
+            model,
+            upstream,
+            profile,
+            ..
+        } = destination;
+        let parsed = self.parsed().await?;
+        let request = &parsed.request;
+        check_capabilities(request, model)?;
+        // The owners of files are checked only in OpenAI's protocols.
+        if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
+            let reason = "it has no access to files stored elsewhere";
+            return Err(TranslationError::unsupported("messages", reason));
+        }
+        let writer = RequestWriter {
+            original: self.body.clone(),
+            from: self.endpoint,
+            to,
+            model: model_name(upstream, model).into_owned(),
+            base_model: model.base_model.to_string(),
+            max_output_tokens: model.max_output_tokens,
+            profile: *profile,
+            clamp: self.plan.clamp.of(model),
+            omitted,
+            caller: self.caller(ctx, request),
+        };
+        TRANSLATORS
+            .run_if_large(self.facts.index.structure_bytes(), move || {
+                writer.write(&parsed)
+            })
+            .await
+    }
+
+    /// What the response repeats of the request.
+    fn caller(&self, ctx: &RequestContext, request: &Request) -> Caller {
+        Caller {
+            model: self.facts.model.clone(),
+            request_id: ctx.origin.record_id.clone(),
+            created: ctx.started_at.millis() / 1_000,
+            include_usage: self.facts.include_usage,
+            wants_json: !matches!(request.format, OutputFormat::Text),
+            has_legacy_functions: request.has_legacy_functions,
+            custom_tools: request.custom_tools(),
+            ..Caller::default()
+        }
+    }
+
+    /// Refuses a request that the model is known not to serve, even if it needs no translation.
+    pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
+        if is_prompt_too_long(model, self.endpoint, self.facts.prompt_bytes) {
+            return Err(TranslationError::Unsupported {
+                field: "messages".to_owned(),
+                reason: "the prompt is too long".to_owned(),
+            });
+        }
+        // Most bodies need not be parsed: these words are in the names of such fields and types.
+        let may_lack = |(capability, word): (Capability, &str)| {
+            model.capabilities.lacks(capability)
+                && memchr::memmem::find(self.body, word.as_bytes()).is_some()
+        };
+        let words = [
+            (Capability::Tools, "tools"),
+            (Capability::Vision, "image"),
+            (Capability::AudioInput, "audio"),
+        ];
+        if !self.endpoint.is_translated() || !words.into_iter().any(may_lack) {
+            return Ok(());
+        }
+        // The provider may understand what cannot be translated.
+        let Ok(parsed) = Box::pin(self.parsed()).await else {
+            return Ok(());
+        };
+        check_capabilities(&parsed.request, model)
+    }
+
+    /// The body for a provider with the caller's protocol.
+    fn body_for(
+        &self,
+        ctx: &RequestContext,
+        destination: Destination<'_>,
+    ) -> Result<Bytes, TranslationError> {
+        let Destination {
+            model,
+            upstream,
+            profile,
+            ..
+        } = destination;
+        let name = &*model_name(upstream, model);
+        let base = &*model.base_model;
+        if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
+            let renamed = gemini::with_model(self.body, name)?;
+            return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
+        }
+        let ask_usage = asks_for_usage(destination);
+        let body = request::upstream_body(self.body, self.facts, name, ask_usage);
+        if self.endpoint != Endpoint::ChatCompletions {
+            if !self.facts.may_have_marks {
+                return Ok(body);
+            }
+            let body = translation::without_foreign_reasoning(self.endpoint, &body)
+                .map_or(body, Bytes::from);
+            let cleaned = translation::without_foreign_citations(self.endpoint, &body);
+            return Ok(cleaned.map_or(body, Bytes::from));
+        }
+        let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.max_values);
+        let body = adapted.map_or(body, Bytes::from);
+        // A prompt adds a bound before the provider is known.
+        let renames = ctx.prompt.is_some() || needs_max_tokens(profile, base, false);
+        Ok(match renames {
+            true => with_known_bound(profile, body)?,
+            false => body,
+        })
+    }
+
+    async fn parsed(&self) -> Result<Arc<NeutralRequest>, TranslationError> {
+        if let Some(parsed) = self.parsed.read.get() {
+            return parsed.clone();
+        }
+        let endpoint = self.endpoint;
+        let body = self.body.clone();
+        let (index, max_values) = (self.facts.index.clone(), self.parsed.max_values);
+        let stream = self.facts.stream;
+        let read = move || {
+            limits::check_body(&index, max_values)?;
+            let mut notes = Notes::default();
+            let mut request =
+                translation::read_indexed_request(endpoint, &body, &index, &mut notes)?;
+            request.stream = stream;
+            Ok(Arc::new(NeutralRequest { request, notes }))
+        };
+        let parsed = TRANSLATORS
+            .run_if_large(self.facts.index.structure_bytes(), read)
+            .await;
+        self.parsed.read.get_or_init(|| parsed).clone()
+    }
+}
+
+/// Writes a request in the protocol of a provider. It borrows nothing, so any thread can run it.
+struct RequestWriter {
+    original: Bytes,
+    from: Endpoint,
+    to: Endpoint,
+    model: String,
+    base_model: String,
+    max_output_tokens: Option<u64>,
+    profile: Profile,
+    clamp: Option<u64>,
+    omitted: Vec<Parameter>,
+    caller: Caller,
+}
+
+impl RequestWriter {
+    fn write(self, parsed: &NeutralRequest) -> Result<ProviderRequest, TranslationError> {
+        let NeutralRequest {
+            mut request,
+            mut notes,
+        } = parsed.clone();
+        for parameter in &self.omitted {
+            parameter.remove_from(&mut request);
+            notes.ignore(parameter.name());
+        }
+        let endpoint = self.to;
+        let mut caller = self.caller;
+        let name = &*self.model;
+        let base = &*self.base_model;
+        caller.tool_names = replace_tool_names(&mut request, translation::tool_name_rule(endpoint));
+        if let Some(clamp) = self.clamp {
+            let asked = request.max_output_tokens.unwrap_or(clamp);
+            request.max_output_tokens = Some(asked.min(clamp));
+        }
+        let target = Target {
+            model: name,
+            base_model: base,
+            profile: self.profile,
+            max_output_tokens: self.max_output_tokens,
+        };
+        let stop = translation::take_stop_sequences(endpoint, &mut request, target);
+        let stream = request.stream && translation::can_stream(endpoint, &request, target);
+        let past_calls = call_ids::all(&request);
+        translation::adapt_request(endpoint, &mut request, target, &mut notes);
+        let body = match (self.from, endpoint) {
+            (Endpoint::ChatCompletions, Endpoint::Responses) => {
+                responses::write_chat_request(request, &self.original, target, &mut notes)?
+            }
+            _ => translation::write_request(endpoint, &request, target, &mut notes)?,
+        };
+        let translation = ResponseTranslation {
+            from: endpoint,
+            to: self.from,
+            caller,
+            past_calls,
+            stop,
+            notes,
+        };
+        Ok(ProviderRequest {
+            omitted: self.omitted,
+            translation: Some(Arc::new(translation)),
+            ..ProviderRequest::new(endpoint, endpoint.upstream_path(name, stream), body.into())
+        })
+    }
+}

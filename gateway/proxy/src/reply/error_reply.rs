@@ -1,0 +1,229 @@
+//! Error replies of the gateway, in the client's protocol.
+//!
+//! An [`ErrorReply`] holds what happened and when to retry, and never a secret.
+//! Only this module turns it into a status, headers and a body.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+pub(crate) use gateway_protocol::ErrorReason;
+use gateway_protocol::request::RequestBodyError;
+use gateway_protocol::{ClientProtocol, ErrorBody, header_text};
+use http::StatusCode;
+use http::header::{self, HeaderName};
+use policy::{Enforcement, NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
+
+use crate::reply::limit_headers;
+
+/// Longest wait after which SDKs may retry on their own. The official SDKs
+/// sleep for as long as `retry-after` says, without informing the application.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The wait for requests in flight, whose end is unknown.
+const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
+
+/// Retry delay for a request that was shed.
+pub(crate) const SHED_RETRY: Duration = Duration::from_secs(1);
+
+const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
+pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
+
+/// Returns true if only reservations keep a request out of a strict limit. They are upper bounds, so
+/// there is usually room again long before the window ends.
+fn awaits_reservations(rejection: &Rejection) -> bool {
+    rejection.enforcement == Enforcement::Strict
+        && matches!(rejection.unit, Unit::Usd | Unit::Tokens)
+        && rejection.node_refusal.is_none()
+        && rejection.reserved > 0
+        && rejection.used.saturating_add(rejection.requested) <= rejection.limit
+}
+
+/// Returns true if a retry may succeed, on this node or another one.
+fn is_passing(reason: ErrorReason) -> bool {
+    match reason {
+        ErrorReason::RequestTimeout
+        | ErrorReason::RateLimited
+        | ErrorReason::UpstreamFailed
+        | ErrorReason::UpstreamRateLimited
+        | ErrorReason::GuardrailUnavailable
+        | ErrorReason::NotReady
+        | ErrorReason::Overloaded => true,
+        // After `UpstreamTimeout` the provider may still process the request, and would bill it
+        // twice.
+        _ => false,
+    }
+}
+
+/// An error that the gateway itself sends.
+#[derive(Debug, Clone)]
+pub(crate) struct ErrorReply {
+    /// What happened.
+    pub reason: ErrorReason,
+    /// For people; never contains a secret.
+    pub message: String,
+    /// The body's field at fault, if one is.
+    pub param: Option<String>,
+    /// How long until the same request may succeed.
+    pub retry_after: Option<Duration>,
+    /// Whether the official SDKs retry; `None` leaves it to the reason.
+    pub should_retry: Option<bool>,
+    /// `scope/name/unit/every` of the limit that refused.
+    pub limit: Option<Box<str>>,
+    /// The same limit, for the log of refusals.
+    pub refusing_limit: Option<Box<cluster_store::RefusingLimit>>,
+    /// Further headers, such as those of rate limits.
+    pub extra_headers: Vec<(HeaderName, String)>,
+    /// Overrides the status of the table.
+    pub status: Option<u16>,
+    /// The connection cannot be used again.
+    pub close: bool,
+}
+
+impl ErrorReply {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorReason::InvalidRequest, message)
+    }
+
+    /// The reply after a bug in the gateway.
+    pub(crate) fn internal() -> Self {
+        Self::new(ErrorReason::Internal, "internal error of the gateway").closing()
+    }
+
+    /// A refusal with nothing but its reason and message.
+    pub(crate) fn new(reason: ErrorReason, message: impl Into<String>) -> Self {
+        ErrorReply {
+            reason,
+            message: message.into(),
+            param: None,
+            retry_after: None,
+            should_retry: None,
+            limit: None,
+            refusing_limit: None,
+            extra_headers: Vec::new(),
+            status: None,
+            close: false,
+        }
+    }
+
+    /// Names the field of the body that is at fault.
+    pub(crate) fn param(mut self, param: Option<&str>) -> Self {
+        self.param = param.map(str::to_owned);
+        self
+    }
+
+    /// Ends the connection after the response.
+    pub(crate) fn closing(mut self) -> Self {
+        self.close = true;
+        self
+    }
+
+    /// The refusal of a limit; `budget_status` is `governance.budget_status`.
+    pub(crate) fn from_rejection(
+        rejection: &Rejection,
+        budget_status: Option<u16>,
+        protocol: ClientProtocol,
+        now: Timestamp,
+    ) -> Self {
+        let budget = rejection.unit == Unit::Usd;
+        let (reason, should_retry) = match (&rejection.kind, rejection.node_refusal) {
+            (
+                _,
+                Some(
+                    NodeRefusal::Quota { .. } | NodeRefusal::NoLease | NodeRefusal::LeasedElsewhere,
+                ),
+            ) => (ErrorReason::NodeQuotaUsed, Some(true)),
+            (_, Some(NodeRefusal::GuardBand)) => (ErrorReason::RateLimited, Some(true)),
+            (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
+                (ErrorReason::BudgetSpent, Some(false))
+            }
+            (RejectionKind::TooLargeForLimit { .. }, _) => {
+                (ErrorReason::LargerThanLimit, Some(false))
+            }
+            (RejectionKind::Budget, _) => (ErrorReason::BudgetSpent, Some(false)),
+            (RejectionKind::RateLimit, _) => (ErrorReason::RateLimited, Some(true)),
+        };
+        // Waiting does not refill prepaid credit.
+        let has_end = rejection.resets() || rejection.retry_after <= WAIT_MAX;
+        let mut reply = ErrorReply {
+            retry_after: has_end.then_some(rejection.retry_after),
+            should_retry,
+            limit: Some(rejection.limit_label().into()),
+            refusing_limit: Some(Box::new(cluster_store::RefusingLimit {
+                id: rejection.id_text(),
+                needed: rejection.requested,
+            })),
+            extra_headers: limit_headers::of_rejection(rejection, protocol, now).collect(),
+            status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
+            ..ErrorReply::new(reason, rejection.to_string())
+        };
+        if (budget || rejection.retry_after > WAIT_MAX) && awaits_reservations(rejection) {
+            reply.retry_after = Some(WAIT_FOR_RESERVATIONS);
+            reply.should_retry = Some(true);
+            reply.message = format!("{rejection}; retry when requests in flight have ended");
+        }
+        reply
+    }
+
+    /// The status line's code in `protocol`.
+    pub(crate) fn status(&self, protocol: ClientProtocol) -> StatusCode {
+        let code = self.status.unwrap_or(protocol.error(self.reason).0);
+        StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    /// The error body in `protocol`.
+    pub(crate) fn body(&self, protocol: ClientProtocol, request_id: &str) -> Bytes {
+        let (_, kind, code) = protocol.error(self.reason);
+        let value = protocol.error_body(&ErrorBody {
+            status: self.status(protocol).as_u16(),
+            message: &self.message,
+            kind,
+            param: self.param.as_deref(),
+            code,
+            request_id,
+        });
+        // Faster than `to_string`, which counts under overload. It cannot fail.
+        Bytes::from(serde_json::to_vec(&value).unwrap_or_default())
+    }
+
+    /// The headers about retries and limits.
+    pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
+        let again = self.should_retry.unwrap_or_else(|| is_passing(self.reason));
+        let mut headers = retry_headers(self.retry_after, again);
+        if let Some(limit) = &self.limit {
+            headers.push((limit_headers::LIMIT, header_text::encode(limit.to_string())));
+        }
+        headers.extend(self.extra_headers.iter().cloned());
+        if self.reason == ErrorReason::UpgradeRefused {
+            headers.push((header::UPGRADE, "h2c".to_owned()));
+        }
+        headers
+    }
+}
+
+/// The headers that say when to retry, and whether SDKs may do so on their own.
+/// They may not after a wait longer than `WAIT_MAX`, which would look like a
+/// hang.
+pub(crate) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(HeaderName, String)> {
+    let mut headers = Vec::with_capacity(8);
+    if let Some(wait) = wait {
+        let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        headers.push((header::RETRY_AFTER, ms.div_ceil(1000).max(1).to_string()));
+        headers.push((RETRY_AFTER_MS, ms.max(1).to_string()));
+    }
+    let again = again && wait.is_none_or(|wait| wait <= WAIT_MAX);
+    headers.push((SHOULD_RETRY, again.to_string()));
+    headers
+}
+
+/// Shortens a name that a client sent, for use in replies and logs.
+pub(crate) fn truncated_name(name: &str) -> String {
+    name.chars().take(128).collect()
+}
+
+pub(crate) fn invalid_body(problem: RequestBodyError) -> ErrorReply {
+    let refusal = ErrorReply::invalid(problem.to_string());
+    refusal.param(problem.param())
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

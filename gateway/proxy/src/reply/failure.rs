@@ -1,0 +1,140 @@
+//! Ends a request that was refused, has failed or has panicked.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use cluster_store::EndReason;
+use gateway_protocol::ErrorReason;
+use pingora_core::protocols::http::ServerSession;
+use pingora_core::{Error, ErrorType};
+
+use crate::intake::{body, overload};
+use crate::reply::error_reply::{ErrorReply, truncated_name};
+use crate::reply::response;
+use crate::settlement::guard::RequestGuard;
+use crate::state::request::ProxyRequest;
+use crate::state::request_error::{Flow, RequestError};
+
+/// Handles the result of a phase. Returns an error if the connection must be closed.
+pub(crate) async fn conclude(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    result: std::thread::Result<Result<Flow, RequestError>>,
+) -> pingora_core::Result<Flow> {
+    let error = match result {
+        Ok(Ok(flow)) => return Ok(flow),
+        Ok(Err(error)) => error,
+        Err(_) => on_panic(session, request),
+    };
+    // Boxed, so that successful requests do not carry its state.
+    match Box::pin(respond(session, request, error)).await {
+        true => Ok(Flow::Responded),
+        false => Error::err(ErrorType::ConnectionClosed),
+    }
+}
+
+/// Sends the error reply, if a response can still be sent. Returns false if the client has no
+/// complete response, so that the connection must be closed.
+async fn respond(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    error: RequestError,
+) -> bool {
+    request.model.body = Bytes::new();
+    request.model.unchecked_body = None;
+    request.model.cache_fill = None;
+    match error {
+        RequestError::Reply(reply) if reply.reason == ErrorReason::Overloaded => {
+            // Reporting is much of the cost of a refusal, so it counts towards their budget.
+            overload::charged(pin!(async {
+                let is_sent = refuse(session, request, &reply).await;
+                request.finish();
+                is_sent
+            }))
+            .await
+        }
+        RequestError::Reply(reply) => refuse(session, request, &reply).await,
+        RequestError::ClientGone => {
+            set_end(request, EndReason::ClientGone);
+            false
+        }
+        RequestError::Abort => false,
+    }
+}
+
+/// Returns the error for a request whose task has panicked.
+fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError {
+    tracing::error!(request_id = %request.ctx.origin.request_id, "a request panicked");
+    set_end(request, EndReason::Panic);
+    match session.response_written() {
+        Some(head) if !head.status.is_informational() => RequestError::Abort,
+        _ => ErrorReply::internal().into(),
+    }
+}
+
+fn set_end(request: &mut ProxyRequest, end: EndReason) {
+    if let Some(guard) = request.guard() {
+        guard.set_end(end);
+    }
+}
+
+async fn refuse(
+    session: &mut ServerSession,
+    request: &mut ProxyRequest,
+    reply: &ErrorReply,
+) -> bool {
+    note_refusal(request, reply);
+    // A new connection for each refusal would add to the overload.
+    if reply.reason == ErrorReason::Overloaded && !reply.close {
+        body::discard_if_small(session).await;
+    }
+    // An unread body would be read as the next request.
+    if !session.is_body_done() {
+        session.set_keepalive(None);
+    }
+    if reply.close {
+        session.set_keepalive(None);
+    }
+    // The head shows the reservation, which must be gone before the client can retry.
+    let (head, error) = response::error_parts(&request.ctx, request.account.as_ref(), reply);
+    request.settle();
+    let sent = response::send_whole(session, head, error).await;
+    if sent.is_ok() && !session.is_body_done() {
+        // This may take seconds, which are not part of the request.
+        request.finish();
+        body::linger(session).await;
+    }
+    sent.is_ok()
+}
+
+fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
+    let is_sent = request
+        .account
+        .as_ref()
+        .is_some_and(|it| it.next_attempt() > 1);
+    let guard = match &mut request.account {
+        Some(account) => &mut account.guard,
+        None => request.guard.get_or_insert_with(|| {
+            let mut guard = Box::new(RequestGuard::for_request(&request.ctx));
+            let facts = request.model.facts.as_ref();
+            guard.outcome.model = facts.map(|facts| truncated_name(&facts.model));
+            guard
+        }),
+    };
+    guard.outcome.guardrails.clone_from(&request.ctx.guardrails);
+    guard.refuse(reply.reason, reply.limit.as_deref());
+    guard
+        .outcome
+        .refusing_limit
+        .clone_from(&reply.refusing_limit);
+    guard.status = reply.status(request.ctx.protocol).as_u16();
+    guard.end = match reply.reason {
+        ErrorReason::UpstreamTimeout => EndReason::Timeout,
+        ErrorReason::Internal => EndReason::Panic,
+        ErrorReason::GuardrailBlocked => EndReason::Refused,
+        _ if !guard.is_admitted() => EndReason::Refused,
+        // It could not be translated.
+        ErrorReason::InvalidRequest if !is_sent => EndReason::Refused,
+        _ => EndReason::UpstreamError,
+    };
+}

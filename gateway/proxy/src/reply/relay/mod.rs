@@ -1,0 +1,655 @@
+//! Relays the provider's response to the client as it arrives.
+//!
+//! Event streams are forwarded in whole events, everything else in chunks. An
+//! event that is too large to buffer is forwarded in parts, with nothing
+//! inserted between them. More is read from the provider only when the client
+//! has taken what was sent, so a slow client uses a bounded amount of memory.
+//! If the client disconnects, the upstream request ends at once, even while no
+//! data flows, unless the account needs the usage: then the rest is read and
+//! discarded. If the provider fails during a stream, the stream ends with an
+//! error event or a closed connection, never as if it were complete.
+
+mod guarded;
+mod translated;
+mod wait;
+mod write;
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use cluster_store::EndReason;
+use gateway_net::clock;
+use gateway_net::upstream::Upstream;
+use gateway_protocol::Endpoint;
+use gateway_protocol::event_stream::{self, BYTE_ORDER_MARK as MARK};
+use gateway_protocol::meter::{self, Batch, EVENT_HELD_MAX, EventSplitter, Meter};
+use http::{Version, header};
+use pingora_core::protocols::http::ServerSession;
+use policy::BillingUnit;
+use tokio::sync::watch;
+use tokio::time::Sleep;
+
+use translated::EventTranslator;
+pub(crate) use wait::cut_off;
+use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};
+
+use self::guarded::StreamFilter;
+use crate::content::inspection::Observation;
+use crate::intake::encoding::{Coding, ResponseDecoder};
+use crate::provider::provider_error;
+use crate::provider::upstream_response::{Body, UpstreamResponse};
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::reply::{response, stream_timing};
+use crate::settlement::account::RequestAccount;
+use crate::state::context::RequestContext;
+use crate::state::request_error::RequestError;
+
+/// If a client disconnects between the finish reason and the usage, the rest of
+/// the stream is read for this long and this far, to learn the usage.
+const USAGE_WAIT: Duration = Duration::from_secs(2);
+const USAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// The same before the finish reason, if the model hides its reasoning: the relayed text says little
+/// about the cost then. It is short, because the provider may still be generating.
+const HIDDEN_USAGE_WAIT: Duration = Duration::from_millis(500);
+
+/// A comment that every client skips (WHATWG HTML, section 9.2.6). No blank
+/// line follows: it would end an event, and once a stream has had an `id`,
+/// some clients take that for an event without data.
+pub(crate) const KEEP_ALIVE: Bytes = Bytes::from_static(b": keep-alive\n");
+
+/// A response that is being relayed.
+struct ResponseRelay<'a> {
+    session: &'a mut ServerSession,
+    account: &'a mut RequestAccount,
+    body: Body,
+    upstream: Arc<Upstream>,
+    /// Events that were read before the head was written.
+    ahead: VecDeque<RelayEvent>,
+    /// Translates the events if the client has another protocol.
+    translator: Option<EventTranslator>,
+    /// The guardrails of a stream.
+    filter: StreamFilter,
+    /// The copy for the guardrails that run in the background.
+    observation: Option<Box<Observation>>,
+    /// The output of the latest read, until it is sent.
+    queued: Bytes,
+    request_id: &'a str,
+    progress: Progress,
+    /// Why the connection to the provider failed. Only the log shows it.
+    cause: Option<String>,
+    idle: Duration,
+    deadline: Instant,
+    timer: Pin<Box<Sleep>>,
+    /// Silence towards the client after which a comment is due; zero is never.
+    keep_alive: Duration,
+    last_sent: Instant,
+    /// A keep-alive comment was sent.
+    commented: bool,
+    /// The last byte sent to the client.
+    last_byte: Option<u8>,
+    /// The stream ends with a comment that has its timing.
+    reports_timing: bool,
+    /// Becomes `true` when the grace period of a drain is over.
+    cut: watch::Receiver<bool>,
+}
+
+/// A document that was metered before it is relayed.
+#[derive(Clone, Copy)]
+struct MeteredBody {
+    /// True if the body was decompressed without errors.
+    is_intact: bool,
+}
+
+/// Relays a response from its head to its end.
+pub(crate) async fn relay(
+    session: &mut ServerSession,
+    ctx: &RequestContext,
+    account: &mut RequestAccount,
+    from: UpstreamResponse,
+) -> Result<(), RequestError> {
+    let keep_alive = ctx.live.bounds.keep_alive;
+    let _stream = ctx.services.metrics.stream();
+    let cut = ctx.services.cut.clone();
+    let now = ctx.services.clock.now();
+    let mut parts = from.parts;
+    let body = from.body;
+    account.active = from.active;
+    let coding = Coding::of(&parts.headers);
+    let mut relay = ResponseRelay {
+        session,
+        account,
+        body,
+        ahead: VecDeque::new(),
+        translator: None,
+        filter: StreamFilter::None,
+        observation: None,
+        queued: Bytes::new(),
+        request_id: &ctx.origin.request_id,
+        progress: Progress::new(from.head_at),
+        cause: None,
+        idle: from.upstream.config.timeouts.idle,
+        upstream: from.upstream,
+        deadline: from.deadline,
+        timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
+        keep_alive: Duration::ZERO,
+        last_sent: from.head_at,
+        commented: false,
+        last_byte: None,
+        reports_timing: false,
+        cut,
+    };
+    let mut ours_since = from.head_at;
+    let mut events = relay
+        .has_events(&parts, coding, keep_alive, &mut ours_since)
+        .await?;
+    relay.begin_account(&parts, events, from.endpoint, from.hide_usage);
+    let mut document = None;
+    if let Some(translation) = &from.translation {
+        document = relay
+            .translate(translation, &mut parts, events, coding)
+            .await?;
+        events = relay.account.request.stream;
+        ours_since = clock::monotonic();
+    }
+    if let Some(guardrails) = &ctx.guardrails {
+        if !from.endpoint.is_input_only() && from.endpoint != Endpoint::Speech {
+            relay.observation = Observation::of_response(ctx, parts.status, events);
+        }
+        document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
+        ours_since = clock::monotonic();
+    }
+    let metered = relay.meter_ahead(coding, events);
+    relay.account.overhead += ours_since.elapsed();
+    let account = Some(&*relay.account);
+    let head = response::relayed_head(relay.session, account, &parts, events, ctx, now);
+    let has_end = events || is_json(&parts.headers);
+    let length = content_length(&parts.headers);
+    drop(parts);
+    // No comment can be added to a compressed stream.
+    relay.reports_timing = events
+        && stream_timing::is_requested(
+            &relay.session.req_header().headers,
+            relay.account.request.profile.endpoint,
+        )
+        && (document.is_some() || coding == Some(Coding::Identity));
+    if ctx.services.readiness.is_draining() {
+        relay.session.set_keepalive(None);
+    }
+    relay.write_head(head).await?;
+    if let Some(document) = document {
+        return relay.send_whole(document).await;
+    }
+    if events && coding == Some(Coding::Identity) {
+        return relay.events(keep_alive).await;
+    }
+    relay.chunks(coding, has_end, length, metered).await
+}
+
+/// Returns true if the decoded copy is complete so far.
+fn is_intact(tap: &Option<ResponseDecoder>) -> bool {
+    tap.as_ref().is_none_or(ResponseDecoder::is_intact)
+}
+
+fn content_length(headers: &http::HeaderMap) -> Option<usize> {
+    headers
+        .get(header::CONTENT_LENGTH)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+}
+
+fn is_json(headers: &http::HeaderMap) -> bool {
+    headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|value| value.as_bytes().starts_with(b"application/json"))
+}
+
+impl ResponseRelay<'_> {
+    /// Returns true if the response is a stream of events, even if its head does not say so.
+    async fn has_events(
+        &mut self,
+        parts: &http::response::Parts,
+        coding: Option<Coding>,
+        keep_alive: Duration,
+        ours_since: &mut Instant,
+    ) -> Result<bool, RequestError> {
+        let is_labelled = event_stream::is_labelled(&parts.headers);
+        if is_labelled || !parts.status.is_success() || !self.account.request.stream {
+            return Ok(is_labelled);
+        }
+        self.account.overhead += ours_since.elapsed();
+        // A provider that pauses after the head is about to stream, unless it
+        // announced a document.
+        if !is_json(&parts.headers) {
+            self.keep_alive = keep_alive;
+        }
+        let events = self.begins_with_events(coding).await?;
+        *ours_since = clock::monotonic();
+        Ok(events)
+    }
+
+    /// Returns true if a response without the label of an event stream is one
+    /// all the same. Nothing was sent yet, so a failure of the provider leads
+    /// to an ordinary error reply.
+    async fn begins_with_events(&mut self, coding: Option<Coding>) -> Result<bool, RequestError> {
+        let Some(coding) = coding else {
+            return Ok(false);
+        };
+        self.arm();
+        let mut tap = ResponseDecoder::new(coding);
+        let mut seen = Vec::new();
+        let mut ahead = VecDeque::new();
+        loop {
+            let step = self.next().await?;
+            let begins = match &step {
+                RelayEvent::Data(chunk) => {
+                    match &mut tap {
+                        Some(tap) => tap.push(chunk, |piece| seen.extend_from_slice(piece)),
+                        None => seen.extend_from_slice(chunk),
+                    }
+                    event_stream::begins_with(&seen)
+                }
+                RelayEvent::End => Some(false),
+                RelayEvent::Quiet => Some(true),
+                RelayEvent::UpstreamLost(lost) => return Err(self.refuse(*lost)),
+            };
+            ahead.push_back(step);
+            if let Some(begins) = begins {
+                self.ahead = ahead;
+                return Ok(begins);
+            }
+        }
+    }
+
+    fn refuse(&mut self, lost: UpstreamLost) -> RequestError {
+        let reason = match lost.end {
+            EndReason::Shutdown => return self.cut(lost),
+            EndReason::Timeout => ErrorReason::UpstreamTimeout,
+            _ => ErrorReason::UpstreamFailed,
+        };
+        let served = self.account.served.as_ref();
+        let provider = served.map_or("", |served| &served.provider);
+        ErrorReply::new(reason, format!("provider '{provider}': {}", lost.why)).into()
+    }
+
+    fn begin_account(
+        &mut self,
+        parts: &http::response::Parts,
+        events: bool,
+        endpoint: Endpoint,
+        hide_usage: bool,
+    ) {
+        let account = &mut self.account;
+        account.guard.status = parts.status.as_u16();
+        account.guard.outcome.upstream_request_id =
+            crate::intake::headers::upstream_request_id(&parts.headers)
+                .and_then(|id| id.to_str().ok())
+                .map(str::to_owned);
+        if parts.status.is_success() {
+            let meter = account.meter.insert(match events {
+                true => Meter::for_stream(endpoint, hide_usage),
+                false if endpoint.unit() != BillingUnit::Token && !is_json(&parts.headers) => {
+                    Meter::for_bytes(endpoint)
+                }
+                false => Meter::for_json(endpoint),
+            });
+            meter.on_headers(&parts.headers);
+        }
+    }
+
+    /// Relays an event stream. Each event is sent with the read that completes
+    /// it.
+    async fn events(mut self, keep_alive: Duration) -> Result<(), RequestError> {
+        self.keep_alive = keep_alive;
+        self.arm();
+        let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
+        match self.all_events(&mut splitter).await {
+            Err(RequestError::ClientGone) => {
+                self.settle_after_disconnect(&mut splitter).await;
+                Err(RequestError::ClientGone)
+            }
+            other => other,
+        }
+    }
+
+    async fn all_events(&mut self, splitter: &mut EventSplitter) -> Result<(), RequestError> {
+        let lost = loop {
+            match self.next().await? {
+                RelayEvent::Data(chunk) => {
+                    splitter.push(chunk);
+                    while let Some(batch) = splitter.next_batch() {
+                        self.forward(batch).await;
+                        self.account.top_up();
+                    }
+                    if self.filter.has_blocked() && !self.account.must_complete() {
+                        return self.finish(EndReason::Refused).await;
+                    }
+                    if self.has_closing_event() {
+                        let end = self.whole_end();
+                        self.conclude(end).await;
+                    }
+                    self.send_queued().await?;
+                    self.expect_translated_end();
+                }
+                RelayEvent::Quiet if splitter.is_between_events() || self.translator.is_some() => {
+                    self.write_comment().await?;
+                }
+                RelayEvent::Quiet => {}
+                RelayEvent::UpstreamLost(lost) => break lost,
+                RelayEvent::End => {
+                    // Some servers leave out the last event's blank line.
+                    let rest = splitter
+                        .take_remainder()
+                        .filter(|rest| meter::is_whole(rest));
+                    let rest = rest.map(|rest| self.read(Batch::Events(rest)));
+                    self.end_meter();
+                    if self.is_whole() {
+                        self.queue(rest.unwrap_or_default()).await;
+                        if let Some(translator) = &mut self.translator {
+                            let last = translator.end();
+                            if !translator.has_ended() {
+                                break EARLY_END;
+                            }
+                            self.queue(last).await;
+                        }
+                        return self.finish_whole().await;
+                    }
+                    break EARLY_END;
+                }
+            }
+        };
+        if self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
+            let last = self.translator.as_mut().map(EventTranslator::end);
+            self.queue(last.unwrap_or_default()).await;
+            // The client has everything; only the end of the connection failed.
+            if self
+                .translator
+                .as_ref()
+                .is_none_or(EventTranslator::has_ended)
+            {
+                return self.finish_whole().await;
+            }
+        }
+        self.end_lost_stream(lost, splitter.is_between_events())
+            .await
+    }
+
+    /// Ends a broken stream so that the client's SDK raises an error.
+    async fn end_lost_stream(
+        &mut self,
+        lost: UpstreamLost,
+        between_events: bool,
+    ) -> Result<(), RequestError> {
+        tracing::warn!(
+            request_id = self.request_id,
+            why = lost.why,
+            detail = self.cause,
+            "an upstream stream was lost"
+        );
+        self.account.guard.set_end(lost.end);
+        if let Some(translator) = &mut self.translator {
+            let error = translator.fail(lost.why);
+            self.queue(error).await;
+            return self.finish(lost.end).await;
+        }
+        // Half an event cannot be taken back. Closing the connection drops it
+        // and is an error by itself, but not in HTTP/1.0, where every body ends
+        // that way.
+        let ends_by_close =
+            !self.session.is_http2() && self.session.req_header().version != Version::HTTP_11;
+        if !between_events && !ends_by_close {
+            return Err(RequestError::Abort);
+        }
+        let endpoint = self.account.request.profile.endpoint;
+        let meter = self.account.meter.as_ref();
+        let position = meter.and_then(Meter::responses_position);
+        let event = Bytes::from(gateway_protocol::stream_error(
+            endpoint,
+            self.request_id,
+            lost.why,
+            position,
+        ));
+        if !between_events {
+            self.queue(Bytes::from_static(b"\n\n")).await;
+        }
+        self.queue(event).await;
+        self.finish(lost.end).await
+    }
+
+    /// Settles after a disconnect. The client may have received everything it
+    /// wanted.
+    async fn settle_after_disconnect(&mut self, splitter: &mut EventSplitter) {
+        let seen = |relay: &Self| match &relay.account.meter {
+            Some(meter) => (meter.saw_terminal(), meter.saw_finish(), meter.reported()),
+            None => (true, false, None),
+        };
+        let (terminal, finished, reported) = seen(self);
+        let wait = match finished {
+            // The response is complete and only its usage is missing.
+            true => Some(USAGE_WAIT),
+            false => self
+                .account
+                .has_hidden_output()
+                .then_some(HIDDEN_USAGE_WAIT),
+        };
+        if let Some(wait) = wait.filter(|_| !terminal && reported.is_none()) {
+            let _ = tokio::time::timeout(wait, self.read_usage(splitter)).await;
+        }
+        let end = match terminal {
+            true => self.whole_end(),
+            false => EndReason::ClientGone,
+        };
+        if end == EndReason::Success && self.has_ended() && !self.filter.has_blocked() {
+            self.account.complete_copy();
+        }
+        self.settle(end);
+    }
+
+    /// Returns true if the last event of a stream has been read and translated.
+    fn has_ended(&self) -> bool {
+        self.account.meter.as_ref().is_some_and(Meter::saw_terminal)
+            && self
+                .translator
+                .as_ref()
+                .is_none_or(EventTranslator::has_ended)
+    }
+
+    /// Returns true if the output has the event at which the client stops reading. Gemini and the
+    /// media endpoints have no such event: more may follow until the body ends.
+    fn has_closing_event(&self) -> bool {
+        use Endpoint::{ChatCompletions, Completions, Messages, Responses};
+        let Some(meter) = &self.account.meter else {
+            return false;
+        };
+        if let Some(translator) = &self.translator {
+            return translator.has_ended() && (meter.saw_terminal() || meter.reported().is_some());
+        }
+        let endpoint = self.account.request.profile.endpoint;
+        meter.saw_terminal()
+            && matches!(
+                endpoint,
+                ChatCompletions | Completions | Messages | Responses
+            )
+    }
+
+    async fn read_usage(&mut self, splitter: &mut EventSplitter) {
+        let mut left = USAGE_BYTES_MAX;
+        loop {
+            while let Some(batch) = splitter.next_batch() {
+                self.read(batch);
+            }
+            let meter = self.account.meter.as_ref();
+            if left == 0 || meter.is_none_or(|meter| meter.reported().is_some()) {
+                return;
+            }
+            let Some(Ok(frame)) = self.body.frame().await else {
+                return;
+            };
+            if let Ok(data) = frame.into_data() {
+                left = left.saturating_sub(data.len());
+                splitter.push(data);
+            }
+        }
+    }
+
+    /// Meters a document that has arrived completely, so that its cost is known before its head is sent.
+    fn meter_ahead(&mut self, coding: Option<Coding>, events: bool) -> Option<MeteredBody> {
+        let (Body::Whole(Some(document)), false) = (&self.body, events) else {
+            return None;
+        };
+        let document = document.clone();
+        let mut tap = coding.and_then(ResponseDecoder::new);
+        self.meter_chunk(&mut tap, &document);
+        self.account.note_cost();
+        Some(MeteredBody {
+            is_intact: is_intact(&tap),
+        })
+    }
+
+    fn meter_chunk(&mut self, tap: &mut Option<ResponseDecoder>, chunk: &[u8]) {
+        let mut take = |piece: &[u8]| {
+            if let Some(meter) = &mut self.account.meter {
+                meter.on_chunk(piece);
+            }
+            self.copy_response(piece);
+        };
+        match tap {
+            Some(tap) => tap.push(chunk, take),
+            None => take(chunk),
+        }
+        self.account.note_received_output();
+    }
+
+    /// Relays anything else in chunks. Closes the connection if the provider
+    /// fails.
+    async fn chunks(
+        mut self,
+        coding: Option<Coding>,
+        has_end: bool,
+        mut bytes_left: Option<usize>,
+        metered: Option<MeteredBody>,
+    ) -> Result<(), RequestError> {
+        // Only a body that can be decoded can be checked for completeness.
+        let judged = self.account.meter.is_some() && coding.is_some() && has_end;
+        let judged = judged && metered.is_none_or(|body| body.is_intact);
+        let mut tap = coding
+            .filter(|_| metered.is_none())
+            .and_then(ResponseDecoder::new);
+        // The timer sets itself when it first fires. Most of these responses never wait for it.
+        self.keep_alive = Duration::ZERO;
+        loop {
+            match self.next().await? {
+                RelayEvent::Data(chunk) => {
+                    if metered.is_none() {
+                        self.meter_chunk(&mut tap, &chunk);
+                    }
+                    self.account.note_response();
+                    self.first_byte();
+                    self.account.note_relayed_output();
+                    bytes_left = bytes_left.map(|left| left.saturating_sub(chunk.len()));
+                    // A client that knows the length takes this chunk for the end.
+                    if bytes_left == Some(0) {
+                        self.queued = chunk;
+                        break;
+                    }
+                    self.send(chunk).await?;
+                }
+                RelayEvent::Quiet => {}
+                RelayEvent::UpstreamLost(lost) => return Err(self.cut(lost)),
+                RelayEvent::End => break,
+            }
+        }
+        self.end_meter();
+        if !judged || !is_intact(&tap) {
+            self.account.cut_copy();
+        } else if !self.is_whole() {
+            // Without a length, only the content shows that a response is truncated.
+            let error = self.cut(EARLY_END);
+            self.settle(EARLY_END.end);
+            self.send_queued().await?;
+            return Err(error);
+        }
+        self.finish_whole().await
+    }
+
+    fn cut(&mut self, lost: UpstreamLost) -> RequestError {
+        let why = lost.why;
+        tracing::warn!(
+            request_id = self.request_id,
+            why,
+            detail = self.cause,
+            "an upstream response was lost"
+        );
+        self.account.guard.set_end(lost.end);
+        RequestError::Abort
+    }
+
+    /// Returns true if the stream may end here.
+    fn is_whole(&self) -> bool {
+        match &self.account.meter {
+            Some(meter) => meter.saw_terminal() || meter.saw_finish(),
+            None => true,
+        }
+    }
+
+    /// Queues a batch without the usage chunk that the client did not ask for.
+    async fn forward(&mut self, batch: Batch) {
+        let mut bytes = self.read(batch);
+        // After a comment, a byte order mark would become part of the first
+        // field name.
+        if self.account.first_byte.is_none() && self.commented && bytes.starts_with(MARK) {
+            bytes = bytes.slice(MARK.len()..);
+        }
+        self.first_byte();
+        self.queue(bytes).await;
+    }
+
+    /// Meters a part of the stream and returns the bytes for the client.
+    fn read(&mut self, batch: Batch) -> Bytes {
+        let is_part = matches!(batch, Batch::Part { last: false, .. });
+        let mut bytes = match (&mut self.account.meter, batch) {
+            (Some(meter), batch) => meter.on_batch(batch),
+            (None, Batch::Events(bytes) | Batch::Part { bytes, .. }) => bytes,
+        };
+        if self.account.meter.as_ref().is_some_and(Meter::saw_error) {
+            bytes = provider_error::masked(&self.upstream, bytes);
+        }
+        self.account.note_response();
+        self.account.note_received_output();
+        match &mut self.translator {
+            Some(translator) => translator.push(bytes, is_part),
+            None => bytes,
+        }
+    }
+
+    fn end_meter(&mut self) {
+        if let Some(meter) = &mut self.account.meter {
+            meter.on_end();
+        }
+    }
+
+    fn first_byte(&mut self) {
+        if self.account.first_byte.is_none() {
+            self.account.first_byte = Some(self.account.elapsed());
+        }
+    }
+
+    /// The end of a response that was relayed completely; it may be an error.
+    fn whole_end(&mut self) -> EndReason {
+        let failed = self.account.meter.as_ref().is_some_and(Meter::saw_error);
+        if failed || !(200..=299).contains(&self.account.guard.status) {
+            return EndReason::UpstreamError;
+        }
+        if self.translator.as_ref().is_some_and(|it| it.has_failed()) {
+            // A bad answer of the model, such as a malformed call, says nothing about the provider.
+            self.account.active = None;
+            return EndReason::UpstreamError;
+        }
+        EndReason::Success
+    }
+}

@@ -1,0 +1,220 @@
+//! Relays the response of a provider that has another protocol than the client.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use gateway_net::clock;
+use gateway_protocol::meter::{Events, Meter};
+use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
+use http::header::{self, HeaderMap, HeaderValue};
+use http::response::Parts;
+
+use super::guarded::StreamFilter;
+use super::{RelayEvent, ResponseRelay, UpstreamLost};
+use crate::intake::encoding::{Coding, ResponseDecoder};
+use crate::state::request_error::RequestError;
+
+/// Largest response, and largest event of a stream, that is translated.
+const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
+
+/// How long a provider may take to end its body after the last event. Its connection is reused if it does.
+const END_WAIT: Duration = Duration::from_secs(1);
+
+/// Translates the events of a stream.
+#[derive(Debug)]
+pub(super) struct EventTranslator {
+    stream: StreamTranslator,
+    /// The beginning of an event that arrives in parts.
+    part: Vec<u8>,
+    /// The first bytes of the stream have passed.
+    has_begun: bool,
+}
+
+impl EventTranslator {
+    pub(super) fn new(translation: &ResponseTranslation) -> Self {
+        EventTranslator {
+            stream: StreamTranslator::new(translation),
+            part: Vec::new(),
+            has_begun: false,
+        }
+    }
+
+    /// Translates whole events. `is_part`: an event is not complete yet, so that nothing follows
+    /// from it.
+    pub(super) fn push(&mut self, bytes: Bytes, is_part: bool) -> Bytes {
+        let mut out = String::with_capacity(bytes.len());
+        if self.part.len() + bytes.len() > DOCUMENT_MAX {
+            self.part = Vec::new();
+            self.stream
+                .fail("an event of the provider is too large", &mut out);
+            return out.into();
+        }
+        if is_part || !self.part.is_empty() {
+            self.part.extend_from_slice(&bytes);
+        }
+        if is_part {
+            return Bytes::new();
+        }
+        let joined = std::mem::take(&mut self.part);
+        let batch = if joined.is_empty() {
+            &bytes[..]
+        } else {
+            &joined[..]
+        };
+        let at_start = !std::mem::replace(&mut self.has_begun, true);
+        for mut event in Events::new(batch, at_start) {
+            self.stream.push(&event.as_text(), &mut out);
+        }
+        out.into()
+    }
+
+    /// The provider's stream is complete.
+    pub(super) fn end(&mut self) -> Bytes {
+        let mut out = String::new();
+        self.stream.end(&mut out);
+        out.into()
+    }
+
+    /// The provider's stream broke off.
+    pub(super) fn fail(&mut self, why: &str) -> Bytes {
+        let mut out = String::new();
+        let message = format!("the response stream was interrupted: {why}");
+        self.stream.fail(&message, &mut out);
+        out.into()
+    }
+
+    /// Returns true if the client has the end of the response or an error.
+    pub(super) fn has_ended(&self) -> bool {
+        self.stream.has_ended()
+    }
+
+    /// Returns true if the client has an error.
+    pub(super) fn has_failed(&self) -> bool {
+        self.stream.has_failed()
+    }
+}
+
+/// Replaces the headers that describe the provider's body.
+fn describe(headers: &mut HeaderMap, length: Option<usize>) {
+    headers.remove(header::CONTENT_ENCODING);
+    headers.remove(header::CONTENT_LENGTH);
+    let kind = match length {
+        Some(length) => {
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+            "application/json"
+        }
+        None => "text/event-stream",
+    };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+}
+
+impl ResponseRelay<'_> {
+    /// Prepares the translation of the events, or returns the whole translated response. `parts`
+    /// becomes the head of what the client gets.
+    pub(super) async fn translate(
+        &mut self,
+        translation: &ResponseTranslation,
+        parts: &mut Parts,
+        events: bool,
+        coding: Option<Coding>,
+    ) -> Result<Option<Bytes>, RequestError> {
+        let stream = self.account.request.stream;
+        self.account.is_translated = true;
+        self.account
+            .note_ignored(translation.notes.header().as_slice());
+        if events && stream && coding == Some(Coding::Identity) {
+            self.translator = Some(EventTranslator::new(translation));
+            describe(&mut parts.headers, None);
+            return Ok(None);
+        }
+        let document = self
+            .translated_document(translation, events, coding)
+            .await?;
+        self.account.note_cost();
+        describe(&mut parts.headers, (!stream).then_some(document.len()));
+        Ok(Some(document))
+    }
+
+    /// Stops waiting for a provider that keeps its body open after the last event. Its own SDK stops
+    /// reading there, but that of the client may wait for the end.
+    pub(super) fn expect_translated_end(&mut self) {
+        let has_ended = self.translator.as_ref().is_some_and(|it| it.has_ended());
+        if has_ended && self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
+            self.deadline = self.deadline.min(clock::monotonic() + END_WAIT);
+            self.arm();
+        }
+    }
+
+    /// Sends a response that was translated or checked as a whole.
+    pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
+        self.first_byte();
+        let filter = std::mem::replace(&mut self.filter, StreamFilter::None);
+        self.queue(document).await;
+        if let StreamFilter::Restored(restored) = filter {
+            self.queued = restored;
+        }
+        self.finish_whole().await
+    }
+
+    /// Reads, decodes and meters a whole response.
+    pub(super) async fn read_whole(
+        &mut self,
+        coding: Option<Coding>,
+    ) -> Result<Vec<u8>, RequestError> {
+        let Some(coding) = coding else {
+            return Err(self.refuse(INVALID));
+        };
+        let mut tap = ResponseDecoder::new(coding);
+        let mut document = Vec::new();
+        self.arm();
+        loop {
+            let chunk = match self.next().await? {
+                RelayEvent::Data(chunk) => chunk,
+                RelayEvent::Quiet => continue,
+                RelayEvent::End => break,
+                RelayEvent::UpstreamLost(lost) => return Err(self.refuse(lost)),
+            };
+            let before = document.len();
+            match &mut tap {
+                Some(tap) => tap.push(&chunk, |piece| document.extend_from_slice(piece)),
+                None => document.extend_from_slice(&chunk),
+            }
+            if document.len() > DOCUMENT_MAX {
+                return Err(self.refuse(INVALID));
+            }
+            if let Some(meter) = &mut self.account.meter {
+                meter.on_chunk(&document[before..]);
+            }
+            self.account.note_received_output();
+        }
+        self.end_meter();
+        Ok(document)
+    }
+
+    /// Reads a whole response and translates it. Nothing was sent yet, so that a failure leads to
+    /// an ordinary error reply.
+    async fn translated_document(
+        &mut self,
+        translation: &ResponseTranslation,
+        events: bool,
+        coding: Option<Coding>,
+    ) -> Result<Bytes, RequestError> {
+        let document = self.read_whole(coding).await?;
+        let received_at = clock::monotonic();
+        let text = match self.account.request.stream {
+            stream if events => {
+                let mut events: Vec<_> = Events::new(&document, true).collect();
+                translation.whole_stream(events.iter_mut().map(|it| it.as_text()), stream)
+            }
+            true => translation.document_as_stream(&document),
+            false => translation.document(&document),
+        };
+        self.account.overhead += received_at.elapsed();
+        text.map(Bytes::from).ok_or_else(|| self.refuse(INVALID))
+    }
+}
+
+const INVALID: UpstreamLost = UpstreamLost {
+    why: "the response is not valid",
+    end: cluster_store::EndReason::UpstreamError,
+};

@@ -1,0 +1,124 @@
+//! Gets the upstream choices for a model from `policy::route`, and reports what the rules did.
+
+use gateway_protocol::Endpoint;
+use policy::{Choice, RouteDecision, RouteRefusal, RuleOutcome, RuleStep};
+use rand::RngExt;
+
+use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
+use crate::routing::provider_api::keep_serving;
+use crate::routing::rule_input::RuleInput;
+use crate::state::context::CallContext;
+
+/// With `is_translated`, providers with another protocol are choices too.
+pub(crate) fn find_route(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+    endpoint: Endpoint,
+    is_translated: bool,
+) -> Result<RouteDecision, ErrorReply> {
+    let mut routed = route(
+        call,
+        input,
+        model,
+        endpoint,
+        is_translated,
+        rand::rng().random(),
+    )
+    .map_err(|refusal| route_error_reply(refusal, model))?;
+    record_rule_matches(call, &routed.trace);
+    crate::intake::site::keep_usable(call, &mut routed.choices)?;
+    Ok(routed)
+}
+
+/// Returns the choices of a request with a fixed draw of the weights. It reports nothing.
+pub(crate) fn configured_order(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+) -> Vec<Choice> {
+    let endpoint = call.endpoint;
+    let routed = route(
+        call,
+        input,
+        model,
+        endpoint,
+        endpoint.crosses_protocols(),
+        0,
+    );
+    routed.map(|routed| routed.choices).unwrap_or_default()
+}
+
+fn route(
+    call: &CallContext,
+    input: &RuleInput<'_>,
+    model: &str,
+    endpoint: Endpoint,
+    is_translated: bool,
+    random: u64,
+) -> Result<RouteDecision, RouteRefusal> {
+    let rule_fields = input.rule_fields(&call.live.policy);
+    let request = policy::RouteRequest {
+        model,
+        request_type: endpoint.as_str(),
+        dialect: endpoint.dialect(),
+        is_translated,
+        unit: endpoint.unit(),
+        headers: &rule_fields.headers,
+        params: &rule_fields.params(),
+        user: call.caller.user.as_deref(),
+        user_scope: call.caller.user_scope.as_ref(),
+        random,
+        now: call.services.clock.now(),
+    };
+    let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;
+    routed.choices = keep_serving(&call.live, endpoint, routed.choices)?;
+    Ok(routed)
+}
+
+/// Counts the matches of rules. Failures of a rule are logged once a minute.
+fn record_rule_matches(call: &CallContext, trace: &[RuleStep]) {
+    let governance = call.services.metrics.governance();
+    for step in trace {
+        let why = match &step.outcome {
+            RuleOutcome::Matched => {
+                governance.rule_matched(&step.rule, false);
+                continue;
+            }
+            RuleOutcome::Shadowed => {
+                governance.rule_matched(&step.rule, true);
+                continue;
+            }
+            RuleOutcome::NotMatched => continue,
+            RuleOutcome::Failed(why) => why,
+            RuleOutcome::DepthExceeded => "the chain of rules is too long",
+        };
+        if governance.rule_failed(&step.rule, call.services.clock.now()) {
+            tracing::warn!(rule = %step.rule, %why, request_id = %call.origin.request_id,
+                    "a routing rule failed and counts as no match");
+        }
+    }
+}
+
+pub(crate) fn route_error_reply(refusal: RouteRefusal, model: &str) -> ErrorReply {
+    let truncated_name = truncated_name(model);
+    let (reason, message) = match refusal {
+        RouteRefusal::UnknownModel => (
+            ErrorReason::ModelNotFound,
+            format!("the model '{truncated_name}' does not exist"),
+        ),
+        RouteRefusal::ModelNotAllowed => (
+            ErrorReason::Forbidden,
+            format!("this key may not use the model '{truncated_name}'"),
+        ),
+        RouteRefusal::NoCompatibleProvider => (
+            ErrorReason::UnsupportedEndpoint,
+            format!("no provider of the model '{truncated_name}' serves this endpoint"),
+        ),
+        RouteRefusal::PriceUnknown => (
+            ErrorReason::NotReady,
+            format!("the model '{truncated_name}' is not served, because its price is not known"),
+        ),
+    };
+    ErrorReply::new(reason, message).param(Some("model"))
+}

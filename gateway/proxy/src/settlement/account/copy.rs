@@ -1,0 +1,151 @@
+//! Keeps a request and what its client receives, for the trace, the content log and the cache.
+
+use bytes::Bytes;
+use gateway_protocol::json_index::JsonIndex;
+use gateway_protocol::meter::Meter;
+
+use super::RequestAccount;
+use crate::content::cache::CacheFill;
+use crate::state::held_bytes::{self, HeldBytes};
+
+/// The rest of a response is left out.
+const RESPONSE_MAX: usize = 16 * 1024 * 1024;
+/// Copies are made only within this share of `server.max_held_bodies`, so that they never cause a refusal.
+const HELD_PERCENT: u64 = 50;
+/// Providers also report failures as finish reasons of a response with status 200, each in its own words.
+const REGULAR_FINISH_REASONS: &[&str] = &[
+    "",
+    "complete",
+    "completed",
+    "end_turn",
+    "eos",
+    "eos_token",
+    "incomplete",
+    "length",
+    "max_output_tokens",
+    "max_tokens",
+    "stop",
+    "stop_sequence",
+];
+
+#[derive(Debug)]
+pub(super) struct BodyCopy {
+    request: Bytes,
+    request_index: Option<JsonIndex>,
+    response: Vec<u8>,
+    held: HeldBytes,
+    is_cut: bool,
+    is_complete: bool,
+    fill: Option<Box<CacheFill>>,
+}
+
+impl RequestAccount {
+    /// Begins a copy if anything needs one.
+    pub(crate) fn begin_copy(
+        &mut self,
+        request: &Bytes,
+        index: &JsonIndex,
+        fill: Option<Box<CacheFill>>,
+    ) {
+        let guard = &self.guard;
+        let keeps_request = guard.exports_content() || guard.logs_content();
+        if !keeps_request && fill.is_none() {
+            return;
+        }
+        let request = if keeps_request {
+            request.clone()
+        } else {
+            Bytes::new()
+        };
+        let held = HeldBytes::acquire(&guard.services, request.len())
+            .filter(|_| held_bytes::is_within(&guard.services, HELD_PERCENT));
+        self.copy = held.map(|held| {
+            Box::new(BodyCopy {
+                request,
+                request_index: keeps_request.then(|| index.clone()),
+                response: Vec::new(),
+                held,
+                is_cut: false,
+                is_complete: false,
+                fill,
+            })
+        });
+        if self.copy.is_none() && guard.logs_content() {
+            guard.services.metrics.content().content_logged(false, 1);
+        }
+    }
+
+    /// Keeps the request as the guardrails of the current choice have left it.
+    pub(crate) fn replace_copied_request(&mut self, request: &Bytes, index: &JsonIndex) {
+        if let Some(copy) = self.copy.as_mut().filter(|copy| !copy.request.is_empty()) {
+            copy.request = request.clone();
+            copy.request_index = Some(index.clone());
+        }
+    }
+
+    /// Adds decoded bytes of a successful response.
+    pub(crate) fn copy_response(&mut self, bytes: &[u8]) {
+        if let Some(copy) = &mut self.copy {
+            copy.is_cut |= self.meter.is_none()
+                || copy.response.len() + bytes.len() > RESPONSE_MAX
+                || !held_bytes::is_within(&self.guard.services, HELD_PERCENT);
+            if !copy.is_cut {
+                copy.held.add(bytes.len());
+                copy.response.extend_from_slice(bytes);
+            }
+        }
+    }
+
+    /// It is not certain that the copy is all of the response.
+    pub(crate) fn cut_copy(&mut self) {
+        self.copy.iter_mut().for_each(|copy| copy.is_cut = true);
+    }
+
+    /// The copy has the whole of a successful response.
+    pub(crate) fn complete_copy(&mut self) {
+        if let Some(copy) = &mut self.copy {
+            copy.is_complete = !copy.is_cut && self.guard.status == 200;
+        }
+    }
+
+    /// Returns true if identical requests wait for this response.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.copy
+            .as_ref()
+            .and_then(|it| it.fill.as_ref())
+            .is_some_and(|it| it.has_waiters())
+    }
+
+    /// Returns false for a response that shows a passing condition, which the cache would prolong: a
+    /// limit that has shortened it, a failure of the model, a guardrail that could not check it, or a
+    /// fallback with other guardrails. An estimated token count would also lose its header.
+    fn is_reusable(&self) -> bool {
+        let guardrails = self.guard.outcome.guardrails.as_ref();
+        let reason = self.meter.as_ref().and_then(Meter::finish_reason);
+        self.clamp().is_none()
+            && !self.is_count_estimated
+            && reason.is_none_or(|reason| {
+                REGULAR_FINISH_REASONS.contains(&&*reason.to_ascii_lowercase())
+            })
+            && !guardrails.is_some_and(|guardrails| {
+                guardrails.has_passed_unchecked() || guardrails.differ_from_admission()
+            })
+    }
+
+    /// Call it once the cost is known.
+    pub(super) fn hand_over_copy(&mut self) {
+        let Some(copy) = self.copy.take() else { return };
+        if let Some(fill) = copy.fill.filter(|_| copy.is_complete && self.is_reusable()) {
+            fill.store(
+                &copy.response,
+                self.guard.outcome.served_model.clone(),
+                self.guard.outcome.cost,
+            );
+        }
+        self.guard.keep_content(
+            copy.request,
+            copy.request_index,
+            copy.response.into_boxed_slice().into(),
+        );
+    }
+}

@@ -1,0 +1,476 @@
+//! Works out what a request to a model has used, over all its attempts.
+//!
+//! A `RequestAccount` is open from admission on. The attempts and the relay record their progress in
+//! it, and `settle` turns that into the outcome for its guard. Only the first call takes effect. A
+//! dropped account settles itself.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cluster_store::{Basis, EndReason, UsageDetails};
+use policy::{ActualUsage, Candidate, Model, ModelId, NanoUsd, Reservation, Tokens, Usage};
+
+use crate::provider::provider_error::ProviderError;
+use crate::settlement::guard::RequestGuard;
+use crate::state::context::CallContext;
+
+mod abandoned;
+mod copy;
+mod disconnect;
+mod first_output;
+mod media;
+mod request_cost;
+mod reserve;
+mod session;
+mod stored;
+mod trace;
+mod trail;
+
+use abandoned::AbandonedAttempt;
+use first_output::FirstOutput;
+use gateway_config::live::LiveConfig;
+use gateway_net::upstream::ActiveRequest;
+use gateway_protocol::PriceTerms;
+use gateway_protocol::meter::Meter;
+use gateway_protocol::request::{NamedTerms, StoredState};
+pub(crate) use request_cost::{RequestCost, StatedTerms};
+use reserve::TOP_UP_EVERY;
+
+use crate::intake::auth::CallerIdentity;
+use crate::intake::overload::CompletionPermit;
+use crate::limits::demand::RequestProfile;
+use crate::settlement::account::trail::AttemptTrail;
+
+/// What is known of a request when it is admitted.
+#[derive(Debug)]
+pub(crate) struct AdmittedRequest {
+    pub profile: RequestProfile,
+    pub caller: CallerIdentity,
+    /// As the caller wrote it.
+    pub model_requested: String,
+    pub stream: bool,
+    /// The routing rule that decided.
+    pub rule: Option<Arc<str>>,
+    /// What the request needs of each upstream choice.
+    pub candidates: Vec<Candidate>,
+    /// Additional models that the request names.
+    pub named_models: Vec<Box<str>>,
+    /// What it states for them.
+    pub named_terms: NamedTerms,
+    /// What the request says about objects that the provider keeps.
+    pub stored: StoredState,
+}
+
+/// The model and provider of the current attempt.
+#[derive(Debug, Clone)]
+pub(crate) struct AttemptTarget {
+    pub live: Arc<LiveConfig>,
+    pub model: ModelId,
+    pub provider: Arc<str>,
+    pub credential: Arc<str>,
+    /// The number of the provider's address.
+    pub endpoint: u64,
+}
+
+impl AttemptTarget {
+    pub(crate) fn model(&self) -> &Model {
+        self.live.policy.model(self.model)
+    }
+
+    /// The terms that a request has asked this provider for.
+    pub(crate) fn terms<'a>(&self, profile: &'a RequestProfile) -> &'a PriceTerms {
+        profile.terms_at(&self.live, self.model)
+    }
+}
+
+/// Which providers may have received the request.
+#[derive(Clone, Copy, Debug, Default)]
+struct ReachedProviders {
+    /// Any provider.
+    any: bool,
+    /// The provider of the current choice.
+    here: bool,
+}
+
+/// The account of one admitted request.
+#[derive(Debug)]
+pub(crate) struct RequestAccount {
+    pub guard: RequestGuard,
+    pub request: AdmittedRequest,
+    pub served: Option<AttemptTarget>,
+    /// Reads the response that is being relayed.
+    pub meter: Option<Meter>,
+    copy: Option<Box<copy::BodyCopy>>,
+    attempts: u32,
+    trail: AttemptTrail,
+    /// The client wants to see the attempts.
+    pub shows_attempts: bool,
+    /// The index of the current choice in `request.candidates`.
+    choice: usize,
+    /// The estimated tokens of the prompt at that choice.
+    prompt_estimate: Tokens,
+    reach: ReachedProviders,
+    /// `reach` as it was before the current attempt.
+    reach_before: ReachedProviders,
+    /// An attempt is running.
+    in_attempt: bool,
+    /// Attempts that ended after the request had left, and that the provider may bill.
+    abandoned: Vec<AbandonedAttempt>,
+    /// Output tokens at which the reservation is checked next.
+    top_up_at: u64,
+    pub first_byte: Option<Duration>,
+    first_output: FirstOutput,
+    pub overhead: Duration,
+    /// The fields of the request that did not reach the provider as they were sent.
+    pub ignored: Option<String>,
+    /// The response is translated: the client does not see the provider's.
+    pub is_translated: bool,
+    /// The usage of the current attempt, if it has sent the request in parts. It replaces that of the
+    /// response, which includes parts that earlier attempts were charged for.
+    pub parts_usage: Option<Box<(Usage, Basis)>>,
+    /// The response is a token count that Tyr has estimated.
+    pub is_count_estimated: bool,
+    /// The cost of the response, if it was known before the response was relayed.
+    early_bill: Option<RequestCost>,
+    /// The response is in the directory of stored objects.
+    is_noted: bool,
+    /// The request at the provider, while its response is relayed.
+    pub active: Option<ActiveRequest>,
+    /// The client has disconnected, and the request goes on to learn its usage.
+    pub is_client_gone: bool,
+    /// Its place among the requests that go on without a client.
+    completion: OnceLock<CompletionPermit>,
+}
+
+impl RequestAccount {
+    /// Opens the account. `chosen` is the index of the candidate that the reservation is for.
+    pub(crate) fn open(
+        call: CallContext,
+        request: AdmittedRequest,
+        reservation: Reservation,
+        chosen: usize,
+    ) -> Self {
+        let mut guard = RequestGuard::new(call);
+        guard.admit(reservation);
+        guard.outcome.model = Some(request.model_requested.clone());
+        guard.outcome.rule.clone_from(&request.rule);
+        guard.outcome.stream = request.stream;
+        let first_output = if request.stream {
+            FirstOutput::Awaited
+        } else {
+            FirstOutput::NotStreamed
+        };
+        let mut account = RequestAccount {
+            guard,
+            request,
+            served: None,
+            meter: None,
+            copy: None,
+            attempts: 0,
+            trail: AttemptTrail::default(),
+            shows_attempts: false,
+            choice: chosen,
+            prompt_estimate: Tokens::ZERO,
+            reach: ReachedProviders::default(),
+            reach_before: ReachedProviders::default(),
+            in_attempt: false,
+            abandoned: Vec::new(),
+            top_up_at: TOP_UP_EVERY,
+            first_byte: None,
+            first_output,
+            overhead: Duration::ZERO,
+            ignored: None,
+            is_translated: false,
+            parts_usage: None,
+            is_count_estimated: false,
+            early_bill: None,
+            is_noted: false,
+            active: None,
+            is_client_gone: false,
+            completion: OnceLock::new(),
+        };
+        account.estimate_prompt();
+        account
+    }
+
+    /// Records the start of an attempt. The provider counts as reached unless
+    /// it turns out that nothing was sent.
+    pub(crate) fn begin_attempt(&mut self, served: AttemptTarget) {
+        self.attempts += 1;
+        self.trail.begin(&served);
+        self.reach_before = self.reach;
+        self.reach = ReachedProviders {
+            any: true,
+            here: true,
+        };
+        self.in_attempt = true;
+        self.served = Some(served);
+    }
+
+    /// Records a failed attempt. `left`: the provider may have received the
+    /// request.
+    pub(crate) fn on_failure(&mut self, left: bool) {
+        self.in_attempt = false;
+        if !left {
+            self.reach = self.reach_before;
+            if let Some(reservation) = &mut self.guard.reservation {
+                reservation.release_retry(self.guard.services.clock.now());
+            }
+        }
+    }
+
+    /// Records an attempt that timed out after the request was sent. The
+    /// provider may complete it and bills at least the prompt, so the prompt is
+    /// charged at once, even if another provider serves the request.
+    pub(crate) fn on_timeout(&mut self) {
+        self.on_failure(true);
+        self.charge_abandoned(EndReason::Timeout);
+    }
+
+    /// Records an attempt whose response broke off before the client saw any of it. The provider
+    /// may bill the prompt.
+    pub(crate) fn on_broken_response(&mut self) {
+        self.on_failure(true);
+        self.charge_abandoned(EndReason::UpstreamError);
+    }
+
+    /// Returns true if the provider bills parts of the current attempt, even if it has failed.
+    pub(crate) fn has_billed_parts(&self) -> bool {
+        self.parts_usage
+            .as_deref()
+            .is_some_and(|(usage, _)| !usage.is_zero())
+    }
+
+    /// Returns the estimated tokens of the prompt, and marks the response as an estimate.
+    pub(crate) fn estimate_count(&mut self) -> Tokens {
+        self.is_count_estimated = true;
+        let model = self
+            .guard
+            .live
+            .policy
+            .model(self.request.candidates[self.choice].model);
+        model.estimate.estimate(self.request.profile.prompt_bytes)
+    }
+
+    /// Records how an attempt ended, or that its response has begun.
+    pub(crate) fn end_attempt(&mut self, outcome: &'static str, error: Option<&ProviderError>) {
+        self.trail.end(outcome, error);
+    }
+
+    /// The attempts so far, if the client wants to see them.
+    pub(crate) fn shown_attempts(&self) -> Option<String> {
+        self.shows_attempts.then(|| self.trail.header())
+    }
+
+    /// Returns true if a provider may still process an attempt that timed out.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        let mut abandoned = self.abandoned.iter();
+        abandoned.any(|attempt| attempt.end == EndReason::Timeout)
+    }
+
+    /// The output bound that a limit has set for the current attempt, in tokens.
+    pub(crate) fn clamp(&self) -> Option<u64> {
+        self.request.profile.clamp.of(self.served.as_ref()?.model())
+    }
+
+    /// Prices a response that the meter has read completely, unless the client gets a stream.
+    pub(crate) fn note_cost(&mut self) {
+        if self.meter.is_some() && !self.request.stream && !self.is_pending() {
+            let (usage, basis) = self.usage(EndReason::Success);
+            self.early_bill = self.bill(&usage, basis);
+        }
+    }
+
+    /// The cost of the request with all its attempts, after [`Self::note_cost`].
+    pub(crate) fn known_cost(&self) -> Option<NanoUsd> {
+        let cost = self.early_bill.as_ref()?.cost;
+        let earlier = self
+            .abandoned
+            .iter()
+            .filter(|it| it.number != self.attempts);
+        Some(earlier.fold(cost, |sum, attempt| sum.saturating_add(attempt.cost)))
+    }
+
+    /// The open reservation, for the rate limit headers.
+    pub(crate) fn reservation(&self) -> Option<&Reservation> {
+        self.guard.reservation.as_ref()
+    }
+
+    /// Replaces the reservation by the actual usage and writes the usage
+    /// record. Only the first call has an effect.
+    pub(crate) fn settle(&mut self, end: EndReason) {
+        let Some(mut reservation) = self.guard.reservation.take() else {
+            return;
+        };
+        self.guard.end = end;
+        let now = self.guard.services.clock.now();
+        self.withdraw_if_relayed(&mut reservation);
+        if !self.reach.here {
+            reservation.leave_choice(false, now);
+        }
+        let stored = self.stored_response();
+        if let Some(response) = stored.clone().filter(|_| self.is_pending()) {
+            return self.defer(response, reservation);
+        }
+        let (usage, mut basis) = self.usage(end);
+        self.learn(&usage, basis);
+        self.judge_upstream(&usage, basis, end);
+        // Usage that is not reported depends on how the request has ended.
+        let early = self.early_bill.take().filter(|_| end == EndReason::Success);
+        let bill = early.or_else(|| self.bill(&usage, basis));
+        let svg_calls = self.meter.iter().flat_map(Meter::svg_calls);
+        let usage = svg_calls.fold(usage, |sum, (_, usage)| sum.plus(&usage));
+        let cost = bill.as_ref().map_or(NanoUsd::ZERO, |bill| bill.cost);
+        if bill.as_ref().is_some_and(|bill| !bill.is_exact) && !usage.is_zero() {
+            basis = Basis::PartialEstimate;
+        }
+        // A request that reached no provider does not count.
+        let requests = u64::from(self.reach.any);
+        self.guard.outcome.charge = ActualUsage {
+            requests,
+            tokens: usage.counted_tokens(),
+            cost,
+        };
+        self.describe_attempts(bill.and_then(|bill| bill.details));
+        let (usage, cost, basis) = self.with_abandoned(usage, cost, basis);
+        let outcome = &mut self.guard.outcome;
+        outcome.usage = usage;
+        outcome.cost = cost;
+        outcome.basis = Some(basis);
+        outcome.objects.extend(stored);
+        self.hand_over_copy();
+        self.guard.reservation = Some(reservation);
+        self.guard.settle();
+    }
+
+    /// Adds everything to the outcome that does not depend on the usage of the response.
+    fn describe_attempts(&mut self, details: Option<Box<UsageDetails>>) {
+        self.record_abandoned();
+        self.describe_trace();
+        self.guard.outcome.first_token = self.first_token();
+        let outcome = &mut self.guard.outcome;
+        if let Some(served) = &self.served {
+            outcome.served_model = Some(served.model().name.clone());
+            outcome.provider = Some(served.provider.clone());
+            outcome.credential = Some(served.credential.clone());
+        }
+        outcome.attempts = self.attempts;
+        outcome.first_byte = self.first_byte;
+        outcome.overhead = Some(self.overhead);
+        outcome.details = std::mem::take(&mut self.trail).add_to(self.guard.started, details);
+    }
+
+    /// The usage, and how it is known. The text of an error never counts.
+    fn usage(&self, end: EndReason) -> (Usage, Basis) {
+        if let Some(usage) = self.parts_usage.as_deref() {
+            return *usage;
+        }
+        if self.is_media() {
+            return self.media_usage(end);
+        }
+        if let Some(usage) = self.meter.as_ref().and_then(Meter::reported) {
+            return (usage, Basis::Reported);
+        }
+        match &self.meter {
+            // An error instead of a response is not billed, even if the stream
+            // began with a count of the prompt.
+            Some(meter) if meter.saw_error() && !meter.output_seen() => {
+                (Usage::default(), Basis::None)
+            }
+            Some(meter) if meter.output_seen() || meter.usage_seen() => {
+                let usage = meter.partial(self.prompt_estimate);
+                (usage, Basis::PartialEstimate)
+            }
+            meter if self.is_prompt_spent(meter.is_some(), end) => {
+                let input = self.prompt_estimate.0;
+                let usage = Usage {
+                    input,
+                    ..Usage::default()
+                };
+                (usage, Basis::PartialEstimate)
+            }
+            _ => (Usage::default(), Basis::None),
+        }
+    }
+
+    /// Returns true if the provider bills the prompt although no usage is
+    /// known: a successful response had begun, or the request was aborted
+    /// during an attempt. Otherwise a client could exceed any budget by
+    /// disconnecting early.
+    fn is_prompt_spent(&self, answered: bool, end: EndReason) -> bool {
+        let left = matches!(end, EndReason::ClientGone | EndReason::Shutdown);
+        let free = self.request.profile.endpoint.counts_tokens();
+        !free && (answered || (left && self.in_attempt))
+    }
+
+    /// Adds fields to the header `x-tyr-ignored`.
+    pub(crate) fn note_ignored(&mut self, fields: &[String]) {
+        let plain = fields
+            .iter()
+            .filter(|it| it.bytes().all(|byte| matches!(byte, b' '..=b'~')));
+        let all = Vec::from_iter(self.ignored.iter().chain(plain).map(String::as_str)).join(", ");
+        self.ignored = Some(all).filter(|it| !it.is_empty());
+    }
+
+    /// Time since the request began.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.guard.started.elapsed()
+    }
+
+    /// Records how the response ended, for the health of its endpoint and credential.
+    fn judge_upstream(&mut self, usage: &Usage, basis: Basis, end: EndReason) {
+        let (Some(mut active), Some(served)) = (self.active.take(), &self.served) else {
+            return;
+        };
+        if matches!(self.first_output, FirstOutput::Awaited) {
+            // An early head must not make a stream without output look fast.
+            active.latency = active.began().elapsed();
+        }
+        let is_measured = basis == Basis::Reported || self.first_token().is_some();
+        match end {
+            EndReason::UpstreamError => active.broke_off(),
+            // The latency depends on the number of parts.
+            _ if self.parts_usage.is_some() => {}
+            _ if is_measured && !self.is_media() => {
+                let model = &served.model().upstream_name;
+                active.compare_latency(model, self.request.stream, usage.answer());
+            }
+            _ => {}
+        }
+    }
+
+    fn learn(&self, usage: &Usage, basis: Basis) {
+        let (Some(served), Basis::Reported) = (&self.served, basis) else {
+            return;
+        };
+        let model = served.model();
+        // Further calls and searches have prompts that the client did not send.
+        let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
+        let may_lack_parts = self.parts_usage.is_some() && self.attempts > 1;
+        if has_several_calls || may_lack_parts || usage.web_search > 0 || self.is_media() {
+            return;
+        }
+        model
+            .estimate
+            .learn(self.request.profile.prompt_bytes, usage.prompt());
+        // A response that a limit shortened does not predict the next one.
+        let responses = self.request.profile.answers.max(1);
+        if self.request.profile.most_output(model) > 0 && self.clamp().is_none() {
+            let output = usage.answer().div_ceil(responses);
+            let key = &self.request.caller.key.name;
+            self.guard
+                .services
+                .predictor
+                .learn(key, &model.name, output);
+        }
+    }
+}
+
+impl Drop for RequestAccount {
+    fn drop(&mut self) {
+        self.settle(self.guard.end);
+    }
+}
+
+#[cfg(test)]
+mod tests;

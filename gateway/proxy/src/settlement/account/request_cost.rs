@@ -1,0 +1,270 @@
+//! What a request cost: each model call at the price of its own model.
+
+use cluster_store::{Basis, UsageDetails};
+use gateway_config::prices::is_same_model;
+use gateway_protocol::meter::{Meter, ServedBy};
+use gateway_protocol::request::DEFAULT_IMAGE_MODEL;
+use gateway_protocol::request::batch::TIER as BATCH_TIER;
+use gateway_protocol::{Endpoint, PriceTerms, gemini};
+use policy::{NanoUsd, Price, PriceTermsRef, Usage, is_completion_window};
+
+use super::{AttemptTarget, RequestAccount};
+use crate::limits::demand::RequestProfile;
+use crate::routing::named_models::{is_router, is_router_name, routed_price};
+
+/// Stands for the choice of a router in usage records if the response does not name it.
+const UNNAMED_CHOICE: &str = "(unknown)";
+
+/// The cost of one request and what it is made of.
+#[derive(Debug)]
+pub(crate) struct RequestCost {
+    pub(crate) cost: NanoUsd,
+    /// False if a price is not known and another one is used instead.
+    pub(crate) is_exact: bool,
+    /// What decided the cost besides tokens, if anything did.
+    pub(crate) details: Option<Box<UsageDetails>>,
+}
+
+/// What a request has stated about its model calls, and the response does not repeat.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct StatedTerms<'a> {
+    /// The models that its image tool may have run.
+    image_models: &'a [Box<str>],
+    /// The speed of the request, and those of additional models.
+    speed: Option<&'a str>,
+    speeds: &'a [(Box<str>, Option<Box<str>>)],
+    /// The additional model that the response names as its own. The reported speed is that model's.
+    fallback: Option<&'a str>,
+}
+
+impl<'a> StatedTerms<'a> {
+    /// For a request that states no speed.
+    pub(crate) fn for_images(image_models: &'a [Box<str>]) -> Self {
+        Self {
+            image_models,
+            ..Self::default()
+        }
+    }
+
+    /// The terms of a call of the requested model.
+    fn of_requested(self, reported: PriceTermsRef<'a>) -> PriceTermsRef<'a> {
+        let speed = self.fallback.map_or(reported.speed, |_| self.speed);
+        PriceTermsRef { speed, ..reported }
+    }
+
+    /// The terms of a call of another model. Unless the request states a speed for it, it runs at that
+    /// of the request if it has that one.
+    fn of_other(self, name: &str, price: &Price, reported: PriceTermsRef<'a>) -> PriceTermsRef<'a> {
+        let has_speed = |speed: &&str| price.speeds.iter().any(|(it, _)| **it == **speed);
+        let mut stated = self.speeds.iter();
+        let speed = match stated.find(|(it, _)| is_same_model(it, name)) {
+            _ if self.fallback.is_some_and(|it| is_same_model(it, name)) => reported.speed,
+            Some((_, speed)) => speed.as_deref(),
+            None => self.speed.filter(has_speed),
+        };
+        PriceTermsRef {
+            tier: reported.tier.filter(|tier| !is_completion_window(tier)),
+            speed,
+            ..reported
+        }
+    }
+}
+
+impl RequestAccount {
+    /// What it costs; `None` for a request that reached no provider.
+    pub(super) fn bill(&self, usage: &Usage, basis: Basis) -> Option<RequestCost> {
+        let served = self.served.as_ref()?;
+        let request = &self.request;
+        let asked = served.terms(&request.profile);
+        let mut stated = StatedTerms {
+            image_models: &request.named_terms.image_models,
+            speed: asked.speed.as_deref(),
+            speeds: &request.named_terms.speeds,
+            fallback: None,
+        };
+        Some(match &self.meter {
+            Some(meter)
+                if basis == Basis::Reported && !self.is_media() && self.parts_usage.is_none() =>
+            {
+                let chosen = self.model_chosen_by_provider(meter);
+                let calls = meter.calls().map(|(by, usage)| match (by, chosen) {
+                    (ServedBy::Requested, Some(name)) => (ServedBy::Named(name), usage),
+                    (by, _) => (by, usage),
+                });
+                let calls = calls.chain(routed_call(served, meter, usage));
+                stated.fallback = chosen.or_else(|| fallback_model(served, meter));
+                let terms = billed_terms(served, meter, &request.profile);
+                RequestCost::new(served, calls, terms, stated)
+            }
+            // Terms that the response has not stated are assumed to be as requested.
+            meter => {
+                let reported = meter.as_ref().map(Meter::terms);
+                let reported = reported.filter(|terms| !self.is_media() && !terms.is_standard());
+                let routed = meter.iter().flat_map(|it| routed_call(served, it, usage));
+                let chosen = meter
+                    .as_ref()
+                    .and_then(|it| self.model_chosen_by_provider(it));
+                let by = meter.as_ref().map_or(ServedBy::Requested, Meter::served_by);
+                let calls = routed.chain([(chosen.map_or(by, ServedBy::Named), *usage)]);
+                let calls = calls.chain(meter.iter().flat_map(Meter::svg_calls));
+                RequestCost::new(served, calls, reported.unwrap_or(asked), stated)
+            }
+        })
+    }
+
+    /// Returns the additional model that has answered in place of the requested one: by `models` at
+    /// OpenRouter, or by `routingConfig` at Vertex AI.
+    fn model_chosen_by_provider<'a>(&self, meter: &'a Meter) -> Option<&'a str> {
+        let named = &self.request.named_models;
+        let name = meter.served_model()?;
+        match self.request.profile.endpoint {
+            Endpoint::ChatCompletions => named
+                .iter()
+                .chain(&self.request.named_terms.mentioned)
+                .any(|it| is_same_model(it, name))
+                .then_some(name),
+            Endpoint::GenerateContent if !named.is_empty() => {
+                let served = self.served.as_ref()?;
+                let price = served.live.price_of(served.model().provider, name);
+                Some(price.map_or_else(|| gemini::without_version(name), |_| name))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl RequestCost {
+    /// Prices the calls on the provider's terms.
+    pub(crate) fn new<'a>(
+        served: &AttemptTarget,
+        calls: impl Iterator<Item = (ServedBy<'a>, Usage)>,
+        terms: &PriceTerms,
+        stated: StatedTerms<'_>,
+    ) -> Self {
+        let mut bill = Self {
+            cost: NanoUsd::ZERO,
+            is_exact: true,
+            details: None,
+        };
+        if !terms.is_standard() {
+            let text = |word: &Option<Box<str>>| word.as_deref().map(str::to_owned);
+            bill.details = Some(Box::new(UsageDetails {
+                service_tier: text(&terms.tier),
+                speed: text(&terms.speed),
+                inference_geo: text(&terms.region),
+                models: Vec::new(),
+                ..UsageDetails::default()
+            }));
+        }
+        let model = served.model();
+        for (by, mut usage) in calls {
+            usage.web_search = gemini::billed_searches(&model.base_model, usage.web_search);
+            let other = match by {
+                ServedBy::Requested => None,
+                ServedBy::Named(name) if is_same_model(&model.upstream_name, name) => None,
+                ServedBy::Named(name) => Some(name),
+                ServedBy::ImageTool => {
+                    Some(image_model(served, stated.image_models, terms, &usage))
+                }
+            };
+            let Some(name) = other else {
+                bill.add(&model.price, stated.of_requested(terms.as_terms()), &usage);
+                continue;
+            };
+            let price = served.live.price_of(model.provider, name);
+            bill.is_exact &= price.is_some();
+            let price = price
+                .as_deref()
+                .unwrap_or_else(|| assumed_price(served, terms, &usage));
+            let mut terms = stated.of_other(name, price, terms.as_terms());
+            if by == ServedBy::ImageTool {
+                // The tier is that of the text model.
+                terms.tier = terms
+                    .tier
+                    .filter(|tier| price.has_tier(tier) || *tier == BATCH_TIER);
+            }
+            let cost = bill.add(price, terms, &usage);
+            let details = bill.details.get_or_insert_default();
+            details.add(name, &usage, cost);
+        }
+        bill
+    }
+
+    fn add(&mut self, price: &Price, terms: PriceTermsRef<'_>, usage: &Usage) -> NanoUsd {
+        let quote = price.quote(terms, usage.prompt());
+        self.is_exact &= quote.is_exact;
+        let cost = quote.rates.cost(usage);
+        self.cost = self.cost.saturating_add(cost);
+        cost
+    }
+}
+
+/// Returns the terms that a response reports, or those of the request if its provider reports none.
+fn billed_terms<'a>(
+    served: &AttemptTarget,
+    meter: &'a Meter,
+    request: &'a RequestProfile,
+) -> &'a PriceTerms {
+    let is_implied = |tier| {
+        request.endpoint == Endpoint::Compact
+            || served.live.destination(served.model).profile.implied_tier == Some(tier)
+    };
+    match request.terms.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {
+        true => &request.terms,
+        false => meter.terms(),
+    }
+}
+
+/// Returns the model of a response if it is that of one of its calls, and not the requested one.
+fn fallback_model<'a>(served: &AttemptTarget, meter: &'a Meter) -> Option<&'a str> {
+    let name = meter.served_model()?;
+    let is_its_call = |(by, _)| matches!(by, ServedBy::Named(it) if is_same_model(it, name));
+    let is_other = !is_same_model(&served.model().upstream_name, name);
+    (meter.calls().any(is_its_call) && is_other).then_some(name)
+}
+
+/// Returns the price for a further model that has none. That of a router is only its fee, so the most
+/// expensive entry of the provider counts then, as in the reservation.
+fn assumed_price<'a>(served: &'a AttemptTarget, terms: &PriceTerms, usage: &Usage) -> &'a Price {
+    let model = served.model();
+    if !is_router(model) {
+        return &model.price;
+    }
+    routed_price(&served.live, model, |price| {
+        price.cost(usage, terms.as_terms())
+    })
+}
+
+/// Returns the call of the model that a router has chosen, which is billed beside the router's fee.
+fn routed_call<'a>(
+    served: &AttemptTarget,
+    meter: &'a Meter,
+    usage: &Usage,
+) -> Option<(ServedBy<'a>, Usage)> {
+    let router = Some(served.model()).filter(|model| is_router(model))?;
+    let is_choice =
+        |name: &&str| !is_same_model(&router.upstream_name, name) && !is_router_name(name);
+    let name = meter
+        .served_model()
+        .filter(is_choice)
+        .unwrap_or(UNNAMED_CHOICE);
+    (!usage.is_zero()).then_some((ServedBy::Named(name), *usage))
+}
+
+/// The response does not name the model of the image tool, so the most expensive one that the request
+/// may have run counts.
+fn image_model<'a>(
+    served: &AttemptTarget,
+    models: &'a [Box<str>],
+    terms: &PriceTerms,
+    usage: &Usage,
+) -> &'a str {
+    let live = &served.live;
+    let provider = served.model().provider;
+    let cost = |name: &&str| {
+        let price = live.price_of(provider, name);
+        price.map(|price| price.cost(usage, terms.as_terms()))
+    };
+    let most = models.iter().map(|name| &**name).max_by_key(cost);
+    most.unwrap_or(DEFAULT_IMAGE_MODEL)
+}

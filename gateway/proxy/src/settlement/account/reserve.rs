@@ -1,0 +1,174 @@
+//! Keeps the reservation of a request in step with its attempts and its output.
+
+use policy::{Candidate, Unit};
+
+use super::RequestAccount;
+use crate::limits::admission::with_leases;
+
+/// Output tokens of a stream between two checks of its reservation.
+pub(super) const TOP_UP_EVERY: u64 = 256;
+
+impl RequestAccount {
+    pub(super) fn estimate_prompt(&mut self) {
+        let Some(candidate) = self.request.candidates.get(self.choice) else {
+            return;
+        };
+        self.request.profile.select(candidate.model);
+        let model = self.guard.live.policy.model(candidate.model);
+        let profile = &self.request.profile;
+        self.prompt_estimate = model.estimate.estimate(profile.prompt_bytes);
+        // A strict limit has reserved only the counted tokens.
+        if profile.counted.is_some() {
+            self.prompt_estimate = self.prompt_estimate.min(candidate.demand.prompt_tokens);
+        }
+    }
+
+    /// Returns true if a strict limit of this unit applies at the current choice.
+    pub(crate) fn has_strict_limit(&self, unit: Unit) -> bool {
+        self.reservation()
+            .is_some_and(|it| it.has_strict_limit(unit))
+    }
+
+    /// Returns true if the current choice costs money.
+    pub(crate) fn is_paid(&self) -> bool {
+        let candidate = self.request.candidates.get(self.choice);
+        candidate.is_some_and(Candidate::is_paid)
+    }
+
+    /// Moves the reservation to the limits of another upstream choice. Returns
+    /// false if one of them has no room. The request then reserves nothing of
+    /// any choice's own limits, and may try the next choice.
+    pub(crate) async fn move_to(&mut self, choice: usize) -> bool {
+        let Some(candidate) = self.request.candidates.get(choice) else {
+            return false;
+        };
+        let Some(reservation) = &mut self.guard.reservation else {
+            return false;
+        };
+        let key = &self.request.caller.key;
+        let moved = with_leases(&self.guard.services, || {
+            let reached = std::mem::take(&mut self.reach.here);
+            let now = self.guard.services.clock.now();
+            Ok(reservation.move_to(&self.guard.live.policy, key, candidate, reached, now)?)
+        });
+        let moved = Box::pin(moved).await;
+        let governance = self.guard.services.metrics.governance();
+        for would in reservation.take_shadowed() {
+            governance.shadow_refused(would.scope, would.unit);
+        }
+        self.guard.count_running();
+        if let Err(rejection) = &moved {
+            tracing::debug!(record_id = %self.guard.origin.record_id, limit = %rejection.limit_label(),
+                "an upstream choice is skipped: a limit has no room");
+            return false;
+        }
+        self.choice = choice;
+        self.estimate_prompt();
+        self.reserve_attempt().await
+    }
+
+    /// Raises the strict reservations for a prompt that is longer at the current choice than it was at
+    /// its admission. Returns false if a limit has no room.
+    pub(crate) async fn reserve_longer_prompt(&mut self, added_bytes: u64) -> bool {
+        let candidate = self.request.candidates.get_mut(self.choice);
+        let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
+            return false;
+        };
+        let model = self.guard.live.policy.model(candidate.model);
+        let tokens = model.estimate.estimate_strict(added_bytes);
+        let added = self.request.profile.most_demand(&model.price, tokens, 0);
+        let demand = &mut candidate.demand;
+        demand.strict_tokens = demand.strict_tokens.saturating_add(added.strict_tokens);
+        demand.strict_cost = demand.strict_cost.saturating_add(added.strict_cost);
+        let reserved = with_leases(&self.guard.services, || {
+            let now = self.guard.services.clock.now();
+            let raised = reservation.top_up(demand.strict_tokens, demand.strict_cost, now);
+            // Eventual limits return to the likely amounts.
+            Ok(raised.and(reservation.top_up(demand.tokens, demand.cost, now))?)
+        });
+        Box::pin(reserved).await.is_ok()
+    }
+
+    /// Reserves a repetition at the current choice. Returns false if a limit has no room for it.
+    pub(crate) async fn reserve_retry(&mut self) -> bool {
+        let is_reserved = self.reserve_attempt().await;
+        if !is_reserved && let Some(served) = &self.served {
+            self.guard
+                .services
+                .metrics
+                .skipped_retry(&served.provider, "limit");
+        }
+        is_reserved
+    }
+
+    /// Reserves another attempt at the current choice. Returns false if a limit has no room for it
+    /// beside the earlier attempts.
+    async fn reserve_attempt(&mut self) -> bool {
+        let candidate = self.request.candidates.get(self.choice);
+        let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
+            return false;
+        };
+        let reserved = with_leases(&self.guard.services, || {
+            let now = self.guard.services.clock.now();
+            reservation.reserve_attempt(&candidate.demand, now)?;
+            if self.reach.here {
+                reservation.reserve_retry(
+                    &self.guard.live.policy,
+                    &self.request.caller.key,
+                    candidate,
+                    now,
+                )?;
+            }
+            Ok(())
+        });
+        let reserved = Box::pin(reserved).await;
+        if let Err(rejection) = &reserved {
+            tracing::warn!(request_id = %self.guard.origin.request_id, limit = %rejection.limit_label(),
+                "a limit has no room for another attempt");
+        }
+        reserved.is_ok()
+    }
+
+    /// Raises the reservation of a stream whose output exceeds the prediction.
+    /// Returns at once until enough output has passed since the last check.
+    pub(crate) fn top_up(&mut self) {
+        let Some(meter) = self.meter.as_ref().filter(|_| !self.is_media()) else {
+            return;
+        };
+        let seen = meter.output_tokens();
+        if seen < self.top_up_at {
+            return;
+        }
+        self.top_up_at = seen.saturating_add(TOP_UP_EVERY);
+        let (Some(served), Some(reservation)) = (&self.served, &mut self.guard.reservation) else {
+            return;
+        };
+        let model = served.model();
+        let profile = &self.request.profile;
+        let predicted = self
+            .guard
+            .services
+            .predictor
+            .predict(&self.request.caller.key.name, &model.name);
+        let answers = profile.answers.max(1);
+        let likely = profile
+            .likely_output(model, predicted)
+            .saturating_mul(answers);
+        let most = profile.most_output(model).saturating_mul(answers);
+        // A response that exceeds its prediction is assumed to last until the
+        // next check, but not past its bound.
+        let output = likely.max(self.top_up_at).min(most.max(seen));
+        let mut usage = meter.partial(self.prompt_estimate);
+        usage.output = usage
+            .output
+            .max(output.saturating_sub(usage.answer() - usage.output));
+        let cost = model.price.cost(&usage, served.terms(profile).as_terms());
+        let now = self.guard.services.clock.now();
+        // A strict reservation that cannot grow stays as it is: it covers the
+        // longest response, and settlement books the actual usage in any case.
+        if let Err(rejection) = reservation.top_up(usage.counted_tokens(), cost, now) {
+            tracing::debug!(record_id = %self.guard.origin.record_id, limit = %rejection.limit_label(),
+                "a strict limit has no room for a longer response");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Responses that the provider keeps, and those that it generates after it has answered.
+
+use std::sync::Arc;
+
+use cluster_store::StoredObject;
+use gateway_protocol::meter::Meter;
+use policy::{Reservation, Usage};
+
+use super::RequestAccount;
+use crate::intake::route::ObjectKind;
+use crate::settlement::pending_jobs::{Job, JobDetails};
+
+impl RequestAccount {
+    /// Remembers whose response it is as soon as its id is known, because the client may use the id
+    /// before the response ends.
+    pub(crate) fn note_response(&mut self) {
+        if self.is_noted || !self.request.stored.is_kept {
+            return;
+        }
+        if let Some(response) = self.stored_response() {
+            self.is_noted = true;
+            self.guard.services.objects.note(response);
+        }
+    }
+
+    /// The response, if the provider keeps it.
+    pub(super) fn stored_response(&self) -> Option<StoredObject> {
+        if !self.request.stored.is_kept || self.is_translated {
+            return None;
+        }
+        let id = self.meter.as_ref()?.response_id()?;
+        let served = self.served.as_ref()?;
+        let kind = ObjectKind::Response;
+        Some(StoredObject {
+            id: id.to_owned(),
+            kind: kind.as_str().to_owned(),
+            owner: self.request.caller.owner().to_string(),
+            provider: served.provider.to_string(),
+            credential: served.credential.to_string(),
+            endpoint: served.endpoint,
+            created_at: self.guard.started_at,
+            expires_at: kind.expiry(self.guard.started_at),
+            body: None,
+            job: None,
+            deleted: false,
+        })
+    }
+
+    /// Returns true if the provider still generates the response.
+    pub(super) fn is_pending(&self) -> bool {
+        let Some(meter) = self
+            .meter
+            .as_ref()
+            .filter(|_| self.request.stored.is_background)
+        else {
+            return false;
+        };
+        let runs = match meter.finish_reason() {
+            Some(status) => matches!(status, "queued" | "in_progress"),
+            // The client has left the stream, which does not end the response.
+            None => !meter.saw_terminal(),
+        };
+        runs && !meter.saw_error()
+    }
+
+    /// Leaves the settlement of a response to `jobs`. The record of the request costs nothing; the
+    /// one that settles the response follows.
+    pub(super) fn defer(&mut self, mut response: StoredObject, reservation: Reservation) {
+        self.describe_attempts(None);
+        self.active = None;
+        let likely = Usage {
+            input: self.prompt_estimate.0,
+            output: self.likely_output(),
+            ..Usage::default()
+        };
+        let terms = self.request.profile.terms.as_terms();
+        let price = self.served.as_ref().map(|served| &served.model().price);
+        let details = JobDetails {
+            image_models: self.request.named_terms.image_models.clone(),
+            completion_window: self.request.stored.completion_window.clone(),
+            prompt_tokens: likely.input,
+            output_tokens: likely.output,
+            cost: price.map_or(0, |price| price.cost(&likely, terms).0),
+            batch: None,
+            record: self.guard.record().bounded(),
+        };
+        response.job = details.to_text();
+        self.guard.services.objects.note(response.clone());
+        self.guard.outcome.objects.push(response.clone());
+        self.hand_over_copy();
+        self.guard.settle();
+        let job = Job {
+            object: Arc::new(response),
+            details: Arc::new(details),
+        };
+        self.guard.services.jobs.add(job, reservation);
+    }
+
+    fn likely_output(&self) -> u64 {
+        let Some(served) = &self.served else {
+            return 0;
+        };
+        let model = served.model();
+        let profile = &self.request.profile;
+        let key = &self.request.caller.key.name;
+        let predicted = self.guard.services.predictor.predict(key, &model.name);
+        let seen = self.meter.as_ref().map_or(0, Meter::output_tokens);
+        profile.likely_output(model, predicted).max(seen)
+    }
+}

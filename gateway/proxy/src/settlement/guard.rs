@@ -1,0 +1,544 @@
+//! Settles and reports a request, exactly once.
+//!
+//! Every type of request ends here, whether it was admitted or refused. [`RequestGuard::settle`]
+//! charges the limits, updates the metrics and writes the usage record. It runs before the end of the
+//! response, because the client may send its next request at once. [`RequestGuard::finish`] then
+//! writes the access log and the trace. A dropped guard does both: Pingora skips its `logging` phase
+//! for a task that is cancelled.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use cluster::site::CLOCK_STEP_MS;
+use cluster_store::{
+    Basis, EndReason, RefusedCaller, RefusingLimit, StoredObject, UsageDetails, UsageRecord,
+};
+use gateway_config::live::LiveConfig;
+use gateway_protocol::json_index::JsonIndex;
+use gateway_protocol::{Endpoint, ErrorReason};
+use gateway_telemetry::otlp::{RequestExporter, TraceContext};
+use gateway_telemetry::tags::Tags;
+use gateway_telemetry::{FinishedRequest, TeamSeries, otlp};
+use policy::{ActualUsage, NanoUsd, Reservation, Timestamp, Usage, VirtualKey};
+
+use crate::intake::auth::CallerIdentity;
+use crate::intake::origin::Origin;
+use crate::limits::wait_queue::RunningRequest;
+use crate::state::context::{CallContext, RequestContext};
+use crate::state::services::Services;
+
+/// What a request asked for and what it used. Fields that do not apply keep their default.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// The model or tool, as the caller named it.
+    pub model: Option<String>,
+    /// The routing rule that decided.
+    pub rule: Option<Arc<str>>,
+    pub stream: bool,
+    /// The kind of stored object that the request is about.
+    pub object_kind: Option<&'static str>,
+    pub mcp_method: Option<String>,
+    /// The provider or MCP server of the last attempt.
+    pub provider: Option<Arc<str>>,
+    pub credential: Option<Arc<str>>,
+    pub served_model: Option<Arc<str>>,
+    pub attempts: u32,
+    pub upstream_request_id: Option<String>,
+    /// Why the client gets an error.
+    pub reason: Option<&'static str>,
+    /// The limit that refused the request.
+    pub limit: Option<String>,
+    pub refusing_limit: Option<Box<RefusingLimit>>,
+    /// What replaces the reservation.
+    pub charge: ActualUsage,
+    /// The usage and cost of the last attempt.
+    pub usage: Usage,
+    pub cost: NanoUsd,
+    pub basis: Option<Basis>,
+    /// The tokens and cost of earlier attempts, which have their own usage records.
+    pub earlier_tokens: u64,
+    pub earlier_cost: NanoUsd,
+    pub details: Option<Box<UsageDetails>>,
+    /// The stored objects that the request has created or changed.
+    pub objects: Vec<StoredObject>,
+    pub first_byte: Option<Duration>,
+    /// Until the client got the first output of a stream.
+    pub first_token: Option<Duration>,
+    /// The time spent in the gateway.
+    pub overhead: Option<Duration>,
+    pub trace: TraceDetails,
+    /// For the trace and the content log.
+    pub content: Option<Box<otlp::Content>>,
+    pub guardrails: Option<Arc<crate::content::guardrails::Guardrails>>,
+}
+
+/// The parts of an outcome that only traces show.
+#[derive(Debug, Default)]
+pub(crate) struct TraceDetails {
+    pub attempts: Vec<otlp::Attempt>,
+    pub finish_reason: Option<String>,
+    pub response_model: Option<String>,
+}
+
+/// Owns the reservation of a request, and collects its outcome.
+#[derive(Debug)]
+pub(crate) struct RequestGuard {
+    pub services: Arc<Services>,
+    pub live: Arc<LiveConfig>,
+    pub origin: Arc<Origin>,
+    pub started: Instant,
+    pub started_at: Timestamp,
+    endpoint: Option<Endpoint>,
+    caller: Option<CallerIdentity>,
+    pub reservation: Option<Reservation>,
+    /// Counts the request in the queues of its limits.
+    running: Vec<RunningRequest>,
+    is_admitted: bool,
+    /// The status that the client gets; 0 before there is one.
+    pub status: u16,
+    /// `Shutdown` until a step sets it, because only a shutdown drops the task of a request.
+    pub end: EndReason,
+    pub outcome: Outcome,
+    /// Set by the settlement.
+    duration: Option<Duration>,
+    is_finished: bool,
+}
+
+impl RequestGuard {
+    /// The guard of a call that has reserved nothing yet.
+    pub(crate) fn new(call: CallContext) -> Self {
+        RequestGuard {
+            services: call.services,
+            live: call.live,
+            origin: call.origin,
+            started: call.started,
+            started_at: call.started_at,
+            endpoint: Some(call.endpoint),
+            caller: Some(call.caller),
+            reservation: None,
+            running: Vec::new(),
+            is_admitted: false,
+            status: 0,
+            end: EndReason::Shutdown,
+            outcome: Outcome::default(),
+            duration: None,
+            is_finished: false,
+        }
+    }
+
+    /// The same for a request that may lack a valid key or path.
+    pub(crate) fn for_request(ctx: &RequestContext) -> Self {
+        RequestGuard {
+            services: ctx.services.clone(),
+            live: ctx.live.clone(),
+            origin: ctx.origin.clone(),
+            started: ctx.started,
+            started_at: ctx.started_at,
+            endpoint: ctx.endpoint,
+            caller: ctx.caller.clone(),
+            reservation: None,
+            running: Vec::new(),
+            is_admitted: false,
+            status: 0,
+            end: EndReason::Shutdown,
+            outcome: Outcome {
+                guardrails: ctx.guardrails.clone(),
+                ..Outcome::default()
+            },
+            duration: None,
+            is_finished: false,
+        }
+    }
+
+    /// Takes over a reservation. From now on the request gets a usage record, however it ends.
+    pub(crate) fn admit(&mut self, reservation: Reservation) {
+        self.reservation = Some(reservation);
+        self.is_admitted = true;
+        self.count_running();
+    }
+
+    /// Reports the slots of the reservation to their queues. Call it whenever the reservation has moved.
+    pub(crate) fn count_running(&mut self) {
+        if let (Some(reservation), Some(caller)) = (&self.reservation, &self.caller) {
+            self.running =
+                self.services
+                    .queues
+                    .count_reservation(reservation, &self.live.policy, &caller.key);
+        }
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.is_admitted
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.duration.is_some()
+    }
+
+    /// Has no effect after the settlement, because the log must agree with the usage record.
+    pub(crate) fn set_end(&mut self, end: EndReason) {
+        if !self.is_settled() {
+            self.end = end;
+        }
+    }
+
+    /// Returns true if the trace of this request includes prompts and responses.
+    pub(crate) fn exports_content(&self) -> bool {
+        self.services
+            .exporter
+            .as_ref()
+            .is_some_and(RequestExporter::has_content)
+            && self
+                .origin
+                .trace
+                .as_ref()
+                .is_some_and(TraceContext::is_sampled)
+    }
+
+    pub(crate) fn logs_content(&self) -> bool {
+        self.caller
+            .as_ref()
+            .and_then(|it| it.content.as_ref())
+            .is_some_and(|it| it.log_content)
+    }
+
+    /// Keeps the bodies if the trace or the content log needs them.
+    pub(crate) fn keep_content(
+        &mut self,
+        request: Bytes,
+        request_index: Option<JsonIndex>,
+        response: Bytes,
+    ) {
+        if self.exports_content() || self.logs_content() {
+            let tool_redaction = self.live.tool_redaction.clone();
+            self.outcome.content = Some(Box::new(otlp::Content {
+                request,
+                request_index,
+                response,
+                tool_redaction,
+            }));
+        }
+    }
+
+    /// Returns true if the content log has taken the content.
+    fn log_content(&self) -> bool {
+        let (Some(content), Some(endpoint)) = (&self.outcome.content, self.endpoint) else {
+            return false;
+        };
+        self.logs_content()
+            && self.services.content_log.add(
+                &self.services,
+                self.record().bounded(),
+                endpoint,
+                content,
+            )
+    }
+
+    /// Counts a refusal, or a provider's error that is passed on. The log shows the first one.
+    pub(crate) fn refuse(&mut self, reason: ErrorReason, limit: Option<&str>) {
+        self.services.metrics.refusal(reason.label());
+        if self.outcome.reason.is_none() {
+            self.outcome.reason = Some(reason.label());
+            self.outcome.limit = limit.map(str::to_owned);
+        }
+    }
+
+    /// Charges the limits, updates the metrics and writes the usage record, unless that is done.
+    pub(crate) fn settle(&mut self) {
+        if self.is_settled() {
+            return;
+        }
+        self.duration = Some(self.started.elapsed());
+        self.running.clear();
+        let reservation = self.reservation.take();
+        let charges = reservation.map(|reservation| {
+            let charges = reservation.settle(&self.outcome.charge, self.services.clock.now());
+            self.services.queues.wake();
+            charges
+        });
+        self.count();
+        // Stored objects reach the store inside a usage record.
+        if self.is_admitted || !self.outcome.objects.is_empty() {
+            if let (EndReason::Refused, Some(cause)) = (self.end, self.outcome.reason) {
+                self.count_refusal(cause, true);
+            }
+            let mut details = self.outcome.details.take();
+            if let Some(time) = self.outcome.first_token {
+                details.get_or_insert_default().first_token_ms = Some(millis(time));
+            }
+            if self.log_content() {
+                details.get_or_insert_default().has_content = true;
+            }
+            self.services.recorder.record(UsageRecord {
+                details: self.with_diagnosis(details),
+                objects: std::mem::take(&mut self.outcome.objects),
+                charges: charges.unwrap_or_default(),
+                ..self.record()
+            });
+        } else if let (Some(cause), Some(_)) = (self.outcome.reason, self.endpoint) {
+            self.count_refusal(cause, false);
+            let key = self.key().map_or("", |key| &key.name);
+            self.services.refusals.record(key, cause, || UsageRecord {
+                details: self.with_diagnosis(None),
+                end: EndReason::Refused,
+                ..self.record()
+            });
+        }
+    }
+
+    /// Adds what an operator needs to find the request and its fault.
+    fn with_diagnosis(&self, mut details: Option<Box<UsageDetails>>) -> Option<Box<UsageDetails>> {
+        if self.origin.request_id != self.origin.record_id {
+            details.get_or_insert_default().client_request_id =
+                Some(self.origin.request_id.clone());
+        }
+        if let Some(findings) = self
+            .outcome
+            .guardrails
+            .as_ref()
+            .map(|it| it.findings())
+            .filter(|it| !it.is_empty())
+        {
+            details.get_or_insert_default().guardrails = findings;
+        }
+        if let Some(reason) = self.outcome.reason {
+            let details = details.get_or_insert_default();
+            details.reason = Some(reason.to_owned());
+            details.limit = self.outcome.refusing_limit.as_deref().cloned();
+        }
+        details
+    }
+
+    /// Settles, then writes the access log and the trace, unless that is done.
+    pub(crate) fn finish(&mut self) {
+        if !std::mem::replace(&mut self.is_finished, true) {
+            self.settle();
+            self.log();
+            self.export();
+        }
+    }
+
+    /// A site's first requests wait for the hub, whose response may correct the clock.
+    fn start_time(&self) -> Timestamp {
+        if self.services.site.is_none() {
+            return self.started_at;
+        }
+        let corrected = self
+            .services
+            .clock
+            .now()
+            .0
+            .saturating_sub(millis(self.started.elapsed()));
+        if corrected.abs_diff(self.started_at.0) > CLOCK_STEP_MS {
+            Timestamp(corrected)
+        } else {
+            self.started_at
+        }
+    }
+
+    /// The usage record for the outcome so far, without details, objects and charges.
+    pub(crate) fn record(&self) -> UsageRecord {
+        let outcome = &self.outcome;
+        let key = self.key();
+        let customer = key.and_then(|key| self.live.policy.customer_of(key));
+        UsageRecord {
+            request_id: self.origin.record_id.clone(),
+            key: key.map_or("", |key| &key.name).to_owned(),
+            team: key.and_then(|key| key.team.as_deref()).map(str::to_owned),
+            customer: customer.map(|customer| customer.to_string()),
+            user: self.user().map(str::to_owned),
+            rule: outcome.rule.as_deref().map(str::to_owned),
+            model_requested: outcome.model.clone().unwrap_or_default(),
+            model_served: outcome.served_model.as_deref().map(str::to_owned),
+            provider: outcome.provider.as_deref().map(str::to_owned),
+            credential: outcome.credential.as_deref().map(str::to_owned),
+            endpoint: self.endpoint.map_or("", Endpoint::as_str).to_owned(),
+            stream: outcome.stream,
+            usage: outcome.usage,
+            cost: outcome.cost,
+            basis: outcome.basis.unwrap_or(Basis::None),
+            status: self.status,
+            started_at: self.start_time(),
+            first_byte_ms: outcome.first_byte.map(millis),
+            duration_ms: millis(self.duration()),
+            attempts: outcome.attempts,
+            end: self.end,
+            upstream_request_id: outcome.upstream_request_id.clone(),
+            tags: self.tags(),
+            details: None,
+            objects: Vec::new(),
+            charges: Vec::new(),
+        }
+    }
+
+    fn count(&self) {
+        let Some(endpoint) = self.endpoint else {
+            return;
+        };
+        let outcome = &self.outcome;
+        let provider = outcome.provider.as_deref().unwrap_or_default();
+        let metrics = &self.services.metrics;
+        let series = match &outcome.served_model {
+            // Tools are no models, and a batch may have several.
+            _ if endpoint == Endpoint::Mcp || outcome.object_kind.is_some() => {
+                metrics.series(provider, "")
+            }
+            Some(model) => metrics.series(provider, model),
+            None if self.is_admitted => metrics.series("none", "none"),
+            None => metrics.series("", outcome.model.as_deref().unwrap_or_default()),
+        };
+        series.request(&FinishedRequest {
+            endpoint,
+            status: self.status,
+            end: self.end.as_str(),
+            total: self.duration(),
+            first_byte: outcome.first_byte,
+            first_token: outcome.first_token,
+            overhead: outcome.overhead,
+        });
+        series.tokens(&outcome.usage);
+        series.cost(outcome.cost);
+        if let Some(team) = self.team_series() {
+            team.request(self.end.as_str());
+            team.usage(&outcome.usage, outcome.cost);
+        }
+    }
+
+    /// Returns the metrics of the caller's team, if they are enabled.
+    pub(crate) fn team_series(&self) -> Option<TeamSeries<'_>> {
+        let max_teams = self.live.max_teams_in_metrics?;
+        let team = self.key().and_then(|key| key.team.as_deref());
+        Some(self.services.metrics.teams().series(team, max_teams))
+    }
+
+    fn count_refusal(&self, cause: &'static str, is_admitted: bool) {
+        let caller = self.key().map(|key| RefusedCaller {
+            key: Some(key.name.clone()),
+            team: key.team.clone(),
+            customer: self.live.policy.customer_of(key).cloned(),
+        });
+        self.services.refusals.count(
+            self.start_time(),
+            caller.unwrap_or_default(),
+            cause,
+            is_admitted,
+        );
+    }
+
+    fn log(&self) {
+        if !self
+            .live
+            .logs_request(self.end == EndReason::Success && self.status < 400)
+        {
+            return;
+        }
+        let outcome = &self.outcome;
+        let is_served = self.is_admitted || outcome.reason.is_none();
+        let tokens = outcome.usage.total().saturating_add(outcome.earlier_tokens);
+        tracing::info!(
+            target: "tyr::access",
+            request_id = &*self.origin.request_id,
+            record_id = &*self.origin.record_id,
+            endpoint = self.endpoint.map(Endpoint::as_str),
+            client = self.origin.client.map(tracing::field::display),
+            key = self.key().map(|key| &*key.name),
+            team = self.key().and_then(|key| key.team.as_deref()),
+            user = self.user(),
+            rule = outcome.rule.as_deref(),
+            model = outcome.model.as_deref(),
+            served = outcome.served_model.as_deref(),
+            provider = outcome.provider.as_deref(),
+            kind = outcome.object_kind,
+            method = outcome.mcp_method.as_deref(),
+            status = self.status,
+            reason = outcome.reason,
+            limit = outcome.limit.as_deref(),
+            end = is_served.then_some(self.end.as_str()),
+            stream = self.is_admitted.then_some(outcome.stream),
+            attempts = self.is_admitted.then_some(outcome.attempts),
+            tokens = self.is_admitted.then_some(tokens),
+            cost_nano_usd = self.is_admitted.then_some(self.total_cost().0),
+            first_byte_ms = outcome.first_byte.map(millis),
+            first_token_ms = outcome.first_token.map(millis),
+            duration_ms = is_served.then_some(millis(self.duration())),
+            "{}",
+            if is_served { "request" } else { "refused" },
+        );
+    }
+
+    fn export(&mut self) {
+        let (Some(exporter), Some(trace), Some(endpoint)) =
+            (&self.services.exporter, &self.origin.trace, self.endpoint)
+        else {
+            return;
+        };
+        let cost = self.total_cost();
+        let outcome = std::mem::take(&mut self.outcome);
+        exporter.export(otlp::FinishedRequest {
+            trace: trace.clone(),
+            started_at: self.started_at,
+            duration: self.duration(),
+            endpoint,
+            method: self.origin.method.clone(),
+            request_id: self.origin.request_id.clone(),
+            record_id: self.origin.record_id.clone(),
+            status: self.status,
+            end: self.end.as_str(),
+            reason: outcome.reason,
+            limit: outcome.limit,
+            client: self.origin.client,
+            key: self.key().map(|key| key.name.clone()),
+            team: self.key().and_then(|key| key.team.clone()),
+            user: self.user().map(Arc::from),
+            tags: self.tags(),
+            rule: outcome.rule,
+            model: outcome.model.unwrap_or_default(),
+            stream: outcome.stream,
+            attempts: outcome.trace.attempts,
+            usage: outcome.usage,
+            cost,
+            first_byte: outcome.first_byte,
+            first_token: outcome.first_token,
+            finish_reason: outcome.trace.finish_reason,
+            response_model: outcome.trace.response_model,
+            content: outcome
+                .content
+                .filter(|_| self.exports_content())
+                .map(|it| *it),
+        });
+    }
+
+    fn key(&self) -> Option<&VirtualKey> {
+        Some(&self.caller.as_ref()?.key)
+    }
+
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.caller.as_ref()?.user.as_deref()
+    }
+
+    fn tags(&self) -> Tags {
+        self.caller
+            .as_ref()
+            .map(|caller| caller.tags.clone())
+            .unwrap_or_default()
+    }
+
+    fn duration(&self) -> Duration {
+        self.duration.unwrap_or_else(|| self.started.elapsed())
+    }
+
+    fn total_cost(&self) -> NanoUsd {
+        self.outcome.cost.saturating_add(self.outcome.earlier_cost)
+    }
+}
+
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,143 @@
+//! Responses that OpenAI generates in the background.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cluster_store::{Basis, EndReason, StoredObject};
+use gateway_protocol::meter::{Meter, ServedBy};
+use gateway_protocol::{Endpoint, PriceTerms};
+use policy::{NanoUsd, Tokens, Usage};
+
+use super::settle::{JobResult, settle};
+use crate::settlement::account::{AttemptTarget, RequestCost, StatedTerms};
+use crate::settlement::pending_jobs::{Job, JobDetails};
+use crate::state::services::Services;
+
+/// Settles the job of a response whose owner has just read that it has ended.
+pub(crate) fn on_response(services: &Services, object: &Arc<StoredObject>, meter: &Meter) {
+    if let Some(job) = Job::read(Arc::clone(object))
+        && let Some(result) = result(services, &job, meter)
+    {
+        settle(services, &job, result);
+    }
+}
+
+/// Reads the provider's response to a poll. `None`: the response is not complete.
+pub(super) fn read(services: &Services, job: &Job, body: &Bytes) -> Option<JobResult> {
+    let mut meter = Meter::for_json(Endpoint::Responses);
+    meter.on_chunk(body);
+    result(services, job, &meter)
+}
+
+fn result(services: &Services, job: &Job, meter: &Meter) -> Option<JobResult> {
+    let end = match meter.finish_reason()? {
+        "completed" | "incomplete" => EndReason::Success,
+        "failed" => EndReason::UpstreamError,
+        "cancelled" => EndReason::ClientGone,
+        _ => return None,
+    };
+    let details = &job.details;
+    let usage = match (meter.reported(), end) {
+        (Some(_), _) => {
+            let calls: Vec<_> = meter.calls().collect();
+            return Some(billed(services, job, &calls, meter.terms(), end));
+        }
+        (None, _) if meter.usage_seen() => meter.partial(Tokens(details.estimate().prompt())),
+        (None, EndReason::UpstreamError) => Usage::default(),
+        // It ran for a while, and the provider does not say how far it got.
+        (None, _) => Usage {
+            output: 0,
+            ..details.estimate()
+        },
+    };
+    Some(estimated(services, job, usage, end))
+}
+
+/// What a job is charged with that the provider does not know any more, or that never ended.
+pub(super) fn lost(services: &Services, job: &Job) -> JobResult {
+    estimated(
+        services,
+        job,
+        job.details.estimate(),
+        EndReason::UpstreamError,
+    )
+}
+
+fn estimated(services: &Services, job: &Job, usage: Usage, end: EndReason) -> JobResult {
+    let calls = [(ServedBy::Requested, usage)];
+    let result = billed(services, job, &calls, &PriceTerms::default(), end);
+    let basis = match usage.is_zero() {
+        true => Basis::None,
+        false => Basis::PartialEstimate,
+    };
+    JobResult { basis, ..result }
+}
+
+fn billed(
+    services: &Services,
+    job: &Job,
+    calls: &[(ServedBy<'_>, Usage)],
+    terms: &PriceTerms,
+    end: EndReason,
+) -> JobResult {
+    let parts = calls.iter().map(|(_, usage)| usage);
+    let usage = parts.fold(Usage::default(), |sum, usage| sum.plus(usage));
+    let mut result = JobResult {
+        usage,
+        cost: NanoUsd::ZERO,
+        basis: Basis::PartialEstimate,
+        end,
+        details: None,
+        objects: Vec::new(),
+        body: None,
+    };
+    let Some(served) = served(services, &job.details) else {
+        tracing::warn!(
+            id = job.object.id,
+            model = job.details.record.model_served,
+            "the model of a background response is not configured any more: it costs its estimate"
+        );
+        if !usage.is_zero() {
+            result.cost = NanoUsd(job.details.cost);
+        }
+        return result;
+    };
+    let calls = calls.iter().copied();
+    let window = job.details.completion_window.clone();
+    let terms = PriceTerms {
+        tier: terms
+            .tier
+            .clone()
+            .or(window.filter(|tier| has_window(&served, tier))),
+        ..terms.clone()
+    };
+    let stated = StatedTerms::for_images(&job.details.image_models);
+    let bill = RequestCost::new(&served, calls, &terms, stated);
+    if bill.is_exact {
+        result.basis = Basis::Reported;
+    }
+    (result.cost, result.details) = (bill.cost, bill.details);
+    result
+}
+
+/// Returns true if the provider gives the discount of a completion window. Others ignore the window.
+fn has_window(served: &AttemptTarget, tier: &str) -> bool {
+    let vendor = served.live.destination(served.model).upstream.config.vendor;
+    vendor.is_some_and(|it| it.has_completion_windows) || served.model().price.has_tier(tier)
+}
+
+fn served(services: &Services, details: &JobDetails) -> Option<AttemptTarget> {
+    let live = services.live.load_full();
+    let record = &details.record;
+    let provider = record.provider.as_deref()?;
+    let model = live
+        .policy
+        .model_of(provider, record.model_served.as_deref()?)?;
+    Some(AttemptTarget {
+        live,
+        model,
+        provider: provider.into(),
+        credential: record.credential.as_deref()?.into(),
+        endpoint: 0,
+    })
+}

@@ -1,0 +1,62 @@
+//! Books the opening balance of a budget.
+//!
+//! It takes the path of any settled request: into the counter, and into a usage record. So restarts,
+//! leases, edge sites, audits and nodes of earlier versions count it without knowing what it is.
+
+use std::collections::BTreeMap;
+
+use cluster_store::{Basis, EndReason, UsageRecord};
+use policy::{Cell, Charge, CounterId, NanoUsd, ScopeKind, Usage};
+
+use crate::intake::origin::new_record_id;
+use crate::state::services::Services;
+
+const ENDPOINT: &str = "opening_balance";
+
+/// Adds a charge to its counter, even beyond the limit, and records it.
+pub fn book_opening_balance(services: &Services, charge: Charge) {
+    if charge.amount == 0 {
+        return;
+    }
+    services.live.load().counters.restore(&[Cell {
+        counter: charge.counter.to_string(),
+        epoch: charge.epoch,
+        amount: charge.amount,
+        expires_at: charge.expires_at,
+    }]);
+    let now = services.clock.now();
+    let budget = charge.counter.parse::<CounterId>().ok();
+    let owner = |kind| {
+        let budget = budget.as_ref().filter(|budget| budget.scope == kind)?;
+        Some(budget.entity.to_string())
+    };
+    // Reports count neither a request, because the id has a suffix, nor a cost.
+    services.recorder.record(UsageRecord {
+        request_id: format!("{}.{ENDPOINT}", new_record_id(services, now)),
+        key: owner(ScopeKind::VirtualKey).unwrap_or_default(),
+        team: owner(ScopeKind::Team),
+        customer: owner(ScopeKind::Customer),
+        user: owner(ScopeKind::User),
+        rule: None,
+        model_requested: "(opening balance)".to_owned(),
+        model_served: None,
+        provider: None,
+        credential: None,
+        endpoint: ENDPOINT.to_owned(),
+        stream: false,
+        usage: Usage::default(),
+        cost: NanoUsd::ZERO,
+        basis: Basis::None,
+        status: 200,
+        started_at: now,
+        first_byte_ms: None,
+        duration_ms: 0,
+        attempts: 0,
+        end: EndReason::Success,
+        upstream_request_id: None,
+        tags: BTreeMap::new(),
+        details: None,
+        objects: Vec::new(),
+        charges: vec![charge],
+    });
+}

@@ -1,0 +1,298 @@
+//! The background responses and batches that this node watches, with their reservations.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cluster_store::{StoredObject, UsageRecord};
+use policy::{Demand, NanoUsd, Reservation, Usage};
+use serde::{Deserialize, Serialize};
+
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
+
+/// A node that watches so many jobs admits no new ones, and takes none from the store.
+pub(crate) const WATCHED_MAX: usize = 10_000;
+
+/// Pauses between two polls: the first one, and the longest.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// How long a settled job is remembered, so that it is not taken from the store again before its
+/// record is there.
+const SETTLED_KEPT: Duration = Duration::from_secs(600);
+
+/// What is needed to settle a job: the text of `StoredObject::job`. Part of the store's format: add
+/// fields with a default, never rename them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct JobDetails {
+    /// The record of the request that started it.
+    pub(crate) record: UsageRecord,
+    /// The models that its image tool may run. Earlier versions store all additional models.
+    #[serde(default, rename = "named_models")]
+    pub(crate) image_models: Vec<Box<str>>,
+    /// The tier that applies if the response reports the standard one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) completion_window: Option<Box<str>>,
+    /// The tokens that it is expected to use. They are charged if the provider does not say.
+    pub(crate) prompt_tokens: u64,
+    pub(crate) output_tokens: u64,
+    /// What these cost, in nano-dollars. It is charged if the model is not configured any more.
+    #[serde(default)]
+    pub(crate) cost: u64,
+    /// What a batch is expected to need, which replaces the tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batch: Option<BatchEstimate>,
+}
+
+/// The jobs that this node watches.
+#[derive(Debug, Default)]
+pub struct PendingJobs {
+    table: Mutex<JobTable>,
+}
+
+/// The id and the owner of an object.
+type JobKey = (String, String);
+
+#[derive(Debug, Default)]
+struct JobTable {
+    watched: HashMap<JobKey, WatchedJob>,
+    settled: HashMap<JobKey, Instant>,
+}
+
+#[derive(Debug)]
+struct WatchedJob {
+    job: Job,
+    reservation: Reservation,
+    added: Instant,
+    next_poll: Instant,
+    pause: Duration,
+    is_polled: bool,
+}
+
+/// One job, without its reservation.
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    pub(crate) object: Arc<StoredObject>,
+    pub(crate) details: Arc<JobDetails>,
+}
+
+impl JobDetails {
+    /// The usage that is expected of it.
+    pub(crate) fn estimate(&self) -> Usage {
+        Usage {
+            input: self.prompt_tokens,
+            output: self.output_tokens,
+            ..Usage::default()
+        }
+    }
+
+    /// Returns the text for the store.
+    pub(crate) fn to_text(&self) -> Option<String> {
+        serde_json::to_string(self).ok()
+    }
+}
+
+impl Job {
+    /// Reads a job from its object; `None` if a newer version wrote it.
+    pub(crate) fn read(object: Arc<StoredObject>) -> Option<Self> {
+        let details = serde_json::from_str(object.job.as_deref()?).ok()?;
+        Some(Job {
+            object,
+            details: Arc::new(details),
+        })
+    }
+
+    fn key(&self) -> JobKey {
+        (self.object.id.clone(), self.object.owner.clone())
+    }
+}
+
+impl PendingJobs {
+    /// Refuses a request that would start a job if the node has no room for it.
+    pub(crate) fn check_room(&self) -> Result<(), ErrorReply> {
+        if self.lock().watched.len() < WATCHED_MAX {
+            return Ok(());
+        }
+        let message = format!(
+            "this gateway node already has {WATCHED_MAX} unfinished batches and background \
+             responses; retry when some have ended"
+        );
+        Err(ErrorReply {
+            retry_after: Some(LONGEST_PAUSE),
+            ..ErrorReply::new(ErrorReason::Overloaded, message)
+        })
+    }
+
+    /// Watches a job from now on. The provider has started it, so it keeps its reservation even if the
+    /// table has filled up since `check_room`. The requests in flight bound that excess.
+    pub(crate) fn add(&self, job: Job, reservation: Reservation) {
+        let now = Instant::now();
+        let mut table = self.lock();
+        if let Entry::Vacant(free) = table.watched.entry(job.key()) {
+            free.insert(WatchedJob {
+                job,
+                reservation,
+                added: now,
+                next_poll: now + FIRST_PAUSE,
+                pause: FIRST_PAUSE,
+                is_polled: false,
+            });
+        }
+    }
+
+    /// Returns jobs that are due for a poll, at most `room`.
+    pub(crate) fn take_due(&self, room: usize) -> Vec<Job> {
+        let now = Instant::now();
+        let mut table = self.lock();
+        let due = table
+            .watched
+            .values_mut()
+            .filter(|watched| !watched.is_polled && watched.next_poll <= now);
+        let due = due.take(room).map(|watched| {
+            watched.is_polled = true;
+            watched.job.clone()
+        });
+        due.collect()
+    }
+
+    /// Sets the time of the next poll of a job that still runs.
+    pub(crate) fn postpone(&self, job: &Job) {
+        if let Some(watched) = self.lock().watched.get_mut(&job.key()) {
+            watched.is_polled = false;
+            watched.pause = (watched.pause * 3 / 2).min(LONGEST_PAUSE);
+            watched.next_poll = Instant::now() + watched.pause;
+        }
+    }
+
+    /// Schedules the next poll of a job for now, because its owner has seen that it has ended.
+    /// Returns false if this node does not watch it.
+    pub(crate) fn hasten(&self, object: &StoredObject) -> bool {
+        let key = (object.id.clone(), object.owner.clone());
+        let mut table = self.lock();
+        let watched = table.watched.get_mut(&key);
+        watched.map(|it| it.next_poll = Instant::now()).is_some()
+    }
+
+    /// Ends the watch of a job, to settle it. Returns its reservation once.
+    pub(crate) fn take(&self, job: &Job) -> Option<Reservation> {
+        let mut table = self.lock();
+        let watched = table.watched.remove(&job.key())?;
+        let now = Instant::now();
+        if table.settled.len() >= WATCHED_MAX {
+            table.settled.retain(|_, at| *at + SETTLED_KEPT > now);
+        }
+        table.settled.insert(job.key(), now);
+        Some(watched.reservation)
+    }
+
+    /// Returns the jobs among `claimed` that this node does not watch yet, and drops those that
+    /// another node has taken over. `claimed`: up to [`WATCHED_MAX`] of this node's jobs in the store.
+    pub(crate) fn compare(&self, claimed: Vec<StoredObject>) -> Vec<Job> {
+        let now = Instant::now();
+        let mut table = self.lock();
+        let JobTable { watched, settled } = &mut *table;
+        let mut claimed: HashMap<JobKey, StoredObject> = claimed
+            .into_iter()
+            .map(|object| ((object.id.clone(), object.owner.clone()), object))
+            .collect();
+        // A full list may omit jobs that are still this node's, and these must keep their reservations.
+        if claimed.len() < WATCHED_MAX {
+            // The store gets to know new jobs within a second.
+            watched.retain(|key, job| {
+                claimed.contains_key(key) || job.added + LONGEST_PAUSE > now || job.is_polled
+            });
+        }
+        settled.retain(|key, at| claimed.contains_key(key) || *at + SETTLED_KEPT > now);
+        claimed.retain(|key, _| !watched.contains_key(key) && !settled.contains_key(key));
+        let room = WATCHED_MAX.saturating_sub(watched.len());
+        drop(table);
+        let new = claimed.into_values().map(Arc::new);
+        new.filter_map(Job::read).take(room).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, JobTable> {
+        // Each change is one insertion or removal.
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What a batch will need. Part of the store's format: add fields with a default, never rename them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BatchEstimate {
+    /// Its models, by the names that they have in Tyr. The first one costs most.
+    pub(crate) models: Vec<Box<str>>,
+    /// The models that the image tools of its requests may run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) image_models: Vec<Box<str>>,
+    /// The path that its requests call, if all call the same one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) path: Option<Box<str>>,
+    pub(crate) requests: u64,
+    /// What it will probably cost, in nano-dollars.
+    pub(crate) cost: u64,
+    /// The most that it can cost.
+    pub(crate) strict_cost: u64,
+}
+
+impl BatchEstimate {
+    /// What it needs of budgets. The provider has other limits of requests and tokens for batches,
+    /// so those of Tyr do not apply before it has ended.
+    pub(crate) fn demand(&self) -> Demand {
+        Demand {
+            requests: 0,
+            cost: NanoUsd(self.cost),
+            strict_cost: NanoUsd(self.strict_cost),
+            ..Demand::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use policy::Timestamp;
+    use serde_json::json;
+
+    use super::*;
+
+    fn job() -> Job {
+        let record = json!({"request_id": "1", "key": "ada", "model_requested": "m", "endpoint": "batches",
+            "stream": false, "usage": {}, "cost_nano_usd": 0, "basis": "none", "status": 200,
+            "started_at_ms": 0, "duration_ms": 0, "attempts": 1, "end": "success", "charges": []});
+        let details = json!({"record": record, "prompt_tokens": 1, "output_tokens": 1});
+        let object = json!({"id": "watched", "kind": "batch", "owner": "ada", "provider": "p",
+            "credential": "c", "endpoint": 0, "created_at_ms": 0, "expires_at_ms": 1});
+        Job {
+            object: Arc::new(serde_json::from_value(object).unwrap()),
+            details: Arc::new(serde_json::from_value(details).unwrap()),
+        }
+    }
+
+    #[test]
+    fn a_full_node_refuses_new_jobs_and_keeps_admitted_ones() {
+        let jobs = PendingJobs::default();
+        let mut job = job();
+        for number in 0..=WATCHED_MAX {
+            assert_eq!(jobs.check_room().is_ok(), number < WATCHED_MAX);
+            Arc::make_mut(&mut job.object).id = number.to_string();
+            jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
+        }
+        assert!(jobs.take(&job).is_some());
+    }
+
+    #[test]
+    fn only_a_complete_list_ends_a_reservation() {
+        let job = job();
+        for (listed, is_kept) in [(WATCHED_MAX, true), (WATCHED_MAX - 1, false)] {
+            let jobs = PendingJobs::default();
+            jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
+            jobs.lock().watched.get_mut(&job.key()).unwrap().added -= LONGEST_PAUSE;
+            let others = (0..listed).map(|number| StoredObject {
+                id: number.to_string(),
+                ..StoredObject::clone(&job.object)
+            });
+            jobs.compare(others.collect());
+            assert_eq!(jobs.take(&job).is_some(), is_kept);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The state that Pingora passes from one phase of a request to the next.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use gateway_protocol::Endpoint;
+use gateway_protocol::request::{PathModel, RequestFacts};
+use http::HeaderMap;
+use policy::RouteDecision;
+
+use crate::endpoints::objects::ObjectHolder;
+use crate::intake::route::RequestTarget;
+use crate::provider::translate::UpstreamPlan;
+use crate::reply::error_reply::ErrorReply;
+use crate::settlement::account::RequestAccount;
+use crate::settlement::guard::RequestGuard;
+use crate::state::context::RequestContext;
+/// One request to the data port.
+pub struct ProxyRequest {
+    pub(crate) ctx: RequestContext,
+    pub(crate) target: RequestTarget,
+    pub(crate) model: ModelRequest,
+    /// Open from the admission of a request to a model.
+    pub(crate) account: Option<RequestAccount>,
+    /// The guard of any other request that is reported.
+    pub(crate) guard: Option<Box<RequestGuard>>,
+}
+
+/// What the hooks find out about a request to a model, in their order. It is freed as soon as a
+/// provider responds, because a stream may last for minutes.
+#[derive(Default)]
+pub(crate) struct ModelRequest {
+    pub path_model: Option<PathModel>,
+    pub body: Bytes,
+    /// The body before the guardrails, if they depend on the provider.
+    pub unchecked_body: Option<Bytes>,
+    /// How long the client took to send the body. This is not overhead of the gateway.
+    pub upload_time: Duration,
+    /// The headers and the query for routing rules and providers.
+    pub headers: HeaderMap,
+    pub query: Option<String>,
+    pub facts: Option<RequestFacts>,
+    /// The provider account that has the stored objects which the request refers to.
+    pub holder: Option<ObjectHolder>,
+    pub route: Option<RouteDecision>,
+    pub plan: Option<UpstreamPlan>,
+    /// Set if the response may be cached.
+    pub cache_fill: Option<Box<crate::content::cache::CacheFill>>,
+}
+
+impl ProxyRequest {
+    pub(crate) fn new(ctx: RequestContext) -> Box<Self> {
+        Box::new(ProxyRequest {
+            ctx,
+            target: RequestTarget::Unknown { nearest: None },
+            model: ModelRequest::default(),
+            account: None,
+            guard: None,
+        })
+    }
+
+    pub(crate) fn endpoint(&self) -> Result<Endpoint, ErrorReply> {
+        self.ctx.endpoint.ok_or_else(ErrorReply::internal)
+    }
+
+    /// Returns the guard of the request, if it has one.
+    pub(crate) fn guard(&mut self) -> Option<&mut RequestGuard> {
+        let admitted = self.account.as_mut().map(|account| &mut account.guard);
+        admitted.or(self.guard.as_deref_mut())
+    }
+
+    /// Settles the request if it is still open.
+    pub(crate) fn settle(&mut self) {
+        if let Some(account) = &mut self.account {
+            account.settle(account.guard.end);
+        }
+        if let Some(guard) = self.guard() {
+            guard.settle();
+        }
+    }
+
+    /// Settles the request, and reports it.
+    pub(crate) fn finish(&mut self) {
+        self.settle();
+        if let Some(guard) = self.guard() {
+            guard.finish();
+        }
+    }
+}
+
+impl ModelRequest {
+    /// Fails only for a hook that is listed before the one that parses the body.
+    pub(crate) fn facts(&self) -> Result<&RequestFacts, ErrorReply> {
+        self.facts.as_ref().ok_or_else(ErrorReply::internal)
+    }
+}
+
+impl std::fmt::Debug for ProxyRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // Without the body and the headers, which have prompts and keys.
+        f.debug_struct("ProxyRequest")
+            .field("origin", &self.ctx.origin)
+            .finish_non_exhaustive()
+    }
+}
