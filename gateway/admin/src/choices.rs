@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::AdminContext;
-use crate::entities::unknown;
+use crate::input::unknown;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::entities::{parse, problem, unknown};
+use crate::input::{parse, problem, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, usage};

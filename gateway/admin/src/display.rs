@@ -4,8 +4,6 @@ use cluster_store::{EndReason, UsageRecord};
 use gateway_proxy::limit_status::{Amount, LimitStanding};
 use policy::{CounterId, NanoUsd, Period, Timestamp};
 
-pub use crate::requests::outcome;
-
 /// Dollars, rounded to cents, or to two significant digits if that is finer.
 pub fn money(nano_usd: u64) -> String {
     let decimals = nano_usd
@@ -145,6 +143,18 @@ fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Optio
     let lasts = (now.since(start).as_millis() * u128::from(limit)).checked_div(used.into())?;
     let spent_at = Timestamp(start.0.checked_add(lasts.try_into().ok()?)?);
     (period != Period::Never && used < limit && spent_at < end).then_some(spent_at)
+}
+
+/// How a request has ended, in a word for people.
+pub fn outcome(end: EndReason) -> &'static str {
+    match end {
+        EndReason::Success => "succeeded",
+        EndReason::Refused => "refused",
+        EndReason::ClientGone => "cancelled",
+        EndReason::UpstreamError | EndReason::Timeout | EndReason::Shutdown | EndReason::Panic => {
+            "failed"
+        }
+    }
 }
 
 /// For a provider's health, an error that the request has caused is an answer. For people it is not.

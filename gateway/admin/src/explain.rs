@@ -10,7 +10,8 @@ use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 use policy::{ScopeKind, Snapshot};
 
 use crate::AdminContext;
-use crate::entities::{EntityBackend, EntityKind, parse, problem};
+use crate::entities::{EntityBackend, EntityKind};
+use crate::input::{parse, problem};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 

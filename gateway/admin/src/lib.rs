@@ -14,6 +14,7 @@
 pub mod apply;
 mod audit;
 mod auth;
+mod body_schema;
 mod choices;
 pub mod client;
 mod cluster;
@@ -28,13 +29,13 @@ pub mod explain;
 mod form_choices;
 mod health;
 mod identity;
+mod input;
 mod limit_status;
 mod limits;
 mod lockouts;
 mod login;
 mod mcp_health;
 mod oidc;
-mod openapi;
 mod opening_balance;
 mod path_prefix;
 pub mod plan;
@@ -50,6 +51,8 @@ mod scope;
 mod server;
 mod session;
 mod shares;
+mod sign_in;
+mod spent_budgets;
 mod status;
 mod throttle;
 mod usage;
@@ -236,8 +239,8 @@ pub fn router(state: AdminState) -> Router {
         &shared.state.live,
     );
     let sessions = Router::new()
-        .route("/session", post(session::sign_in))
-        .route("/session/end", post(session::sign_out))
+        .route("/session", post(sign_in::sign_in))
+        .route("/session/end", post(sign_in::sign_out))
         .route("/session/oidc/{name}", get(oidc::begin))
         .route("/session/callback", get(oidc::callback))
         .route("/session/login", post(login::allow))

@@ -1,10 +1,10 @@
 //! The limits of an entity with their state.
 
+use gateway_config::entities::{EntityKind, EntityView};
 use gateway_proxy::limit_status::{HeldBySites, LimitStanding, amount};
 use policy::{CounterId, Enforcement, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::AdminContext;
-use crate::entities::{EntityKind, EntityView};
 
 /// The state of each limit of a scope.
 pub(crate) fn scope_statuses(scope: &Scope, now: Timestamp) -> impl Iterator<Item = LimitStanding> {
@@ -12,6 +12,19 @@ pub(crate) fn scope_statuses(scope: &Scope, now: Timestamp) -> impl Iterator<Ite
         .limits
         .iter()
         .map(move |limit| LimitStanding::from(&limit.standing(now)))
+}
+
+/// The state of the limit with this id: one entry or none.
+pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitStanding> {
+    let Ok(counter) = id.parse::<CounterId>() else {
+        return Vec::new();
+    };
+    let scope = snapshot.scope(counter.scope, &counter.entity, now);
+    let standings = scope.into_iter().flat_map(|scope| {
+        let standings: Vec<_> = scope_statuses(&scope, now).collect();
+        standings
+    });
+    standings.filter(|standing| standing.id == id).collect()
 }
 
 /// The state of the limits of an entity. For a virtual key, these are all limits
@@ -29,7 +42,7 @@ pub(crate) fn entity_statuses(
                 .flat_map(|key| policy::scopes_of_key(snapshot, key, None));
             return scopes.flat_map(|it| scope_statuses(it, now)).collect();
         }
-        EntityKind::LimitOverride => return crate::limits::find(snapshot, &shown.name, now),
+        EntityKind::LimitOverride => return find(snapshot, &shown.name, now),
         EntityKind::Team => ScopeKind::Team,
         EntityKind::Customer => ScopeKind::Customer,
         EntityKind::Provider => ScopeKind::Provider,

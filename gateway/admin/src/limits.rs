@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::entities::{EntityListQuery, parse};
-use crate::limit_status::{add_site_leases, scope_statuses};
+use crate::input::{EntityListQuery, parse};
+use crate::limit_status::{add_site_leases, find, scope_statuses};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 
@@ -100,19 +100,6 @@ pub(crate) fn refusal(error: EntityWriteError) -> ApiError {
         }
         other => other.into(),
     }
-}
-
-/// The state of the limit with this id: one entry or none.
-pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitStanding> {
-    let Ok(counter) = id.parse::<CounterId>() else {
-        return Vec::new();
-    };
-    let scope = snapshot.scope(counter.scope, &counter.entity, now);
-    let standings = scope.into_iter().flat_map(|scope| {
-        let standings: Vec<_> = scope_statuses(&scope, now).collect();
-        standings
-    });
-    standings.filter(|standing| standing.id == id).collect()
 }
 
 /// At most `limit` limits after the one with the id `after`: first those of

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::entities::{parse, problem};
+use crate::input::{parse, problem};
 use crate::response::{ApiError, PageSize};
 
 /// Whom to lock out.

@@ -16,11 +16,11 @@ use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::AdminContext;
 use crate::auth::ClientIp;
 use crate::cluster::PropagatedChange;
 use crate::response::ApiError;
 use crate::session::{self, Session};
+use crate::{AdminContext, sign_in};
 
 const PURPOSE: &str = "login";
 
@@ -120,7 +120,7 @@ pub(crate) async fn key(
 ) -> Result<Response, ApiError> {
     let Json(body) = body.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
     let now = shared.state.clock.now();
-    let peer = session::address(peer);
+    let peer = sign_in::address(peer);
     let grant: Option<Grant> = session::signer(&shared).verify(PURPOSE, &body.code, now);
     let grant = grant.filter(|grant| grant.challenge == challenge(&body.verifier));
     let grant = grant.filter(|it| !it.session().has_ended(&shared, Timestamp(it.session_ends)));
@@ -195,7 +195,7 @@ pub(crate) async fn logout(
         && let Some(person) = personal_key::person_of(&key.name)
     {
         let actor = Actor {
-            peer: session::address(peer).to_string(),
+            peer: sign_in::address(peer).to_string(),
             ..Actor::of_node(person)
         };
         crate::entities::revoke_as(&shared, key.name.to_string(), actor).await?;

@@ -21,9 +21,9 @@ use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::earlier_spend::{
     ChangedPart, NewBudgets, SERVED_MODEL, UNKNOWN_SPEND, covers_record, spend_query,
 };
-use crate::entities::parse;
+use crate::input::parse;
 use crate::response::ApiError;
-use crate::{AdminContext, display, limits, reports, usage};
+use crate::{AdminContext, display, limit_status, limits, reports, usage};
 
 /// How long a write waits for the store to tell what was already spent.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -79,7 +79,7 @@ pub(crate) async fn set(
         .await;
     let live = shared.state.live.load();
     Ok(Json(OpeningBalanceResponse {
-        standing: limits::find(&live.policy, &limit, shared.state.clock.now()),
+        standing: limit_status::find(&live.policy, &limit, shared.state.clock.now()),
         amount_usd: amount.to_decimal(),
         limit,
         applied_on,

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::AdminContext;
-use crate::entities::{named, parse, unknown};
+use crate::input::{named, parse, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 

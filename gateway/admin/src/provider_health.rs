@@ -6,6 +6,7 @@ use std::time::Instant;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use gateway_config::entities::EntityKind;
 use gateway_config::file;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
@@ -18,7 +19,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::entities::{EntityKind, named, unknown};
+use crate::input::{named, unknown};
 use crate::response::ApiError;
 
 /// A description counts the models of a symptom if there are more.

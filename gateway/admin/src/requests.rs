@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::display::outcome;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::usage_report::{self, ReportQuery};
@@ -33,18 +34,6 @@ pub(crate) struct RequestQuery {
     model: Option<String>,
     min_duration_ms: Option<u64>,
     min_attempts: Option<u64>,
-}
-
-/// How a request has ended, in a word for people.
-pub fn outcome(end: EndReason) -> &'static str {
-    match end {
-        EndReason::Success => "succeeded",
-        EndReason::Refused => "refused",
-        EndReason::ClientGone => "cancelled",
-        EndReason::UpstreamError | EndReason::Timeout | EndReason::Shutdown | EndReason::Panic => {
-            "failed"
-        }
-    }
 }
 
 pub(crate) async fn list(

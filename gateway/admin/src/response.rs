@@ -10,8 +10,6 @@ use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::usage_report::ReportError;
-
 /// An error response: `{"error": {"type", "message"}}`. Its texts never contain
 /// headers that the caller sent.
 #[derive(Debug)]
@@ -137,12 +135,6 @@ impl ApiError {
 impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
         Self::invalid(rejection.body_text())
-    }
-}
-
-impl From<ReportError> for ApiError {
-    fn from(error: ReportError) -> Self {
-        Self::invalid(error.to_string())
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use cluster_store::UsageGroup;
-use gateway_config::entities::Actor;
+use gateway_config::entities::{Actor, EntityKind, EntityView};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_config::sso::personal_key;
@@ -14,7 +14,6 @@ use policy::{CounterId, ScopeKind, Snapshot, VirtualKey};
 use serde_json::Value;
 
 use crate::auth::AdminCaller;
-use crate::entities::{EntityKind, EntityView};
 use crate::response::ApiError;
 
 /// What people may read about their own keys, without any role.

@@ -5,13 +5,10 @@
 //! token or issuer, or if a record of its account says so.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use axum::extract::rejection::FormRejection;
-use axum::extract::{ConnectInfo, State};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::{Extension, Form};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use gateway_config::entities::Actor;
@@ -23,11 +20,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::auth::{self, ClientIp};
-use crate::cluster::PropagatedChange;
-use crate::response::ApiError;
 
-const COOKIE: &str = "tyr_session";
+pub(crate) const COOKIE: &str = "tyr_session";
 
 /// Begins a session that is sent as a bearer token.
 const BEARER: &str = "tyr-session-";
@@ -37,9 +31,6 @@ const PURPOSE: &str = "session";
 
 /// How long a person stays signed in.
 const LIFE: Duration = Duration::from_secs(12 * 3_600);
-
-/// How long a sign-out waits for the store.
-const STORE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Who is signed in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +61,7 @@ impl Session {
     }
 
     /// Returns the account that records a sign-out. It does not change with a name.
-    fn account(&self) -> String {
+    pub(crate) fn account(&self) -> String {
         match self {
             // Hashed again, because the names of records may be logged.
             Session::Token(hash) => hex::encode(KeyHash::new(hash.as_bytes()).0),
@@ -217,37 +208,6 @@ pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
     origin.is_some_and(|(_, host)| Some(host) == text(header::HOST))
 }
 
-#[derive(Deserialize)]
-pub(crate) struct SignIn {
-    token: String,
-    #[serde(default)]
-    next: String,
-}
-
-/// `POST /session`: the form of the sign-in page.
-pub(crate) async fn sign_in(
-    State(shared): State<AdminContext>,
-    peer: Option<Extension<ClientIp>>,
-    headers: HeaderMap,
-    form: Result<Form<SignIn>, FormRejection>,
-) -> Response {
-    let Ok(Form(form)) = form else {
-        return refused("form");
-    };
-    if !is_same_origin(&headers) {
-        return refused("origin");
-    }
-    let hash = KeyHash::new(form.token.trim().as_bytes());
-    if let Err(refusal) = auth::identify(&shared, &hash, address(peer)) {
-        return refused(if refusal.is_throttled() {
-            "wait"
-        } else {
-            "token"
-        });
-    }
-    begin(&shared, &Session::Token(hex::encode(hash.0)), &form.next)
-}
-
 /// Signs a browser in, and opens the page `next` if it is one of this port.
 pub(crate) fn begin(shared: &AdminContext, session: &Session, next: &str) -> Response {
     let until = shared.state.clock.now().plus(LIFE);
@@ -272,58 +232,6 @@ pub(crate) fn bearer(shared: &AdminContext, session: &Session, until: Timestamp)
 /// The sign-in page, with a reason.
 pub(crate) fn refused(reason: &str) -> Response {
     Redirect::to(&format!("/sign-in?refused={reason}")).into_response()
-}
-
-/// Where a call comes from.
-pub(crate) fn address(peer: Option<Extension<ClientIp>>) -> IpAddr {
-    peer.map_or(
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        |Extension(ConnectInfo(peer))| peer,
-    )
-}
-
-/// `POST /session/end`: the button of every page.
-pub(crate) async fn sign_out(
-    State(shared): State<AdminContext>,
-    peer: Option<Extension<ClientIp>>,
-    headers: HeaderMap,
-) -> Response {
-    if !is_same_origin(&headers) {
-        return refused("origin");
-    }
-    if let Some((session, until)) = of_browser(&shared, &Method::POST, &headers) {
-        // Completes even if the browser is closed.
-        let ending = tokio::spawn(end(shared.clone(), session, began(until), address(peer)));
-        if !matches!(ending.await, Ok(Ok(()))) {
-            return ApiError::internal().into_response();
-        }
-    }
-    let cookie = cookie(&shared, COOKIE, "", Duration::ZERO);
-    ([(header::SET_COOKIE, cookie)], Redirect::to("/sign-in")).into_response()
-}
-
-/// Ends a session on all nodes.
-async fn end(
-    shared: AdminContext,
-    session: Session,
-    began: Timestamp,
-    peer: IpAddr,
-) -> Result<(), ApiError> {
-    let (account, actor) = (session.account(), session.actor(&shared, peer));
-    let stored = shared.change({
-        let (account, actor) = (account.clone(), actor.clone());
-        move |entities| entities.end_session(&account, began, &actor)
-    });
-    let change = match tokio::time::timeout(STORE_PATIENCE, stored).await {
-        Ok(Ok(Ok(revision))) => PropagatedChange::Revision(revision),
-        _ => {
-            let revoked = shared
-                .without_store(move |entities| entities.revoke_session(&account, began, &actor));
-            PropagatedChange::Revoked(vec![revoked.await?])
-        }
-    };
-    shared.wait_applied(change).await;
-    Ok(())
 }
 
 /// A cookie that scripts cannot read and other sites cannot send with a form.

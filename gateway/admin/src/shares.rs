@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::AdminContext;
-use crate::entities::EntityListQuery;
+use crate::input::EntityListQuery;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 

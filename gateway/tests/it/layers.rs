@@ -7,13 +7,18 @@ use regex::Regex;
 use crate::tidy::{none, product_files};
 
 /// Crates, and the most modules that one of their cycles may span.
-const LARGEST_CYCLE: [(&str, usize); 6] = [
+const LARGEST_CYCLE: [(&str, usize); 10] = [
+    ("policy", 20),
     ("cluster/core", 0),
     ("cluster/net", 0),
+    // The search of requests includes refusals, which share its filter.
+    ("cluster/store", 2),
     ("cluster", 0),
     ("gateway/net", 0),
+    ("gateway/config", 15),
     // Tool loops and WebSockets send subrequests through the service that calls them.
     ("gateway/proxy", 5),
+    ("gateway/admin", 0),
     ("gateway", 0),
 ];
 

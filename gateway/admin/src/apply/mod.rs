@@ -27,9 +27,10 @@ pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
-use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView, named, parse};
-use crate::plan::spent_budgets;
+use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
+use crate::input::{named, parse};
 use crate::response::ApiError;
+use crate::spent_budgets;
 use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
 

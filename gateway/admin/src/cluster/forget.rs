@@ -9,7 +9,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::entities::named;
+use crate::input::named;
 use crate::response::ApiError;
 use crate::{AdminCaller, AdminContext};
 

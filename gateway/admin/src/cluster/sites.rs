@@ -16,7 +16,7 @@ use policy::{CounterId, NanoUsd, Timestamp, Unit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::entities::named;
+use crate::input::named;
 use crate::response::ApiError;
 use crate::{AdminContext, AdminState, Degraded, display};
 

@@ -11,10 +11,10 @@ use gateway_config::permissions::{Permissions, RightError};
 use policy::Timestamp;
 use serde_json::{Value, json};
 
-use super::body::problem;
 use super::{EntityBackend, EntityKind, EntityView};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
+use crate::input::problem;
 use crate::response::ApiError;
 
 /// The field of a token that holds its maximum permissions.

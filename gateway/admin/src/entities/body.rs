@@ -3,7 +3,8 @@
 use gateway_config::entity_kinds::READ_ONLY_FIELDS;
 use serde_json::Value;
 
-use super::{EntityKind, PointerProblem};
+use super::EntityKind;
+use crate::input::{parse, problem};
 use crate::response::ApiError;
 
 /// Parses the entity in a body, without the fields that only reads have.
@@ -16,15 +17,6 @@ pub(super) fn entity(body: &[u8]) -> Result<Value, ApiError> {
         fields.remove(field);
     }
     Ok(entity)
-}
-
-/// Parses a JSON body. A field that occurs twice is an error, too.
-pub(crate) fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    let twice = super::duplicate_fields::find(body);
-    if !twice.is_empty() {
-        return Err(ApiError::invalid_body(twice));
-    }
-    serde_json::from_slice(body).map_err(|error| problem("", &format!("invalid body: {error}")))
 }
 
 /// Adds the name in the path to a body without one. A different name is an error.
@@ -49,11 +41,4 @@ pub(super) fn name(kind: EntityKind, body: &mut Value, name: &str) -> Result<(),
             Err(problem(&format!("/{field}"), &message))
         }
     }
-}
-
-pub(crate) fn problem(pointer: &str, message: &str) -> ApiError {
-    ApiError::invalid_body(vec![PointerProblem {
-        pointer: pointer.to_owned(),
-        message: message.to_owned(),
-    }])
 }

@@ -17,8 +17,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{EntityKind, EntityListQuery, EntityView, page_by_name, with_standing};
+use super::{EntityKind, EntityView, page_by_name, with_standing};
 use crate::auth::AdminCaller;
+use crate::input::EntityListQuery;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::{AdminContext, Degraded, usage};

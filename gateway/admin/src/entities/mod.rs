@@ -8,7 +8,6 @@
 mod access;
 mod backend;
 mod body;
-mod duplicate_fields;
 mod key_list;
 mod precondition;
 mod refusal;
@@ -26,9 +25,8 @@ use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 pub use backend::EntityBackend;
-pub(crate) use body::{parse, problem};
 pub(crate) use gateway_config::entities::{
-    EntityKind, EntitySource, EntityView, EntityWriteError, PointerProblem, WriteOutcome,
+    EntityKind, EntitySource, EntityView, EntityWriteError, WriteOutcome,
 };
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation;
@@ -39,7 +37,6 @@ pub(crate) use key_list::list_keys;
 use policy::{Snapshot, Timestamp};
 use precondition::Precondition;
 pub(crate) use schemas::shapes;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 pub(crate) use sites::{RotateSiteRequest, finish_site_rotation, rotate_site};
 pub(crate) use virtual_keys::{
@@ -50,34 +47,10 @@ pub(crate) use warnings::WARNING_HEADER;
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
+use crate::input::{EntityListQuery, named, unknown};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::{AdminContext, limit_status, opening_balance};
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct EntityListQuery {
-    pub(crate) limit: Option<usize>,
-    pub(crate) after: Option<String>,
-    pub(crate) search: Option<String>,
-    pub(crate) team: Option<String>,
-}
-
-impl EntityListQuery {
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.search
-            .as_ref()
-            .is_none_or(|text| name.to_lowercase().contains(&text.to_lowercase()))
-    }
-
-    fn has_key(&self, key: &policy::VirtualKey) -> bool {
-        self.has_team(key.team.as_deref()) && self.has_name(&key.name)
-    }
-
-    pub(crate) fn has_team(&self, team: Option<&str>) -> bool {
-        self.team.is_none() || self.team.as_deref() == team
-    }
-}
 
 /// The path of one entity, as axum matches it. Names of models and limits contain
 /// slashes, which need no encoding there.
@@ -304,15 +277,6 @@ fn expected(
         _ if !scope.is_all => found.map(|found| found.revision),
         _ => condition.revision(found),
     }
-}
-
-pub(crate) fn named(name: Result<Path<String>, PathRejection>) -> Result<String, ApiError> {
-    name.map(|Path(name)| name)
-        .map_err(|rejection| ApiError::invalid(rejection.body_text()))
-}
-
-pub(crate) fn unknown() -> ApiError {
-    ApiError::not_found("no entity of this kind has this name")
 }
 
 fn current(

@@ -10,7 +10,7 @@ impl From<EntityWriteError> for ApiError {
         let conflict = |kind, message: String| ApiError::new(StatusCode::CONFLICT, kind, message);
         match refusal {
             EntityWriteError::Invalid(problems) => ApiError::invalid_body(problems),
-            EntityWriteError::NotFound => super::unknown(),
+            EntityWriteError::NotFound => crate::input::unknown(),
             EntityWriteError::Exists { source } => {
                 let by = match source {
                     EntitySource::File { place } => format!("defined at {place}"),

@@ -6,7 +6,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
 use super::EntityKind;
-use crate::routes::{SchemaFn, schema_of};
+use crate::body_schema::{SchemaFn, schema_of};
 
 /// The bodies of the calls for a kind.
 #[derive(Clone, Copy)]

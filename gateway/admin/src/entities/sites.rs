@@ -13,9 +13,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::precondition::Precondition;
-use super::{EntityKind, access, answer, body, named};
+use super::{EntityKind, access, answer};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
+use crate::input::{named, parse};
 use crate::response::ApiError;
 
 /// The options of a rotation.
@@ -38,7 +39,7 @@ pub(crate) async fn rotate_site(
     let request: RotateSiteRequest = if body.is_empty() {
         RotateSiteRequest::default()
     } else {
-        body::parse(&body)?
+        parse(&body)?
     };
     let grace = request.grace.map(|grace| grace.get());
     run_step(

@@ -15,10 +15,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::precondition::Precondition;
-use super::{EntityBackend, EntityKind, answer, body, current, named, unknown};
+use super::{EntityBackend, EntityKind, answer, current};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::input::{named, parse, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -66,7 +67,7 @@ pub(crate) async fn rotate(
     found.ok_or_else(unknown)?;
     let rotation: RotateKeyRequest = match body.is_empty() {
         true => RotateKeyRequest::default(),
-        false => body::parse(&body)?,
+        false => parse(&body)?,
     };
     let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
     let actor = caller.actor_in(&scope);

@@ -7,7 +7,6 @@
 mod fields;
 mod gaps;
 mod replay;
-pub(crate) mod spent_budgets;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -32,9 +31,9 @@ pub use self::fields::{FIELD_CLASSES, FieldClass};
 pub use self::replay::Replay;
 use crate::apply::{self, CallerAuthority};
 use crate::auth::AdminCaller;
-use crate::entities::parse;
+use crate::input::parse;
 use crate::response::ApiError;
-use crate::{AdminContext, usage_report};
+use crate::{AdminContext, spent_budgets, usage_report};
 
 pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use cluster_store::{CounterFilter, CounterUsage};
 use policy::{CounterId, Limit, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
-use crate::limits::{find, key_of};
+use crate::limit_status::find;
+use crate::limits::key_of;
 
 /// Most limits; the store has no more counters for a reconciliation either.
 const MOST_LIMITS: usize = 50_000;

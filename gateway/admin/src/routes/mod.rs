@@ -3,6 +3,7 @@
 //! The router, the required permissions and the description of the API are made from
 //! this table, so they always agree.
 
+pub(crate) mod openapi;
 mod parameters;
 
 use axum::extract::DefaultBodyLimit;
@@ -13,26 +14,18 @@ use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRequest};
 use gateway_config::permissions::AdminOperation::{Create, Delete, Read, Run, Update};
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use http::Method;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 pub(crate) use self::parameters::Parameter;
 use self::parameters::*;
 use crate::auth::{MAX_BODY_BYTES, Requirement, authorise};
+use crate::body_schema::{SchemaFn, schema_of};
 use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, apply, audit, choices, cluster, configuration, content, explain, form_choices,
-    health, identity, limits, lockouts, mcp_health, openapi, opening_balance, plan, playground,
-    prices, provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
+    health, identity, limits, lockouts, mcp_health, opening_balance, plan, playground, prices,
+    provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
 };
-
-/// Makes the schema of a body.
-pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
-
-/// The schema of a type.
-pub(crate) fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
-}
 
 /// One operation of the API.
 pub(crate) struct ApiRoute {

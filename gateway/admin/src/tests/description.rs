@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::world::{ADMIN, Answer, OPERATOR, VIEWER, World};
 use crate::entities::{EntityKind, EntitySource};
-use crate::openapi::document;
+use crate::routes::openapi::document;
 use crate::routes::{ApiRoute, table};
 
 const NONE: &[(&str, &str)] = &[];

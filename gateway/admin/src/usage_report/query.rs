@@ -7,6 +7,8 @@ use gateway_config::file::DurationText;
 use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
 use serde::Deserialize;
 
+use crate::response::ApiError;
+
 /// Periods are multiples of this, in milliseconds.
 const STEP_MS: u64 = 5 * 60_000;
 
@@ -76,6 +78,12 @@ pub(crate) enum ReportError {
     Limit,
     #[error("tag must be name=value")]
     Tag,
+}
+
+impl From<ReportError> for ApiError {
+    fn from(error: ReportError) -> Self {
+        Self::invalid(error.to_string())
+    }
 }
 
 impl ReportQuery {

@@ -26,7 +26,7 @@ use self::reach::{ChangeReach, EVERYBODY};
 pub use self::task::run;
 use crate::conditions::Condition;
 use crate::display;
-use crate::plan::spent_budgets;
+use crate::spent_budgets;
 
 /// The store keeps the refusals of single seconds only a little longer than the longest watch.
 const LENGTHS: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);

@@ -1,6 +1,6 @@
 //! The editor of an entity. Its tabs are buttons of one form, so that unsaved changes move along.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::entities::{EntityKind, PointerProblem};
 use maud::{Markup, html};
 use saphyr::{LoadableYamlNode, Yaml, YamlEmitter};
 use serde_json::{Value, json};
@@ -11,7 +11,6 @@ use super::fields;
 use crate::console::api::Api;
 use crate::console::page::Page;
 use crate::console::widgets::copyable;
-use crate::entities::PointerProblem;
 use crate::form_choices::FormChoices;
 
 #[derive(Clone, Copy, PartialEq)]

@@ -4,13 +4,13 @@
 //! goes to the innermost field, row or section that contains its pointer, and labels replace the
 //! names. A problem of a field that only the JSON tab has keeps its pointer.
 
+use gateway_config::entities::PointerProblem;
 use maud::{Markup, html};
 use policy::NanoUsd;
 use serde_json::Value;
 
 use super::amounts::DOLLARS_ADVICE;
 use super::fields::{Field, Input, Section};
-use crate::entities::PointerProblem;
 
 /// A field, a row or a section.
 struct FormPart {

@@ -11,7 +11,7 @@ use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use crate::routes::{ApiRoute, Parameter, table};
+use super::{ApiRoute, Parameter, table};
 
 pub(crate) async fn show() -> Json<&'static Value> {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();

@@ -6,9 +6,8 @@
 use std::collections::HashSet;
 use std::fmt;
 
+use gateway_config::entities::PointerProblem;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-
-use super::PointerProblem;
 
 /// The maximum number of problems that are reported for a body.
 const MOST: usize = 20;
