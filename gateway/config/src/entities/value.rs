@@ -41,7 +41,7 @@ fn value(prefix: &str) -> Secret {
 
 /// CRC-32 of a text in base 62, most significant digit first.
 fn checksum(text: &str) -> String {
-    let mut rest = crc32(text.as_bytes());
+    let mut rest = crc32fast::hash(text.as_bytes());
     let mut digits = [b'0'; CHECKSUM];
     for digit in digits.iter_mut().rev() {
         *digit = DIGITS[(rest % 62) as usize];
@@ -50,23 +50,15 @@ fn checksum(text: &str) -> String {
     digits.iter().map(|digit| char::from(*digit)).collect()
 }
 
-/// CRC-32 as in zip and Ethernet. Bit by bit: texts are short and rare.
-fn crc32(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(u32::MAX, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
-            (crc >> 1) ^ if crc & 1 == 1 { 0xEDB8_8320 } else { 0 }
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn crc_is_the_common_one() {
-        assert_eq!(crc32(b"123456789"), 0xCBF4_3926);
-        assert_eq!(crc32(b""), 0);
+        // 0xCBF4_3926 in base 62.
+        assert_eq!(checksum("123456789"), "3jZRME");
+        assert_eq!(checksum(""), "000000");
     }
 
     #[test]
