@@ -1,4 +1,15 @@
-//! What nodes and the store tell each other about leases.
+//! The messages about leases, between nodes and to the store. The module `lease` explains the protocol.
+//!
+//! A [`Claim`] states the most that one process may have used of a strict limit. A [`LeaseRequest`]
+//! proposes the next claim, and a [`LeaseGrant`] says how much of it fits beside all other claims. A
+//! [`LeaseCall`] carries a batch of both kinds to the store in one statement.
+//!
+//! Without the store, a [`LeasePoll`] collects the claims from the peers instead. Failed nodes and edge
+//! sites cannot reply, so each node copies their leases from the store's *ledger* beforehand
+//! ([`LedgerUpdate`]), passes that copy to peers ([`LedgerView`]) and keeps it on disk ([`SavedLeases`]).
+//!
+//! Claims and the totals of sites have versions, so repeated or reordered copies do no harm. Amounts
+//! are in the unit of their limit. `codec` maps these types to the wire, where some names differ.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -41,14 +52,14 @@ pub struct Claim {
 pub struct LeaseRequest {
     /// `leased` is the amount that the holder would like.
     pub claim: Claim,
-    /// What it goes on using meanwhile. This stays leased, whatever is granted.
-    pub kept: u64,
-    /// What its running and waiting requests need.
+    /// The amount that the holder keeps using during the call. It stays leased whatever is granted.
+    pub retained: u64,
+    /// The amount that its running and waiting requests need.
     pub needed: u64,
-    /// What its running requests and the smallest waiting one need. Less is of no use.
-    pub least: u64,
+    /// The amount for its running requests and the smallest waiting one. A smaller grant admits none.
+    pub minimum_grant: u64,
     /// The limit less the holder's settled usage.
-    pub room: u64,
+    pub remaining_limit: u64,
     /// The number of nodes that compete for the limit.
     pub nodes: u64,
     /// The epochs that count.

@@ -219,10 +219,10 @@ fn claim_from(claim: wire::Claim) -> Result<Claim, FrameError> {
 fn request_to(request: &LeaseRequest) -> wire::LeaseRequest {
     wire::LeaseRequest {
         claim: Some(claim_to(&request.claim)),
-        kept: request.kept,
+        kept: request.retained,
         needed: request.needed,
-        least: request.least,
-        room: request.room,
+        least: request.minimum_grant,
+        room: request.remaining_limit,
         nodes: request.nodes,
         from_epoch: *request.epochs.start(),
         to_epoch: *request.epochs.end(),
@@ -232,10 +232,10 @@ fn request_to(request: &LeaseRequest) -> wire::LeaseRequest {
 fn request_from(request: wire::LeaseRequest) -> Result<LeaseRequest, FrameError> {
     Ok(LeaseRequest {
         claim: claim_from(request.claim.ok_or(FrameError::Missing("claim"))?)?,
-        kept: request.kept,
+        retained: request.kept,
         needed: request.needed,
-        least: request.least,
-        room: request.room,
+        minimum_grant: request.least,
+        remaining_limit: request.room,
         nodes: request.nodes,
         epochs: request.from_epoch..=request.to_epoch,
     })
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn messages_and_the_saved_state_read_back() {
         let mut request = lease_request(1, 30);
-        (request.kept, request.least, request.epochs) = (4, 5, -6..=7);
+        (request.retained, request.minimum_grant, request.epochs) = (4, 5, -6..=7);
         let claim = &mut request.claim;
         (claim.period, claim.held, claim.last_epoch) = (8, 9, 10);
         (claim.settled, claim.ttl) = (vec![(-1, 2), (3, u64::MAX)], Some(Duration::from_secs(20)));

@@ -46,12 +46,13 @@ impl LeaseRequest {
         }
         others.sort_by_key(|lease| lease.holder);
         let taken = sum(usage.into_values());
-        let free = self.room.saturating_sub(taken);
+        let free = self.remaining_limit.saturating_sub(taken);
         // Leases shrink as the limit runs out, so that its end needs few recalls.
         let spare = free.saturating_sub(self.needed) / 2 / self.nodes.max(1);
-        let fair = match free < self.least {
-            true => self.kept,
-            false => self.needed.saturating_add(spare).max(self.kept),
+        let fair = if free < self.minimum_grant {
+            self.retained
+        } else {
+            self.needed.saturating_add(spare).max(self.retained)
         };
         LeaseGrant {
             amount: fair.min(self.claim.leased).min(free),

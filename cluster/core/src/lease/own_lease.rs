@@ -213,27 +213,27 @@ impl OwnLease {
             false => most.saturating_add(waiting),
         };
         let mut claim = self.shrink(unused, holder, now);
-        let (kept, held) = (claim.leased, self.in_use(now));
+        let (retained, held) = (claim.leased, self.in_use(now));
         let seconds = now.mono.saturating_sub(self.renewed_at).as_secs().max(1);
         let until_renewal = in_use
             .saturating_sub(held)
             .saturating_mul(RENEW_EVERY.as_secs());
-        let least = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
+        let minimum_spare = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
         let needed = held.saturating_add(waiting);
         let spare = match self.is_contended(now) {
             true => 0,
-            false => (until_renewal / seconds).saturating_add(needed.max(least)),
+            false => (until_renewal / seconds).saturating_add(needed.max(minimum_spare)),
         };
-        claim.leased = needed.saturating_add(spare.min(most)).max(kept);
+        claim.leased = needed.saturating_add(spare.min(most)).max(retained);
         let (limit, until) = (self.limit(), now.wall.plus(VALID_FOR));
         self.extend(&mut claim, until);
         let (counter, id) = (&self.counter, self.counter.id());
         let latest = now.wall.plus(Duration::from_millis(CLOCK_TOLERANCE_MS));
         let request = LeaseRequest {
-            kept,
+            retained,
             needed,
-            least: held.saturating_add(self.waiters.least()),
-            room: limit
+            minimum_grant: held.saturating_add(self.waiters.smallest_amount()),
+            remaining_limit: limit
                 .saturating_add(counter.faded_remote_usage(now.wall))
                 .saturating_sub(counter.in_window(&claim.settled, now.wall)),
             nodes,
@@ -264,7 +264,7 @@ impl OwnLease {
         self.lease.amount = grant.amount.min(request.claim.leased);
         (self.lease.limit, self.lease.until) = (pending.limit, pending.until);
         self.counter.set_lease(Some(self.lease.clone()));
-        self.claimed = claimed.max(request.kept);
+        self.claimed = claimed.max(request.retained);
         let spare = self.lease.amount.saturating_sub(request.needed);
         self.refill_at = (spare > 0).then_some(spare / 2);
         self.renewed_at = now.mono;

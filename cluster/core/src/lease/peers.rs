@@ -1,4 +1,4 @@
-//! Answers the messages of other nodes.
+//! Handles the lease messages of other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -302,7 +302,7 @@ impl Leases {
             self.changed.insert(Arc::clone(counter));
             self.wake_covered(counter, now);
             let recalled = round.poll.recalled.contains(counter);
-            self.deny_hopeless(counter, request.room, &grant, recalled, now);
+            self.deny_hopeless(counter, request.remaining_limit, &grant, recalled, now);
         }
     }
 
@@ -329,7 +329,9 @@ impl Leases {
         grant.taken = grant
             .taken
             .max(sum(leases.map(|it| it.amount).chain([used])));
-        grant.amount = grant.amount.min(request.room.saturating_sub(grant.taken));
+        grant.amount = grant
+            .amount
+            .min(request.remaining_limit.saturating_sub(grant.taken));
         grant
     }
 

@@ -61,7 +61,7 @@ impl WaitList {
     }
 
     /// What the smallest request needs that still waits.
-    pub(super) fn least(&self) -> u64 {
+    pub(super) fn smallest_amount(&self) -> u64 {
         let waiting = self.entries.values().filter(|it| it.1 != WaitState::Woken);
         waiting.map(|(amount, _)| *amount).min().unwrap_or(0)
     }
@@ -171,12 +171,12 @@ impl Leases {
         self.effects.push(LeaseEffect::Wake { id, result });
     }
 
-    /// Refuses the requests that no recall can make room for. `room` is that of the lease request.
+    /// Refuses the requests that no recall can make room for. `remaining_limit` is that of the lease request.
     /// `recalled`: peers have just said what their requests have reserved.
     pub(super) fn deny_hopeless(
         &mut self,
         counter: &str,
-        room: u64,
+        remaining_limit: u64,
         grant: &LeaseGrant,
         recalled: bool,
         now: Now,
@@ -197,8 +197,9 @@ impl Leases {
             *total = total.saturating_add(part);
         }
         let taken = grant.taken.saturating_add(lease.in_use(now));
-        let left_with =
-            |parts: &[u64]| room.saturating_sub(taken.saturating_sub(sum(parts.iter().copied())));
+        let left_with = |parts: &[u64]| {
+            remaining_limit.saturating_sub(taken.saturating_sub(sum(parts.iter().copied())))
+        };
         let left = left_with(&[recallable]);
         let blocked: Vec<_> = lease.waiters.blocked().collect();
         if !blocked.is_empty() && left_with(&[]) < lease.waiters.total() {

@@ -40,7 +40,7 @@ impl LeaseTable {
                 self.in_periods(counter, request.claim.period..=request.claim.period, now),
             );
             let claim = Claim {
-                leased: grant.amount.max(request.kept),
+                leased: grant.amount.max(request.retained),
                 ..request.claim.clone()
             };
             if !self.write(claim, request.claim.version + 1, now) {
@@ -128,10 +128,10 @@ pub(crate) fn lease_request(node: u128, amount: u64) -> LeaseRequest {
             expires_at: Timestamp(2_000_000_000_000),
             ttl: None,
         },
-        kept: 0,
+        retained: 0,
         needed: amount,
-        least: 0,
-        room: 100,
+        minimum_grant: 0,
+        remaining_limit: 100,
         nodes: 3,
         epochs: 0..=0,
     }

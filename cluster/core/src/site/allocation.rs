@@ -198,9 +198,9 @@ impl PermittedClaim<'_> {
             settled.saturating_sub(ledger.settled).min(limit)
         };
         let recent_use = ledger.recent_use.saturating_add(spent);
-        let room = limit.saturating_sub(settled);
+        let remaining_limit = limit.saturating_sub(settled);
         let of_site = self.share_of(
-            room.saturating_sub(ledger.used_by_others),
+            remaining_limit.saturating_sub(ledger.used_by_others),
             recent_use,
             ledger,
         );
@@ -215,7 +215,7 @@ impl PermittedClaim<'_> {
                     .saturating_sub(ledger.leased_by_idle_others),
             );
         }
-        let (wanted, least) = if self.is_allowance {
+        let (wanted, minimum_grant) = if self.is_allowance {
             // A connected site may exceed it. Getting less than the share recalls it from the siblings.
             (advance, advance)
         } else {
@@ -226,8 +226,8 @@ impl PermittedClaim<'_> {
                 claim.least,
             )
         };
-        let kept = claim.kept.min(limit);
-        let leased = wanted.min(limit).max(kept);
+        let retained = claim.kept.min(limit);
+        let leased = wanted.min(limit).max(retained);
         let offline_for = Duration::from_millis(self.site.terms.offline_for_ms);
         let request = LeaseRequest {
             claim: Claim {
@@ -238,15 +238,15 @@ impl PermittedClaim<'_> {
                 period: claim.period,
                 settled: vec![(claim.period, settled)],
                 leased,
-                held: claim.needed.min(kept),
+                held: claim.needed.min(retained),
                 last_epoch: claim.period,
                 expires_at: self.expires_at,
                 ttl: self.is_allowance.then(|| offline_for + REFRESH_MAX * 2),
             },
-            kept,
+            retained,
             needed: leased,
-            least,
-            room,
+            minimum_grant,
+            remaining_limit,
             nodes: 1,
             epochs: claim.period..=claim.period,
         };
@@ -295,9 +295,11 @@ impl Recall {
             .claim
             .settled
             .iter()
-            .fold(request.room, |sum, (_, amount)| sum.saturating_add(*amount));
+            .fold(request.remaining_limit, |sum, (_, amount)| {
+                sum.saturating_add(*amount)
+            });
         let free = request
-            .room
+            .remaining_limit
             .saturating_sub(grant.taken)
             .saturating_sub(grant.amount);
         if request.claim.leased == 0
@@ -307,10 +309,10 @@ impl Recall {
                 .all(|lease| lease.holder.boot != super::SITE_BOOT)
         {
             None
-        } else if grant.amount < request.least {
+        } else if grant.amount < request.minimum_grant {
             Some(Self::AllSites)
         } else {
-            (free < request.least.max(limit / LOW_DIVISOR)).then_some(Self::IdleSites)
+            (free < request.minimum_grant.max(limit / LOW_DIVISOR)).then_some(Self::IdleSites)
         }
     }
 }

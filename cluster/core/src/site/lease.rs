@@ -48,7 +48,7 @@ pub struct SavedLease {
 pub(super) struct Waiting {
     pub(super) total: u64,
     /// The smallest request that is still blocked.
-    pub(super) least: Option<u64>,
+    pub(super) smallest: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -235,7 +235,7 @@ impl SiteLease {
         let ceiling = self.ceiling().max(settled);
         let is_off = ceiling < full - target / REFILL_DIVISOR || ceiling > full.max(needed);
         let waited = now.mono.saturating_sub(self.granted_at);
-        let is_awaited = waiting.least.is_some()
+        let is_awaited = waiting.smallest.is_some()
             && needed > ceiling
             && (self.shortage.is_none() || waited >= SHORTAGE_WAIT);
         !self.is_local && (self.is_stale || is_awaited || is_off && waited >= self.refill_wait)
@@ -261,7 +261,9 @@ impl SiteLease {
             kept: self.saved.ceiling.saturating_sub(settled).max(held),
             wanted,
             needed: held.saturating_add(waiting.total),
-            least: waiting.least.map_or(0, |least| held.saturating_add(least)),
+            least: waiting
+                .smallest
+                .map_or(0, |smallest| held.saturating_add(smallest)),
         }
     }
 

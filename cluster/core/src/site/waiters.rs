@@ -52,8 +52,8 @@ impl SiteLeases {
             for (key, amount) in &waiter.needs {
                 let waiting = all.entry(key.clone()).or_default();
                 waiting.total = waiting.total.saturating_add(*amount);
-                waiting.least = waiting
-                    .least
+                waiting.smallest = waiting
+                    .smallest
                     .into_iter()
                     .chain((!waiter.is_woken).then_some(*amount))
                     .min();

@@ -95,10 +95,10 @@ impl<'a> ClaimRecord<'a> {
             expires_at_ms: signed(window_end.unwrap_or(claim.expires_at).0),
             ttl_seconds: claim.ttl.map(|ttl| ttl.as_secs()),
             request: request.map(|request| RequestRecord {
-                kept: signed(request.kept),
+                kept: signed(request.retained),
                 needed: signed(request.needed),
-                smallest: signed(request.least),
-                room: signed(request.room),
+                smallest: signed(request.minimum_grant),
+                room: signed(request.remaining_limit),
                 nodes: signed(request.nodes),
                 from_epoch: *request.epochs.start(),
                 to_epoch: *request.epochs.end(),

@@ -58,9 +58,13 @@ fn random_request(rng: &mut StdRng, step: u64) -> LeaseRequest {
         .map(|epoch| (epoch, rng.random_range(0..9)))
         .collect();
     claim.ttl = rng.random_bool(0.3).then_some(STRANDED_AFTER);
-    [claim.held, request.kept, request.needed, request.least] =
-        [(); 4].map(|()| rng.random_range(0..=claim.leased));
-    (request.room, request.nodes) = (rng.random_range(0..300), rng.random_range(0..4));
+    [
+        claim.held,
+        request.retained,
+        request.needed,
+        request.minimum_grant,
+    ] = [(); 4].map(|()| rng.random_range(0..=claim.leased));
+    (request.remaining_limit, request.nodes) = (rng.random_range(0..300), rng.random_range(0..4));
     request.epochs = rng.random_range(0..3)..=rng.random_range(2..4);
     request
 }

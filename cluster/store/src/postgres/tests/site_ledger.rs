@@ -167,7 +167,7 @@ fn idle_sites_are_asked_early_and_others_when_a_request_waits() {
     for (amount, least, recalled) in [(60, 1, ""), (68, 1, "site/1"), (71, 71, "site/1\nsite/2")] {
         let mut request = lease_request(1, amount);
         request.claim.counter = BUDGET.into();
-        request.least = least;
+        request.minimum_grant = least;
         store
             .lease_limits(&LeaseCall {
                 reports: Vec::new(),
