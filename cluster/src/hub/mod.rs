@@ -1,7 +1,16 @@
 //! The hub: the part of every cluster node that serves edge sites.
 //!
-//! It has no state of its own. The usage and the leases of sites are in Postgres, like those of nodes,
-//! and each node polls for their changes. Nothing that a site sends is trusted.
+//! A site opens the connection (`listener`) and makes three kinds of calls (`service`). It watches a
+//! stream of updates (`session`) with its configuration (`bundles`), the usage of the rest of the fleet
+//! (`usage`) and recalls of leases. It claims leases on budgets (`leases`). It reports its usage records
+//! (`records`) and its health (`overview`).
+//!
+//! The hub has no durable state of its own. The usage and the leases of sites are in Postgres, like
+//! those of nodes, and each node polls for their changes. Any node can therefore serve any site, and a
+//! site that loses its node reconnects to another one.
+//!
+//! The hub does not trust a site. The token of a call selects a [`SiteScope`], which confines its leases
+//! and records. Sites share a few connections to the store, so that they cannot starve the node.
 
 mod bundles;
 mod leases;

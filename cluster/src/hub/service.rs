@@ -1,4 +1,4 @@
-//! The calls of sites.
+//! Authenticates and serves the gRPC calls of sites.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tells a site what the rest of the fleet has spent.
+//! Sends a site the usage of the rest of the fleet.
 
 use std::collections::HashMap;
 use std::sync::Arc;

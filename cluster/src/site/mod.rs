@@ -3,6 +3,14 @@
 //! It serves from its own store, so it works the same with and without the hub. `link` keeps that
 //! store in step with the hub, `reporter` sends its usage records, and `lease_driver` does the I/O of
 //! the leases. All three reach the hub through `hub_calls`.
+//!
+//! The site leases parts of its budgets in advance, and admits requests within these leases. This lets
+//! it enforce the budgets of the whole fleet while it is offline. `cluster_core::site` has the rules.
+//! Usage records wait in the store until the hub has acknowledged them.
+//!
+//! After a reconnect, the site applies the hub's updates before it claims leases or sends records, so
+//! that revocations and erasures take effect first. It takes its time from the hub (`clock`), because a
+//! wrong clock would select the lease of another period.
 
 mod bundle;
 mod client;

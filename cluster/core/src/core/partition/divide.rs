@@ -12,7 +12,7 @@ use policy::{Counter, Timestamp};
 
 use crate::cell::Slot;
 use crate::config::PartitionPolicy;
-use crate::core::partition::knows_of_nobody;
+use crate::core::partition::has_no_contact;
 use crate::core::partition::quota::{Quota, QuotaFraction};
 use crate::core::partition::usage::BaselineUsage;
 use crate::core::{Core, CounterSync, LocalNode, Now, PartitionState};
@@ -49,7 +49,7 @@ impl Core {
             PartitionPolicy::Share => 0,
             PartitionPolicy::Available
                 if unreachable == 0
-                    && knows_of_nobody(now.mono, &self.ready, &self.heartbeats, &self.local) =>
+                    && has_no_contact(now.mono, &self.ready, &self.heartbeats, &self.local) =>
             {
                 self.local.config.configured_nodes.saturating_sub(1)
             }

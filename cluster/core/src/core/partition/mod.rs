@@ -1,10 +1,17 @@
-//! Detects partitions: members that are unreachable but may still serve, and processes that are no
-//! members although their heartbeat in the store is fresh.
+//! Detects network partitions, and decides how much of each limit this node may use during one.
 //!
-//! A member that announced its shutdown, has left or was replaced is not missing. A member with a
-//! stale heartbeat has crashed, or reaches neither the other nodes nor the store; the two cases
-//! look the same. A side with at least half of all nodes declares it dead and takes its quotas. A
-//! side with at most half of the nodes that cannot renew its heartbeats keeps its quotas and
+//! Nodes that cannot reach each other do not see each other's usage, so together they can exceed a
+//! limit. [`PartitionPolicy::Available`] accepts that: each side may use all that was left. With
+//! [`PartitionPolicy::Share`], each node gets a *quota* of it instead (`divide`, `quota`). `usage`
+//! remembers what was left, and `restart` keeps the quota across a restart. Strict limits use leases.
+//!
+//! A node is *unreachable* after a short silence, because the policy must apply early. It is *missing*,
+//! which operators see, after a longer one. A process that is not a member but has a fresh heartbeat in
+//! the store is missing too. A member that announced its shutdown, has left or was replaced is neither.
+//!
+//! A member with a stale heartbeat has crashed, or reaches neither the other nodes nor the store; the
+//! two cases look the same. A side with at least half of all nodes declares it dead and takes its
+//! quotas. A side with at most half of the nodes that cannot renew its heartbeats keeps its quotas and
 //! reports that the others may use them too ([`PartitionState::isolated`]).
 //!
 //! After `forget_after` without any sign of life, every side declares a member dead. It stays dead
@@ -58,13 +65,13 @@ impl Core {
             .iter()
             .filter(|origin| !unreachable.contains(&origin.node));
         let heard = heard.count() as u64 + 1;
-        let may_take = self.partition.has_half(&unreachable, heard, configured);
+        let may_take_quotas = self.partition.has_half(&unreachable, heard, configured);
         let lost = std::mem::take(&mut unreachable_nodes.lost);
         let (declared_dead, lost) = lost.into_iter().partition(|(origin, _, silent)| {
             self.partition.is_declared_dead(
                 *origin,
                 *silent,
-                may_take,
+                may_take_quotas,
                 now,
                 &self.heartbeats,
                 &self.local,
@@ -101,7 +108,7 @@ impl Core {
 }
 
 impl PartitionState {
-    /// Returns the nodes that this node does not hear.
+    /// Returns the nodes from which this node receives nothing.
     fn find_unreachable(
         &self,
         now: Now,
@@ -154,12 +161,12 @@ impl PartitionState {
         &self,
         origin: Origin,
         silent: Duration,
-        may_take: bool,
+        may_take_quotas: bool,
         now: Now,
         heartbeats: &HeartbeatTable,
         local: &LocalNode,
     ) -> bool {
-        heartbeats.is_stale(origin) && (may_take || self.declared_dead.contains(&origin))
+        heartbeats.is_stale(origin) && (may_take_quotas || self.declared_dead.contains(&origin))
             || silent >= local.config.forget_after && !heartbeats.is_fresh(origin, now.mono)
     }
 
@@ -263,7 +270,7 @@ impl PartitionState {
             return false;
         }
         if unreachable.is_empty() {
-            return knows_of_nobody(now, ready, heartbeats, local);
+            return has_no_contact(now, ready, heartbeats, local);
         }
         let (visible, members) = self.visible_and_total(unreachable, local.config.configured_nodes);
         visible * 2 <= members && heartbeats.is_late(now)
@@ -315,7 +322,7 @@ impl PartitionState {
 
 /// Returns true if other nodes are expected, but neither they nor the store have responded
 /// since this node started.
-pub(super) fn knows_of_nobody(
+pub(super) fn has_no_contact(
     now: Duration,
     ready: &StartupState,
     heartbeats: &HeartbeatTable,
