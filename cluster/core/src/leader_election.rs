@@ -2,16 +2,16 @@
 //! region. Pure.
 //!
 //! Nodes that see the same members elect the same leaders. A change takes effect only if two
-//! evaluations, [`CONFIRM`] apart, agree on it. A leader may request terms; only the store grants
+//! evaluations, [`CONFIRMATION_DELAY`] apart, agree on it. A leader may request terms; only the store grants
 //! them. Without an eligible member there is no leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often leaders are evaluated when nothing happens.
-pub(crate) const EVALUATE: Duration = Duration::from_secs(30);
+pub(crate) const EVALUATION_INTERVAL: Duration = Duration::from_secs(30);
 /// How far apart two equal evaluations must be before a change counts.
-pub(crate) const CONFIRM: Duration = Duration::from_secs(2);
+pub(crate) const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
 /// A member that might lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,24 +92,24 @@ impl LeaderElection {
     pub(crate) fn evaluate(&mut self, seen: Leaders, now: Duration) -> bool {
         if seen == self.current {
             self.proposed = None;
-            self.due = now + EVALUATE;
+            self.due = now + EVALUATION_INTERVAL;
             return false;
         }
         match &self.proposed {
             Some((proposed, at)) if *proposed == seen => {
-                if now < *at + CONFIRM {
-                    self.due = *at + CONFIRM;
+                if now < *at + CONFIRMATION_DELAY {
+                    self.due = *at + CONFIRMATION_DELAY;
                     return false;
                 }
                 self.current = seen;
                 self.proposed = None;
                 self.changes += 1;
-                self.due = now + EVALUATE;
+                self.due = now + EVALUATION_INTERVAL;
                 true
             }
             _ => {
                 self.proposed = Some((seen, now));
-                self.due = now + CONFIRM;
+                self.due = now + CONFIRMATION_DELAY;
                 false
             }
         }

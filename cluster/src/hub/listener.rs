@@ -22,12 +22,12 @@ use super::{Hub, HubPort};
 use crate::site::REQUEST_BYTES;
 
 const BACKLOG: i32 = 4_096;
-const CONNECTIONS: usize = 10_000;
+const MAX_CONNECTIONS: usize = 10_000;
 /// Most connections that have not shown a token yet, and how long each may take for that.
-const ANONYMOUS: usize = 2_048;
+const MAX_ANONYMOUS_CONNECTIONS: usize = 2_048;
 const AUTHENTICATE_WITHIN: Duration = Duration::from_secs(10);
 /// A load balancer may carry many sites on one connection.
-const STREAMS: u32 = 1_024;
+const MAX_STREAMS: u32 = 1_024;
 const PING_EVERY: Duration = Duration::from_secs(20);
 const SILENCE_LIMIT: SilenceLimit = SilenceLimit {
     timeout: Duration::from_secs(40),
@@ -53,7 +53,7 @@ pub(super) async fn serve(hub: Arc<Hub>, port: HubPort) {
     let serving = Server::builder()
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_STREAMS)
         .add_service(health)
         .add_service(service)
         .serve_with_incoming(ReceiverStream::new(connections));
@@ -74,8 +74,8 @@ async fn accept(port: HubPort, accepted: Accepted) -> io::Result<()> {
         port.tls.map(TlsAcceptor::from),
     );
     let (mut anonymous, slots) = (
-        ConnectionLimiter::new(ANONYMOUS),
-        Arc::new(Semaphore::new(CONNECTIONS)),
+        ConnectionLimiter::new(MAX_ANONYMOUS_CONNECTIONS),
+        Arc::new(Semaphore::new(MAX_CONNECTIONS)),
     );
     loop {
         let connection = tokio::select! {

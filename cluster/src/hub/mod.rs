@@ -43,10 +43,10 @@ use self::overview::FleetCopy;
 use crate::{ClusterHandle, Command, Node, Origin, StartError, Worker};
 
 /// How soon a change of the configuration is noticed.
-const CONFIG_EVERY: Duration = Duration::from_millis(100);
-const POLL_EVERY: Duration = Duration::from_millis(500);
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STORE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Calls of sites that use the store at a time. The other connections stay free for the node itself.
-const STORE_CALLS: usize = 2;
+const MAX_STORE_CALLS: usize = 2;
 
 /// The bundles of every site, by its name.
 pub type SiteExports = HashMap<String, SiteExport>;
@@ -120,7 +120,7 @@ impl Hub {
             source,
             cluster,
             store: Arc::clone(&node.store),
-            store_calls: Arc::new(Semaphore::new(STORE_CALLS)),
+            store_calls: Arc::new(Semaphore::new(MAX_STORE_CALLS)),
             exports: watch::Sender::default(),
             exported_revision: AtomicU64::new(0),
             recalls: broadcast::Sender::new(16),
@@ -188,7 +188,7 @@ impl Hub {
                     .retain(|token, _| self.site(token).is_ok());
                 self.sites.send_replace(sites);
             }
-            sleep(CONFIG_EVERY).await;
+            sleep(CONFIG_POLL_INTERVAL).await;
         }
     }
 
@@ -204,14 +204,14 @@ impl Hub {
                 }
                 self.exported_revision.store(revision, Ordering::Release);
             }
-            sleep(CONFIG_EVERY).await;
+            sleep(CONFIG_POLL_INTERVAL).await;
         }
     }
 
     async fn follow_store(self: Arc<Self>) {
         let (mut since, mut known) = (Timestamp(0), Arc::<Sites>::default());
         loop {
-            sleep(POLL_EVERY).await;
+            sleep(STORE_POLL_INTERVAL).await;
             let sites = self.source.sites();
             if sites.0.is_empty() && known.0.is_empty() || !self.cluster.is_caught_up() {
                 continue;

@@ -22,7 +22,7 @@ use policy::CounterId;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{Hub, POLL_EVERY, SiteScope};
+use super::{Hub, STORE_POLL_INTERVAL, SiteScope};
 
 /// A row has about 170 bytes, so this reads 3 kB a second.
 const PAUSE_PER_ROW: Duration = Duration::from_millis(60);
@@ -43,7 +43,7 @@ pub(super) struct FleetCopy {
 impl FleetCopy {
     fn pause(&self) -> Duration {
         let rows = u32::try_from(self.rows.load().len()).unwrap_or(u32::MAX);
-        (PAUSE_PER_ROW * rows).clamp(POLL_EVERY, PAUSE_MAX)
+        (PAUSE_PER_ROW * rows).clamp(STORE_POLL_INTERVAL, PAUSE_MAX)
     }
 }
 

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::Hub;
 use super::service::Caller;
 use crate::Origin;
-use crate::site::{HEARTBEAT, SiteEntities};
+use crate::site::{HEARTBEAT_INTERVAL, SiteEntities};
 
 pub(super) struct Session {
     pub(super) hub: Arc<Hub>,
@@ -44,7 +44,10 @@ pub(super) fn start(
         };
         if let Err(status) = ended {
             // The site may be gone, or may not read.
-            let _ = session.updates.send_timeout(Err(status), HEARTBEAT).await;
+            let _ = session
+                .updates
+                .send_timeout(Err(status), HEARTBEAT_INTERVAL)
+                .await;
         }
     });
     Ok(ReceiverStream::new(stream))
@@ -96,7 +99,8 @@ impl Session {
     }
 
     async fn send_heartbeats_and_recalls(&self) -> Result<(), Status> {
-        let (mut recalls, mut heartbeats) = (self.hub.recalls.subscribe(), interval(HEARTBEAT));
+        let (mut recalls, mut heartbeats) =
+            (self.hub.recalls.subscribe(), interval(HEARTBEAT_INTERVAL));
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mut update = wire::Update::default();

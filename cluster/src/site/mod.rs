@@ -57,7 +57,7 @@ use self::saved_state::SavedState;
 use crate::{LeaseClient, Node, StartError, Worker};
 
 /// How often each side sends a heartbeat.
-pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Most usage records and bytes of one call.
 pub(crate) const RECORDS_MAX: usize = 500;
 pub(crate) const REQUEST_BYTES: usize = 4 << 20;

@@ -21,7 +21,7 @@ use super::lease_driver::LinkEvent;
 use super::link::Link;
 use super::link_state::CallKind;
 use super::report_size::ReportSize;
-use super::{HEARTBEAT, RECORDS_MAX, wire};
+use super::{HEARTBEAT_INTERVAL, RECORDS_MAX, wire};
 use crate::log_throttle::LogThrottle;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -191,7 +191,7 @@ impl<'a> Reporter<'a> {
         self.acknowledged.extend(batch.ids);
         self.sent_refusals.extend(batch.refusals);
         self.last_report = report;
-        self.heartbeat_at = sent_at + HEARTBEAT;
+        self.heartbeat_at = sent_at + HEARTBEAT_INTERVAL;
         self.link.notify(LinkEvent::Usage(response.usage)).await;
         if was_down {
             self.link.notify(LinkEvent::Connected).await;

@@ -32,7 +32,7 @@ use crate::prices::{FetchError, Fetched, PriceList, PriceSource, PriceStatusPubl
 pub const TASK: &str = "catalogue";
 
 /// How often a single node checks if a fetch is due.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum time between two attempts with the same source, unless its interval is
 /// shorter.
@@ -114,7 +114,7 @@ impl PriceSync {
             list.inspect_err(|error| self.report_failure(error)).ok()
         });
         if let Some(list) = list {
-            take(&self.reloader, &self.board, &self.metrics, list);
+            apply_price_list(&self.reloader, &self.board, &self.metrics, list);
             self.warn_unpriced();
         }
     }
@@ -130,7 +130,7 @@ impl PriceSync {
             // The cluster has stopped; the process is shutting down.
             return std::future::pending().await;
         }
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -254,7 +254,7 @@ impl PriceSync {
             if let Err(error) = cache::save(&data_dir, &list.to_bytes()) {
                 tracing::warn!(%error, "cannot save the price list for the next start");
             }
-            take(&reloader, &board, &metrics, list);
+            apply_price_list(&reloader, &board, &metrics, list);
         });
         if let Err(error) = kept.await {
             tracing::error!(%error, "cannot apply the price list");
@@ -295,7 +295,12 @@ impl PriceSync {
 }
 
 /// Applies a list to the running configuration. Blocks.
-fn take(reloader: &Reloader, board: &PriceStatusPublisher, metrics: &Metrics, list: PriceList) {
+fn apply_price_list(
+    reloader: &Reloader,
+    board: &PriceStatusPublisher,
+    metrics: &Metrics,
+    list: PriceList,
+) {
     let list = Arc::new(list);
     let used = reloader.use_prices(Arc::clone(&list));
     // Published last: readers of the state may look at the running configuration.
@@ -327,10 +332,10 @@ impl FetchAttempts {
         let old = now.since(list.fetched_at()) >= source.every;
         let wanted = old || !list.is_of(source.name());
         // A changed file is read immediately.
-        source.stamp() != self.stamp || (wanted && self.has_rested(source, now))
+        source.stamp() != self.stamp || (wanted && self.retry_delay_elapsed(source, now))
     }
 
-    fn has_rested(&self, source: &PriceSource, now: Timestamp) -> bool {
+    fn retry_delay_elapsed(&self, source: &PriceSource, now: Timestamp) -> bool {
         match self.last {
             Some((name, at)) if name == *source.name() => now.since(at) >= PAUSE.min(source.every),
             _ => true,

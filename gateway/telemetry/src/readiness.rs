@@ -169,17 +169,17 @@ impl Readiness {
     }
 
     /// Sets or clears a reason.
-    pub fn set_degraded(&self, part: Degraded, without: bool) {
-        if without {
-            self.degraded.fetch_or(part.bit(), Ordering::AcqRel);
+    pub fn set_degraded(&self, reason: Degraded, is_active: bool) {
+        if is_active {
+            self.degraded.fetch_or(reason.bit(), Ordering::AcqRel);
         } else {
-            self.degraded.fetch_and(!part.bit(), Ordering::AcqRel);
+            self.degraded.fetch_and(!reason.bit(), Ordering::AcqRel);
         }
     }
 
     /// Returns true if this reason applies.
-    pub fn is_degraded(&self, part: Degraded) -> bool {
-        self.degraded.load(Ordering::Acquire) & part.bit() != 0
+    pub fn is_degraded(&self, reason: Degraded) -> bool {
+        self.degraded.load(Ordering::Acquire) & reason.bit() != 0
     }
 
     /// Reasons why the node is not ready; empty if it is.
@@ -225,16 +225,16 @@ mod tests {
         assert_eq!(readiness.reasons(), ["starting"]);
         readiness.set_ready(true);
         assert!(readiness.wants_traffic());
-        for part in Degraded::ALL {
-            readiness.set_degraded(part, true);
+        for reason in Degraded::ALL {
+            readiness.set_degraded(reason, true);
             let keeps = [
                 Degraded::NameTaken,
                 Degraded::KeyTaken,
                 Degraded::ClusterStalled,
             ];
-            let keeps = keeps.contains(&part);
-            assert_eq!(readiness.wants_traffic(), !keeps, "{}", part.as_str());
-            readiness.set_degraded(part, false);
+            let keeps = keeps.contains(&reason);
+            assert_eq!(readiness.wants_traffic(), !keeps, "{}", reason.as_str());
+            readiness.set_degraded(reason, false);
         }
         readiness.set_catching_up(true);
         readiness.start_draining();

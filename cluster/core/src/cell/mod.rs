@@ -22,13 +22,13 @@ pub(crate) use self::slots::{Slot, Slots, in_turn};
 use crate::origin::Origin;
 
 /// Most cells of all origins.
-pub(crate) const MOST_CELLS: usize = 1_000_000;
+pub(crate) const MAX_CELLS: usize = 1_000_000;
 
 /// Most origins: live ones, and others whose windows have not ended.
-const MOST_ORIGINS: usize = 4_096;
+const MAX_ORIGINS: usize = 4_096;
 
 /// Largest accepted amount. With larger ones the sum over all origins could overflow a `u64`.
-const LARGEST: u64 = 1 << 56;
+const MAX_AMOUNT: u64 = 1 << 56;
 
 /// How long an expired cell is kept, in milliseconds, for nodes whose clock is behind.
 pub const GRACE_MS: u64 = 5_000;
@@ -135,8 +135,8 @@ impl CellStore {
         if self.count >= self.most && cells.state(key).is_none() {
             return Merged::Refused;
         }
-        state.used = state.used.min(LARGEST);
-        state.held = state.held.min(LARGEST);
+        state.used = state.used.min(MAX_AMOUNT);
+        state.held = state.held.min(MAX_AMOUNT);
         let (before, after) = cells.merge(key, state);
         if before.is_none() {
             self.count += 1;
@@ -233,7 +233,7 @@ impl CellStore {
     }
 
     fn has_room_for(&self, origin: Origin) -> bool {
-        self.origins.len() < MOST_ORIGINS || self.origins.contains_key(&origin)
+        self.origins.len() < MAX_ORIGINS || self.origins.contains_key(&origin)
     }
 }
 

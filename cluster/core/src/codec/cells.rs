@@ -16,7 +16,7 @@ use crate::message::{BATCH_CELLS, CellBatch, WireCell};
 use crate::origin::Origin;
 
 /// Most counter names of a link.
-pub(super) const MOST_TEXTS: usize = 65_536;
+pub(super) const MAX_COUNTER_NAMES: usize = 65_536;
 
 /// Most bytes of all counter names of a link, which the sender observes.
 pub(super) const TEXT_BYTES: usize = 8 << 20;
@@ -58,8 +58,8 @@ impl CounterTextEncoder {
     pub(super) fn encode(&mut self, mut batch: CellBatch, protocol: u8) -> Vec<wire::CellBatch> {
         batch.cells.retain(|cell| is_sendable(&cell.counter));
         let more: usize = batch.cells.iter().map(|cell| cell.counter.len()).sum();
-        let full =
-            self.numbers.len() + batch.cells.len() > MOST_TEXTS || self.bytes + more > TEXT_BYTES;
+        let full = self.numbers.len() + batch.cells.len() > MAX_COUNTER_NAMES
+            || self.bytes + more > TEXT_BYTES;
         if full && !self.numbers.is_empty() {
             *self = Self {
                 begin_anew: true,
@@ -177,7 +177,7 @@ impl CounterTextDecoder {
 
     fn learn(&mut self, text: wire::CounterText) -> Result<(), FrameError> {
         let number = text.number as usize;
-        if number >= MOST_TEXTS {
+        if number >= MAX_COUNTER_NAMES {
             return Err(FrameError::Range("number of a counter"));
         }
         if text.text.len() > LONGEST_TEXT {

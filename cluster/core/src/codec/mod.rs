@@ -31,16 +31,16 @@ use crate::message::{
 pub const FRAME_BYTES: usize = OUTCOME_BYTES + (64 << 10);
 
 /// Most parts of a configuration mark.
-const MOST_PARTS: usize = 64;
+const MAX_MARK_PARTS: usize = 64;
 
 /// Longest name in bytes. Names are logged and shown with each peer.
 const NAME_BYTES: usize = 256;
 
 /// Most entities or origins in one frame. Senders stay far below it.
-const MOST_ITEMS: usize = 65_536;
+const MAX_FRAME_ITEMS: usize = 65_536;
 
 /// Most revocations in one frame.
-const MOST_REVOCATIONS: usize = 4_096;
+const MAX_FRAME_REVOCATIONS: usize = 4_096;
 
 /// Approximate memory of an entity, a revocation, an origin or a cell, without its strings.
 const ITEM_BYTES: usize = 160;
@@ -246,7 +246,7 @@ impl FrameDecoder {
                 id: id_from(&batch.id)?,
                 after: batch.after,
                 has_more: batch.has_more,
-                entities: few(batch.entities, MOST_ITEMS, "entities")?
+                entities: few(batch.entities, MAX_FRAME_ITEMS, "entities")?
                     .into_iter()
                     .map(values::entity_from)
                     .collect(),
@@ -254,7 +254,7 @@ impl FrameDecoder {
             Body::EntitiesWanted(wire::EntitiesWanted { after }) => Frame::EntitiesWanted { after },
             Body::Revocations(wire::Revocations { id, revocations }) => Frame::Revocations {
                 id: id_from(&id)?,
-                revocations: few(revocations, MOST_REVOCATIONS, "revocations")?
+                revocations: few(revocations, MAX_FRAME_REVOCATIONS, "revocations")?
                     .into_iter()
                     .map(values::revocation_from)
                     .collect::<Result<_, _>>()?,
@@ -343,7 +343,7 @@ fn outcome_from(outcome: wire::Outcome) -> Result<Outcome, FrameError> {
 }
 
 fn mark_from(mark: wire::Configuration) -> Result<ConfigurationMark, FrameError> {
-    if mark.parts.len() > MOST_PARTS {
+    if mark.parts.len() > MAX_MARK_PARTS {
         return Err(FrameError::Many("parts of a configuration"));
     }
     if mark.parts.iter().any(|part| part.name.len() > NAME_BYTES) {

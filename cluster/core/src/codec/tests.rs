@@ -153,7 +153,7 @@ fn outcome() -> impl Strategy<Value = Outcome> {
 }
 
 fn mark() -> impl Strategy<Value = ConfigurationMark> {
-    let parts = vec((text(), any::<[u8; 32]>()), 0..MOST_PARTS);
+    let parts = vec((text(), any::<[u8; 32]>()), 0..MAX_MARK_PARTS);
     (any::<[u8; 32]>(), any::<Option<u64>>(), parts).prop_map(|(hash, revision, parts)| {
         ConfigurationMark {
             hash,
@@ -272,7 +272,7 @@ fn a_counters_text_is_sent_once() {
 
 #[test]
 fn texts_begin_anew_when_there_are_too_many() {
-    let names = 3 * cells::MOST_TEXTS / 2;
+    let names = 3 * cells::MAX_COUNTER_NAMES / 2;
     let batches: Vec<_> = (0..names)
         .collect::<Vec<_>>()
         .chunks(BATCH_CELLS)
@@ -420,7 +420,7 @@ fn what_no_node_would_send_is_refused() {
         FrameError::UnknownText
     );
     assert_eq!(
-        refused(|batch| batch.texts[0].number = cells::MOST_TEXTS as u32),
+        refused(|batch| batch.texts[0].number = cells::MAX_COUNTER_NAMES as u32),
         FrameError::Range("number of a counter")
     );
     assert_eq!(
@@ -478,14 +478,14 @@ fn what_is_small_on_the_wire_and_large_in_memory_is_weighed_and_bounded() {
             ..wire::EntityBatch::default()
         })
     };
-    let (bytes, weight, sound) = read(entities(MOST_ITEMS));
-    assert!(bytes < 4 * MOST_ITEMS && weight > ITEM_BYTES * MOST_ITEMS);
+    let (bytes, weight, sound) = read(entities(MAX_FRAME_ITEMS));
+    assert!(bytes < 4 * MAX_FRAME_ITEMS && weight > ITEM_BYTES * MAX_FRAME_ITEMS);
     assert!(size_of::<Entity>() <= ITEM_BYTES && size_of::<(Origin, u64)>() <= ITEM_BYTES);
     assert!(size_of::<Revocation>() <= 2 * ITEM_BYTES);
     assert!(sound.is_ok());
     let too_many = |body, what| assert_eq!(read(body).2, Err(FrameError::Many(what)));
-    too_many(entities(MOST_ITEMS + 1), "entities");
-    let seen = vec![wire::Seen::default(); MOST_ITEMS + 1];
+    too_many(entities(MAX_FRAME_ITEMS + 1), "entities");
+    let seen = vec![wire::Seen::default(); MAX_FRAME_ITEMS + 1];
     too_many(Body::Digest(wire::Digest { seen }), "origins");
     let revocations = |number, before| wire::Revocations {
         id: vec![0; 16],
@@ -500,7 +500,7 @@ fn what_is_small_on_the_wire_and_large_in_memory_is_weighed_and_bounded() {
             number
         ],
     };
-    let many = revocations(MOST_REVOCATIONS + 1, None);
+    let many = revocations(MAX_FRAME_REVOCATIONS + 1, None);
     too_many(Body::Revocations(many), "revocations");
     let long = revocations(1, Some("x".repeat(values::CHANGE_BYTES + 1)));
     let (.., refused) = read(Body::Revocations(long));

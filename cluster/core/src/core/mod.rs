@@ -103,10 +103,10 @@ pub struct CoreConfig {
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After a gap this long between two ticks, membership is informed that this node did not run.
-const LATE: Duration = Duration::from_millis(250);
+const LATE_TICK_GAP: Duration = Duration::from_millis(250);
 
 /// After a gap this long, the usage of other nodes is read from the store: they may be paused now.
-const PAUSED: Duration = Duration::from_secs(1);
+const PAUSED_TICK_GAP: Duration = Duration::from_secs(1);
 
 /// One member. It passes each input to the state machines that it concerns, and coordinates the steps
 /// that involve several of them.
@@ -272,14 +272,14 @@ impl Core {
         let now = self.remove_clock_step(now);
         let passed = now.mono.saturating_sub(self.ticked);
         self.ticked = now.mono;
-        if passed >= LATE {
+        if passed >= LATE_TICK_GAP {
             self.local.membership.note_lateness(passed, now.mono);
             // Data that arrived meanwhile is still unread, so it does not count as silence of a
             // link.
             let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.excuse_silence(passed, now.mono));
         }
-        if passed >= PAUSED {
+        if passed >= PAUSED_TICK_GAP {
             self.store_sync.note_pause(now.mono);
             self.local.evaluate_all_limits = true;
         }

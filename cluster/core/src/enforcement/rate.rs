@@ -4,17 +4,17 @@ use std::time::Duration;
 
 /// Time constants of a rising and of a falling rate, in seconds. Rises are followed faster, because
 /// an overestimated rate only makes nodes careful.
-const RISE: f64 = 0.3;
-const FALL: f64 = 2.0;
+const RISE_SECONDS: f64 = 0.3;
+const FALL_SECONDS: f64 = 2.0;
 
 /// Time constant with which the peak decays, in seconds.
-const PEAK: f64 = 10.0;
+const PEAK_DECAY_SECONDS: f64 = 10.0;
 
 /// Shortest interval over which a rate is measured.
-const SHORTEST: Duration = Duration::from_millis(50);
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Assumed duration of the first growth.
-const FIRST: Duration = Duration::from_millis(100);
+const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An amount per second, over the last seconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,11 +36,11 @@ impl Rate {
     /// Adds a growth by `amount`.
     pub(crate) fn add(&mut self, amount: u64, now: Duration) {
         let at = *self.at.get_or_insert_with(|| {
-            self.began = now.saturating_sub(FIRST);
+            self.began = now.saturating_sub(FIRST_SAMPLE_INTERVAL);
             self.began
         });
         self.pending += amount as f64;
-        if now.saturating_sub(at) >= SHORTEST {
+        if now.saturating_sub(at) >= MIN_SAMPLE_INTERVAL {
             self.per_second = self.at_time(now);
             self.pending = 0.0;
             self.at = Some(now);
@@ -52,11 +52,21 @@ impl Rate {
         let Some(at) = self.at else {
             return 0.0;
         };
-        let seconds = now.saturating_sub(at).max(SHORTEST).as_secs_f64();
+        let seconds = now
+            .saturating_sub(at)
+            .max(MIN_SAMPLE_INTERVAL)
+            .as_secs_f64();
         let sample = self.pending / seconds;
-        let slowness = if sample > self.per_second { RISE } else { FALL };
+        let slowness = if sample > self.per_second {
+            RISE_SECONDS
+        } else {
+            FALL_SECONDS
+        };
         // A new rate is not smoothed: it is the average since its start.
-        let age = now.saturating_sub(self.began).max(SHORTEST).as_secs_f64();
+        let age = now
+            .saturating_sub(self.began)
+            .max(MIN_SAMPLE_INTERVAL)
+            .as_secs_f64();
         let weight = (1.0 - (-seconds / slowness).exp()).max(seconds / age);
         self.per_second + weight * (sample - self.per_second)
     }
@@ -75,6 +85,6 @@ impl Peak {
 
     pub(crate) fn at_time(&self, now: Duration) -> f64 {
         let seconds = now.saturating_sub(self.at).as_secs_f64();
-        self.per_second * (-seconds / PEAK).exp()
+        self.per_second * (-seconds / PEAK_DECAY_SECONDS).exp()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::LONGEST_POLL;
+use super::POLL_TIMEOUT;
 use super::escrow::LeaseState;
 use crate::lease_message::Claim;
 use crate::origin::Origin;
@@ -110,7 +110,7 @@ impl KnownClaims {
     pub(super) fn sweep(&mut self, now: Now) {
         self.retain(|known| {
             let is_needed = known.is_stranded || !known.is_stored;
-            now.mono < known.received_at + LONGEST_POLL
+            now.mono < known.received_at + POLL_TIMEOUT
                 || is_needed && now.wall < known.claim.expires_at
         });
     }

@@ -34,7 +34,7 @@ use policy::{Counter, CounterTable, LeaseDenial, LeaseNeed};
 use self::known_claims::KnownClaims;
 use self::ledger_copy::LedgerCopy;
 use self::own_lease::{Holder, OwnLease};
-use self::round::{BATCH, Round};
+use self::round::{MAX_ROUND_LEASES, Round};
 pub use self::router::Fleet;
 use self::router::{Route, Router};
 use self::waiters::Waiter;
@@ -49,10 +49,10 @@ use crate::origin::Origin;
 use crate::time::Now;
 use crate::view::{LeaseStats, StrandedLease};
 
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long after its request a holder may use a lease, by its own clock.
-const VALID_FOR: Duration = Duration::from_secs(15);
+const LEASE_VALIDITY: Duration = Duration::from_secs(15);
 
 /// A lease that was not renewed for this long is no longer in use.
 pub const STRANDED_AFTER: Duration = Duration::from_secs(20);
@@ -64,12 +64,12 @@ pub const JOB_LEASE: Duration = Duration::from_secs(60);
 pub const CLAIM_JOBS_EVERY: Duration = Duration::from_secs(20);
 
 /// The replies to a poll count only within this time.
-const LONGEST_POLL: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often all leases are checked for renewal.
-const SWEEP_EVERY: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
-const READ_LEDGER_EVERY: Duration = Duration::from_secs(5);
+const LEDGER_READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of calls and polls that belong to no round.
 const NO_ROUND: u64 = 0;
@@ -323,7 +323,7 @@ impl Leases {
             }
         }
         if now.mono >= self.next_sweep {
-            self.next_sweep = now.mono + SWEEP_EVERY;
+            self.next_sweep = now.mono + SWEEP_INTERVAL;
             self.sweep(now);
         }
         for route in self.router.due_probes(now.mono) {
@@ -389,10 +389,10 @@ impl Leases {
     fn on_ledger(&mut self, result: Result<LedgerUpdate, ()>, now: Now) {
         self.is_reading_ledger = false;
         self.has_new_store = false;
-        self.next_ledger_read = now.mono + READ_LEDGER_EVERY;
+        self.next_ledger_read = now.mono + LEDGER_READ_INTERVAL;
         let Ok(mut update) = result else {
             if !self.ledger.is_complete {
-                self.next_ledger_read = now.mono + SWEEP_EVERY;
+                self.next_ledger_read = now.mono + SWEEP_INTERVAL;
             }
             return self.router.note_failure(Route::Store);
         };
@@ -479,7 +479,7 @@ impl Leases {
         self.save();
         self.is_closed = true;
         let claims: Vec<Claim> = self.known.unstored().cloned().collect();
-        for batch in claims.chunks(BATCH * 4) {
+        for batch in claims.chunks(MAX_ROUND_LEASES * 4) {
             let (reports, requests) = (batch.to_vec(), Vec::new());
             self.last_calls += 1;
             self.call(Route::Store, LAST_ROUND, LeaseCall { reports, requests });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use policy::{Counter, Lease, Timestamp, Unit};
 
 use super::waiters::WaitList;
-use super::{RENEW_EVERY, STRANDED_AFTER, VALID_FOR};
+use super::{LEASE_VALIDITY, RENEW_INTERVAL, STRANDED_AFTER};
 use crate::lease_message::{Claim, LeaseGrant, LeaseRequest, OpenLease};
 use crate::origin::Origin;
 use crate::time::{CLOCK_TOLERANCE_MS, Now};
@@ -127,7 +127,7 @@ impl OwnLease {
     pub(super) fn needs_renewal(&self, now: Now) -> bool {
         let idle_at = self.active_at + IDLE_AFTER;
         let has_become_idle = self.renewed_at < idle_at && idle_at <= now.mono;
-        self.claimed > 0 && (has_become_idle || now.mono >= self.renewed_at + RENEW_EVERY)
+        self.claimed > 0 && (has_become_idle || now.mono >= self.renewed_at + RENEW_INTERVAL)
     }
 
     /// Returns true if the store knows that nothing is leased, and no request needs anything.
@@ -217,7 +217,7 @@ impl OwnLease {
         let seconds = now.mono.saturating_sub(self.renewed_at).as_secs().max(1);
         let until_renewal = in_use
             .saturating_sub(held)
-            .saturating_mul(RENEW_EVERY.as_secs());
+            .saturating_mul(RENEW_INTERVAL.as_secs());
         let minimum_spare = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
         let needed = held.saturating_add(waiting);
         let spare = match self.is_contended(now) {
@@ -225,7 +225,7 @@ impl OwnLease {
             false => (until_renewal / seconds).saturating_add(needed.max(minimum_spare)),
         };
         claim.leased = needed.saturating_add(spare.min(most)).max(retained);
-        let (limit, until) = (self.limit(), now.wall.plus(VALID_FOR));
+        let (limit, until) = (self.limit(), now.wall.plus(LEASE_VALIDITY));
         self.extend(&mut claim, until);
         let (counter, id) = (&self.counter, self.counter.id());
         let latest = now.wall.plus(Duration::from_millis(CLOCK_TOLERANCE_MS));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::own_lease::OwnLease;
 use super::router::Route;
-use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases, Purpose};
+use super::{Caller, KnownUsage, LeaseEffect, Leases, POLL_TIMEOUT, Purpose};
 use crate::lease_message::{Claim, LeaseMessage, LeasePoll};
 use crate::origin::Origin;
 use crate::time::Now;
@@ -69,7 +69,7 @@ impl Leases {
         let tells_all = is_without_store
             && self
                 .last_call
-                .is_some_and(|at| now.mono < at + LONGEST_POLL);
+                .is_some_and(|at| now.mono < at + POLL_TIMEOUT);
         let recalled: BTreeSet<Arc<str>> = poll.recalled.into_iter().collect();
         let mut claims = Vec::new();
         for counter in &poll.counters {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::escrow::{LeaseState, sum};
 use super::router::Route;
-use super::{Caller, KnownUsage, LONGEST_POLL, LeaseEffect, Leases, Purpose};
+use super::{Caller, KnownUsage, LeaseEffect, Leases, POLL_TIMEOUT, Purpose};
 use crate::cell::Amounts;
 use crate::lease_message::{
     Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest, LedgerView,
@@ -18,20 +18,20 @@ use crate::origin::Origin;
 use crate::time::Now;
 
 /// Most leases in one round.
-pub(super) const BATCH: usize = 500;
+pub(super) const MAX_ROUND_LEASES: usize = 500;
 
 /// Most claims that one poll collects from all peers.
 const POLLED_CLAIMS: usize = 2_000;
 
 /// Mean interval between rounds: at most 17 transactions a second.
-const INTERVAL: Duration = Duration::from_millis(60);
+const MEAN_ROUND_INTERVAL: Duration = Duration::from_millis(60);
 
 /// The same while requests wait, on a node with fewer than [`MANY_LEASES`].
 const URGENT_INTERVAL: Duration = Duration::from_millis(5);
 const MANY_LEASES: usize = 2_000;
 
 /// So many rounds for waiting requests may follow each other without a pause.
-const BURST: u32 = 8;
+const MAX_ROUND_BURST: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Round {
@@ -75,10 +75,12 @@ impl Leases {
     pub(super) fn begin_round(&mut self, usage: &dyn KnownUsage, now: Now) {
         let interval = match self.own.len() < MANY_LEASES {
             true => URGENT_INTERVAL,
-            false => INTERVAL,
+            false => MEAN_ROUND_INTERVAL,
         };
-        let is_regular = now.mono >= self.last_round + INTERVAL && now.mono >= self.paced_until;
-        let is_urgent = !self.urgent.is_empty() && now.mono + interval * BURST >= self.paced_until;
+        let is_regular =
+            now.mono >= self.last_round + MEAN_ROUND_INTERVAL && now.mono >= self.paced_until;
+        let is_urgent =
+            !self.urgent.is_empty() && now.mono + interval * MAX_ROUND_BURST >= self.paced_until;
         let has_work = !self.due.is_empty() || self.has_unstored;
         let is_blocked = self.round.is_some() || self.is_closed || self.awaits_ledger();
         if is_blocked || !(is_urgent || is_regular && has_work) {
@@ -129,8 +131,13 @@ impl Leases {
 
     /// Returns the limits of the next round, and those of them whose leases it recalls.
     fn next_batch(&mut self, polls_all: bool, now: Now) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
-        let most_polled = (POLLED_CLAIMS / self.router.fleet.reachable.len().max(1)).min(BATCH);
-        let most = if polls_all { most_polled } else { BATCH };
+        let most_polled =
+            (POLLED_CLAIMS / self.router.fleet.reachable.len().max(1)).min(MAX_ROUND_LEASES);
+        let most = if polls_all {
+            most_polled
+        } else {
+            MAX_ROUND_LEASES
+        };
         let (mut counters, mut recalled) = (Vec::new(), Vec::new());
         while counters.len() < most && recalled.len() < most_polled {
             if let Some(counter) = self.urgent.pop() {
@@ -189,7 +196,7 @@ impl Leases {
         let Some(mut round) = self.round.take_if(is_polled) else {
             return;
         };
-        if now.mono >= round.sent_at + LONGEST_POLL {
+        if now.mono >= round.sent_at + POLL_TIMEOUT {
             return self.abandon(round, now);
         }
         if round.route == Route::Peers {
@@ -213,9 +220,13 @@ impl Leases {
             .known
             .unstored()
             .filter(|it| !batch.contains(&it.counter));
-        let others = others.take(if self.has_unstored { BATCH } else { 0 });
+        let others = others.take(if self.has_unstored {
+            MAX_ROUND_LEASES
+        } else {
+            0
+        });
         let reports: Vec<Claim> = required.chain(others).cloned().collect();
-        self.has_unstored &= reports.len() >= BATCH;
+        self.has_unstored &= reports.len() >= MAX_ROUND_LEASES;
         (round.reports, round.sent_at) = (Some(reports.clone()), now.mono);
         self.last_call = Some(now.mono);
         self.call(
@@ -343,14 +354,14 @@ impl Leases {
         let is_overdue = now.mono >= round.sent_at + self.router.patience();
         let gives_up = if round.reports.is_none() {
             let silent = round.awaited.iter().filter(|_| is_overdue);
-            let silent = silent.map(|peer| (*peer, now.mono + LONGEST_POLL));
+            let silent = silent.map(|peer| (*peer, now.mono + POLL_TIMEOUT));
             self.router.silent.extend(silent);
             is_overdue || round.awaited.iter().any(|peer| !self.router.reaches(*peer))
         } else if is_overdue {
             self.router.note_failure(round.route);
             self.router.stalled_since.get_or_insert(now.mono);
             // The store always responds in the end, and a late lease is better than none.
-            let is_lost = round.route != Route::Store && now.mono >= round.sent_at + LONGEST_POLL;
+            let is_lost = round.route != Route::Store && now.mono >= round.sent_at + POLL_TIMEOUT;
             is_lost || !self.waiters.is_empty() && self.router.choose(now.mono).is_some()
         } else {
             false

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{LONGEST_POLL, VALID_FOR};
+use super::{LEASE_VALIDITY, POLL_TIMEOUT};
 use crate::origin::Origin;
 
 /// How long the store or a nearby peer may take before this node tries another way.
-const PATIENCE: Duration = Duration::from_millis(400);
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How often a node without the store tries to reach it, directly and through one peer.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
@@ -153,11 +153,11 @@ impl Router {
     pub(super) fn note_response(&mut self, store_id: u64, route: Route, now: Duration) -> bool {
         let before = self.store_id.replace(store_id);
         if before.is_none() && self.store_is_away {
-            self.catching_up_until = now + LONGEST_POLL;
+            self.catching_up_until = now + POLL_TIMEOUT;
         }
         if before != Some(store_id) || self.store_is_away {
             // All leases are renewed within this time.
-            self.verify_until = now + VALID_FOR;
+            self.verify_until = now + LEASE_VALIDITY;
         }
         match route {
             Route::Relay(peer) => self.relay = Some(peer).filter(|_| self.store_is_away),
@@ -181,7 +181,7 @@ impl Router {
 
     /// How long a response may take.
     pub(super) fn patience(&self) -> Duration {
-        (PATIENCE + self.fleet.round_trip * 2).min(LONGEST_POLL / 2)
+        (ROUTE_TIMEOUT + self.fleet.round_trip * 2).min(POLL_TIMEOUT / 2)
     }
 
     /// Returns the routes to the store that should be tried now.

@@ -11,7 +11,7 @@ use super::Identity;
 use crate::origin::Origin;
 
 /// How long a process counts as live after its last packet.
-const SILENT: Duration = Duration::from_secs(30);
+const LIVENESS_WINDOW: Duration = Duration::from_secs(30);
 
 /// Another process with this node's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl DuplicateDetector {
     pub(super) fn evaluate(&mut self, now: Duration) -> Option<Option<DuplicateIdentity>> {
         self.heard = self
             .heard
-            .filter(|(_, at)| now.saturating_sub(*at) < SILENT);
+            .filter(|(_, at)| now.saturating_sub(*at) < LIVENESS_WINDOW);
         let duplicate = self.heard.map(|(duplicate, _)| duplicate);
         let changed = duplicate != self.known;
         self.known = duplicate;

@@ -18,22 +18,22 @@ use crate::origin::NodeKey;
 use crate::reachability::ProbeOutcome;
 
 /// How often the port is probed and the other members are asked.
-const ROUND: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A probe without an answer for this long counts as silent.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long the evidence must stand if there is no other member to ask.
-const ALONE: Duration = Duration::from_secs(2);
+const UNCONFIRMED_EVIDENCE_DELAY: Duration = Duration::from_secs(2);
 /// How long the answer of another member is valid.
-const FRESH: Duration = Duration::from_secs(3);
+const VOTE_VALIDITY: Duration = Duration::from_secs(3);
 /// Packets that arrive this soon after the link's end were sent before it and refute nothing.
 const ON_THE_WAY: Duration = Duration::from_millis(200);
 /// Packets that arrive this soon may have been queued on this machine: the examination restarts.
-const WAITED: Duration = Duration::from_secs(2);
+const QUEUED_PACKET_WINDOW: Duration = Duration::from_secs(2);
 /// Wait before an open port is probed again: a process that is being killed still accepts
 /// connections for a moment.
-const DYING: Duration = Duration::from_millis(200);
+const EXIT_GRACE: Duration = Duration::from_millis(200);
 /// Most members whose answers are kept.
-const VOTES: usize = 64;
+const MAX_VOTES: usize = 64;
 
 /// Evidence, besides gossip, that a member is gone. It exists from the end of the member's link
 /// until there is a new link or a packet refutes it.
@@ -89,7 +89,7 @@ impl Evidence {
 
     /// Records what another member sees.
     pub(super) fn vote(&mut self, by: NodeKey, gone: bool, now: Duration) {
-        if self.votes.len() < VOTES || self.votes.contains_key(&by) {
+        if self.votes.len() < MAX_VOTES || self.votes.contains_key(&by) {
             self.votes.insert(by, (now, gone));
         }
     }
@@ -99,12 +99,12 @@ impl Evidence {
         if now <= self.closed_at + ON_THE_WAY {
             return Some(self);
         }
-        self.anew(now, ROUND)
+        self.anew(now, PROBE_INTERVAL)
     }
 
     /// Returns the evidence that remains after the member's port accepted a connection.
     pub(super) fn after_open(self, now: Duration) -> Option<Self> {
-        self.anew(now, DYING)
+        self.anew(now, EXIT_GRACE)
     }
 
     fn anew(self, now: Duration, wait: Duration) -> Option<Self> {
@@ -113,7 +113,7 @@ impl Evidence {
             next_round: now + wait,
             ..Self::new(now)
         };
-        (now <= self.closed_at + WAITED).then_some(anew)
+        (now <= self.closed_at + QUEUED_PACKET_WINDOW).then_some(anew)
     }
 
     pub(super) fn is_refused(&self) -> bool {
@@ -148,7 +148,10 @@ impl Evidence {
         if self.confirmed {
             return steps;
         }
-        if self.asked_at.is_some_and(|asked| now >= asked + PATIENCE) {
+        if self
+            .asked_at
+            .is_some_and(|asked| now >= asked + PROBE_TIMEOUT)
+        {
             self.probed(ProbeOutcome::Silent, now);
         }
         let grave = match self.probe {
@@ -164,7 +167,7 @@ impl Evidence {
             self.grave_since = None;
         }
         if now >= self.next_round {
-            self.next_round = now + ROUND;
+            self.next_round = now + PROBE_INTERVAL;
             steps.ask = grave && others > 0;
             if self.asked_at.is_none() {
                 self.asked_at = Some(now);
@@ -181,12 +184,12 @@ impl Evidence {
             return false;
         };
         if others == 0 {
-            return now >= since + ALONE;
+            return now >= since + UNCONFIRMED_EVIDENCE_DELAY;
         }
         let confirmed = self
             .votes
             .values()
-            .filter(|(at, gone)| *gone && now < *at + FRESH)
+            .filter(|(at, gone)| *gone && now < *at + VOTE_VALIDITY)
             .count();
         confirmed >= others.min(2)
     }

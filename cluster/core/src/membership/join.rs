@@ -14,18 +14,18 @@ use crate::origin::NodeKey;
 use crate::reachability::ExchangeFailure;
 
 /// First and longest wait between two attempts while no peer lists this node.
-const EAGER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
+const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
 /// Wait between two attempts to reach a seed that is no member, once a peer lists this node.
-const PATIENT: Duration = Duration::from_secs(30);
+const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A seed without an answer for this long counts as silent.
-const SILENT: Duration = Duration::from_secs(3);
+const SEED_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a dead member is contacted.
-const DEAD: Duration = Duration::from_secs(60);
+const DEAD_MEMBER_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The same if there is no live member, if a dead member's link lives, or if one went down
 /// recently.
 const DEAD_EAGER: Duration = Duration::from_secs(2);
 /// Most seeds; further ones are ignored.
-pub(super) const SEEDS: usize = 1_024;
+pub(super) const MAX_SEEDS: usize = 1_024;
 
 /// The state of one seed.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub(super) struct JoinSchedule {
 impl JoinSchedule {
     pub(super) fn set_seeds(&mut self, seeds: &[SocketAddr]) {
         let mut before = std::mem::take(&mut self.seeds);
-        for addr in seeds.iter().take(SEEDS) {
+        for addr in seeds.iter().take(MAX_SEEDS) {
             let seed = before.remove(addr).unwrap_or_default();
             self.seeds.insert(*addr, seed);
         }
@@ -85,10 +85,10 @@ impl JoinSchedule {
                 continue;
             }
             if listed {
-                seed.wait = PATIENT;
+                seed.wait = SEED_RETRY_INTERVAL;
             } else {
-                let longer = seed.wait.min(EAGER.1 / 2) * 2;
-                seed.wait = longer.clamp(EAGER.0, EAGER.1);
+                let longer = seed.wait.min(JOIN_BACKOFF.1 / 2) * 2;
+                seed.wait = longer.clamp(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
             }
             seed.next = now + jittered(seed.wait, rng);
             if !view.holds(*addr, seed.node) {
@@ -122,7 +122,11 @@ impl JoinSchedule {
 
     /// Returns true if an exchange with a dead member is due, and schedules the next one.
     pub(super) fn dead_due(&mut self, eager: bool, now: Duration, rng: &mut StdRng) -> bool {
-        let wait = if eager { DEAD_EAGER } else { DEAD };
+        let wait = if eager {
+            DEAD_EAGER
+        } else {
+            DEAD_MEMBER_RETRY_INTERVAL
+        };
         // A long wait that has begun is cut short when the interval becomes short.
         self.next_dead = self.next_dead.min(now + wait * 2);
         if now < self.next_dead {
@@ -145,13 +149,15 @@ impl JoinSchedule {
         }
     }
 
-    /// Returns true if every seed has answered, refused or been silent for [`SILENT`].
+    /// Returns true if every seed has answered, refused or been silent for [`SEED_TIMEOUT`].
     pub(super) fn settled(&self, now: Duration, view: &KnownPeers) -> bool {
         self.seeds.iter().all(|(addr, seed)| {
             seed.node.is_some()
                 || seed.refused
                 || view.holds(*addr, None)
-                || seed.first_asked.is_some_and(|asked| now >= asked + SILENT)
+                || seed
+                    .first_asked
+                    .is_some_and(|asked| now >= asked + SEED_TIMEOUT)
         })
     }
 

@@ -8,7 +8,7 @@ use crate::origin::{NodeKey, Origin};
 use crate::reachability::ProbeOutcome;
 
 /// Most links to unknown processes that are kept.
-const EARLY: usize = 256;
+const MAX_UNKNOWN_LINKS: usize = 256;
 
 impl Membership {
     /// Records a new link to a process.
@@ -28,7 +28,9 @@ impl Membership {
                 self.effects.push(MembershipEffect::Changed(origin));
             }
             _ => {
-                if self.early_links.len() < EARLY || self.early_links.contains_key(&origin.node) {
+                if self.early_links.len() < MAX_UNKNOWN_LINKS
+                    || self.early_links.contains_key(&origin.node)
+                {
                     self.early_links.insert(origin.node, (origin, activity));
                 }
             }

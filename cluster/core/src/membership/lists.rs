@@ -16,7 +16,7 @@ use super::{Identity, Membership, MembershipError};
 use crate::reachability::ExchangeFailure;
 
 /// Most dead members in a list.
-const DEAD: usize = 256;
+const MAX_LISTED_DEAD: usize = 256;
 
 impl Membership {
     /// Handles an exchange that a peer requested and returns the response.
@@ -122,7 +122,9 @@ impl Membership {
             .states()
             .cloned()
             .partition(|member| member.state() != State::Down);
-        let members = live.into_iter().chain(dead.into_iter().take(DEAD));
+        let members = live
+            .into_iter()
+            .chain(dead.into_iter().take(MAX_LISTED_DEAD));
         let mut notices = Vec::new();
         if self.draining {
             notices.push(Notice::new(self.me().origin(), Intent::Drain));

@@ -12,10 +12,10 @@ use crate::origin::Origin;
 use crate::reachability::MemberState;
 
 /// A live member without a link for this long is degraded.
-const UNLINKED: Duration = Duration::from_secs(3);
+const DEGRADED_LINK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Grace period of a member that gossip declares dead and that has no link. A member that was
 /// wrongly declared dead rejoins within this time.
-const GRACE: Duration = Duration::from_secs(3);
+const REJOIN_GRACE: Duration = Duration::from_secs(3);
 
 /// One other member. Times are on the monotonic clock of this process.
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ impl Member {
     pub(super) fn evaluate(&self, suspicion: Duration, now: Duration) -> MemberState {
         match self.gossip {
             State::Alive => {
-                if self.link.is_some() || now < self.unlinked_since + UNLINKED {
+                if self.link.is_some() || now < self.unlinked_since + DEGRADED_LINK_TIMEOUT {
                     MemberState::Up
                 } else {
                     MemberState::Degraded
@@ -112,7 +112,7 @@ impl Member {
         }
         match self.last_link_byte {
             Some(heard) if now < heard + suspicion => true,
-            _ => now < self.gossip_since + GRACE,
+            _ => now < self.gossip_since + REJOIN_GRACE,
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) use self::identity::Identity;
 use self::join::{JoinSchedule, KnownPeers};
 pub(crate) use self::member::{LinkActivity, Member};
 use self::notice::{Intent, Notice};
-use self::swim::{LATE, PacketSender, Swim};
+use self::swim::{LATE_TICK_THRESHOLD, PacketSender, Swim};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::MemberState;
 
@@ -50,9 +50,9 @@ pub(crate) const DATAGRAM_BYTES: usize = 1_340;
 /// Longest time between two evaluations of the members' states.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// Ping numbers that one call of `Membership::ping_numbers` reserves.
-pub(crate) const PINGS: u8 = 4;
+pub(crate) const RESERVED_PINGS: u8 = 4;
 /// How long after a member went down it is contacted at the short interval.
-const LATELY: Duration = Duration::from_secs(600);
+const RECENTLY_DOWN_WINDOW: Duration = Duration::from_secs(600);
 
 /// The member list of one node.
 #[derive(Debug)]
@@ -226,7 +226,7 @@ impl Membership {
         self.swim.note_lateness(late, now);
     }
 
-    /// Reserves [`PINGS`] consecutive ping numbers, which gossip does not use soon, and returns the
+    /// Reserves [`RESERVED_PINGS`] consecutive ping numbers, which gossip does not use soon, and returns the
     /// first one.
     pub(crate) fn ping_numbers(&mut self) -> u8 {
         self.swim.ping_numbers()
@@ -258,7 +258,7 @@ impl Membership {
     fn begin(&mut self, now: Duration) -> bool {
         self.now = self.now.max(now);
         let overdue = self.swim.overdue(now);
-        if overdue > LATE {
+        if overdue > LATE_TICK_THRESHOLD {
             self.swim.note_lateness(overdue, now);
         }
         !self.left
@@ -321,7 +321,8 @@ impl Membership {
         let lost = |member: &Member| {
             member.gossip == State::Down
                 && (member.is_live()
-                    || member.state == MemberState::Down && now < member.since + LATELY)
+                    || member.state == MemberState::Down
+                        && now < member.since + RECENTLY_DOWN_WINDOW)
         };
         let eager = live.is_empty() || self.members.values().any(lost);
         if self.join.dead_due(eager, now, &mut self.rng)

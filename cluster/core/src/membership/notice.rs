@@ -14,7 +14,7 @@ use super::identity::Identity;
 use crate::origin::{NodeKey, Origin};
 
 /// Most notices that are remembered, so that they are not forwarded again.
-const REMEMBERED: usize = 512;
+const MAX_SEEN_NOTICES: usize = 512;
 
 /// What a member announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ pub(super) struct NoticeHandler {
 impl NoticeHandler {
     /// Returns the handler and the receiver of new notices.
     pub(super) fn new() -> (Self, Receiver<Notice>) {
-        let (news, inbox) = sync_channel(REMEMBERED);
+        let (news, inbox) = sync_channel(MAX_SEEN_NOTICES);
         let board = Self {
             known: BTreeSet::new(),
             news,
@@ -99,7 +99,7 @@ impl BroadcastHandler<Identity> for NoticeHandler {
             Ok(()) | Err(TrySendError::Disconnected(_)) => {}
         }
         self.known.insert(notice);
-        while self.known.len() > REMEMBERED {
+        while self.known.len() > MAX_SEEN_NOTICES {
             self.known.pop_first();
         }
         Ok(Some(notice))

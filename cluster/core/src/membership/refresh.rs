@@ -13,7 +13,7 @@ use crate::origin::NodeKey;
 use crate::reachability::MemberState;
 
 /// Most members that are down or left, and most notices of unknown processes, that are kept.
-const KEPT: usize = 256;
+const MAX_RETAINED_ENTRIES: usize = 256;
 /// How long a member that left stays in the list.
 const SHOW_LEFT: Duration = Duration::from_secs(600);
 
@@ -152,7 +152,7 @@ impl Membership {
         let member = self.members.get_mut(&origin.node);
         let Some(member) = member.filter(|member| member.origin() == origin) else {
             self.early_notices.insert(notice);
-            while self.early_notices.len() > KEPT {
+            while self.early_notices.len() > MAX_RETAINED_ENTRIES {
                 self.early_notices.pop_first();
             }
             return;
@@ -215,7 +215,7 @@ impl Membership {
         let gone = |members: &BTreeMap<NodeKey, Member>| {
             members.values().filter(|member| !member.is_live()).count()
         };
-        for _ in KEPT..gone(&self.members) {
+        for _ in MAX_RETAINED_ENTRIES..gone(&self.members) {
             let oldest = self.members.values().filter(|member| !member.is_live());
             let oldest = oldest.min_by_key(|member| member.since);
             let Some(node) = oldest.map(|member| member.identity.node) else {
@@ -230,9 +230,9 @@ impl Membership {
             .filter(|state| state.state() == State::Down)
             .map(foca::Member::id)
             .collect();
-        if dead.len() > KEPT {
+        if dead.len() > MAX_RETAINED_ENTRIES {
             dead.sort_by_key(|id| (id.boot, id.node));
-            let oldest: Vec<Identity> = dead[..dead.len() - KEPT]
+            let oldest: Vec<Identity> = dead[..dead.len() - MAX_RETAINED_ENTRIES]
                 .iter()
                 .map(|id| (*id).clone())
                 .collect();

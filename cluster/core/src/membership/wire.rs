@@ -14,11 +14,11 @@ use super::identity::Identity;
 use super::notice::Notice;
 
 /// Most members in one list.
-const LISTED: usize = 2_048;
+const MAX_LISTED_MEMBERS: usize = 2_048;
 /// Most datagrams in one exchange.
-pub(super) const WRAPPED: usize = 64;
+pub(super) const MAX_WRAPPED_DATAGRAMS: usize = 64;
 /// Most notices in one list.
-const NOTICES: usize = 512;
+const MAX_LISTED_NOTICES: usize = 512;
 
 /// foca's own format, with bounds on identities.
 #[derive(Clone, Copy, Debug)]
@@ -107,10 +107,10 @@ impl Exchange {
     pub(super) fn encode(mut self) -> Vec<u8> {
         match &mut self {
             Self::Lists(lists) => {
-                lists.members.truncate(LISTED);
-                lists.notices.truncate(NOTICES);
+                lists.members.truncate(MAX_LISTED_MEMBERS);
+                lists.notices.truncate(MAX_LISTED_NOTICES);
             }
-            Self::Wrapped { packets, .. } => packets.truncate(WRAPPED),
+            Self::Wrapped { packets, .. } => packets.truncate(MAX_WRAPPED_DATAGRAMS),
         }
         postcard::to_stdvec(&self).expect("encoding an exchange into memory cannot fail")
     }
@@ -122,11 +122,11 @@ impl Exchange {
             && match &exchange {
                 Self::Lists(lists) => {
                     is_somebody(&lists.from)
-                        && lists.members.len() <= LISTED
-                        && lists.notices.len() <= NOTICES
+                        && lists.members.len() <= MAX_LISTED_MEMBERS
+                        && lists.notices.len() <= MAX_LISTED_NOTICES
                         && lists.members.iter().all(|member| is_somebody(member.id()))
                 }
-                Self::Wrapped { packets, .. } => packets.len() <= WRAPPED,
+                Self::Wrapped { packets, .. } => packets.len() <= MAX_WRAPPED_DATAGRAMS,
             };
         if accepted {
             Ok(exchange)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Length of each of the two halves of the window.
-const HALF: Duration = Duration::from_secs(5);
+const HALF_WINDOW: Duration = Duration::from_secs(5);
 
 /// The largest duration of the last 5 to 10 s.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,8 +40,8 @@ impl WindowMax {
     fn halves_since(&self, now: Duration) -> u32 {
         let passed = now.saturating_sub(self.began);
         match passed {
-            passed if passed < HALF => 0,
-            passed if passed < HALF * 2 => 1,
+            passed if passed < HALF_WINDOW => 0,
+            passed if passed < HALF_WINDOW * 2 => 1,
             _ => 2,
         }
     }

@@ -21,14 +21,14 @@ use crate::message::{BATCH_CELLS, CellBatch, WireCell};
 use crate::origin::Origin;
 
 /// Most unacknowledged batches of one origin.
-const WINDOW: usize = 8;
+const MAX_UNACKNOWLEDGED_BATCHES: usize = 8;
 
-/// Most batches per call that claim no versions. They are never acknowledged, so [`WINDOW`] does
+/// Most batches per call that claim no versions. They are never acknowledged, so [`MAX_UNACKNOWLEDGED_BATCHES`] does
 /// not bound them.
 const UNCLAIMED_BATCHES: usize = 1;
 
 /// Most origins that are relayed over one link, and for how long after a request.
-pub(crate) const MOST_RELAYED: usize = 8;
+pub(crate) const MAX_RELAYED_ORIGINS: usize = 8;
 const RELAYED_FOR: Duration = Duration::from_secs(2);
 
 /// Converts a cell to its form on the wire.
@@ -146,7 +146,7 @@ impl LinkSync {
     pub(crate) fn relay(&mut self, wanted: &[(Origin, u64)], now: Duration) {
         self.relayed.clear();
         self.relayed_until = now + RELAYED_FOR;
-        for (origin, known) in wanted.iter().take(MOST_RELAYED) {
+        for (origin, known) in wanted.iter().take(MAX_RELAYED_ORIGINS) {
             if self.asked && ![self.me, self.peer].contains(origin) {
                 self.relayed.push(*origin);
                 let out = self.out.entry(*origin);
@@ -208,7 +208,10 @@ impl LinkSync {
                 batches.push(out.batch_without_claim(*origin, cells.seen(), some));
             }
             let mut unclaimed = 0;
-            while out.has_more(cells) && out.in_flight() < WINDOW && unclaimed < UNCLAIMED_BATCHES {
+            while out.has_more(cells)
+                && out.in_flight() < MAX_UNACKNOWLEDGED_BATCHES
+                && unclaimed < UNCLAIMED_BATCHES
+            {
                 let next = out.next(cells, BATCH_CELLS);
                 let cells = encode_cells(encoder, next.cells);
                 batches.push(CellBatch {

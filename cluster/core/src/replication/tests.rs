@@ -175,7 +175,7 @@ fn a_slow_peer_gets_newer_cells_and_no_backlog() {
         left.count(1, round);
         first.extend(left.pump(at(round)));
     }
-    assert_eq!(first.len(), WINDOW);
+    assert_eq!(first.len(), MAX_UNACKNOWLEDGED_BATCHES);
     for batch in &first {
         right.take(batch);
     }
@@ -239,7 +239,7 @@ fn cells_of_a_third_origin_are_passed_on_with_those_from_the_store() {
 #[test]
 fn a_part_that_is_claimed_is_no_head() {
     let (mut left, mut right) = link(1, 2);
-    let many = (WINDOW + 1) * BATCH_CELLS;
+    let many = (MAX_UNACKNOWLEDGED_BATCHES + 1) * BATCH_CELLS;
     for counter in 0..many as u64 {
         left.count(counter, 1);
     }
@@ -255,7 +255,7 @@ fn a_part_that_is_claimed_is_no_head() {
 fn what_was_only_known_in_part_goes_on_whole_and_ends() {
     let (mut left, mut right) = (Side::new(1, 2), Side::new(2, 1));
     let dead = origin(9);
-    let many = ((WINDOW + 2) * BATCH_CELLS) as u64;
+    let many = ((MAX_UNACKNOWLEDGED_BATCHES + 2) * BATCH_CELLS) as u64;
     for counter in 0..many {
         let slot = left.slot(counter);
         let state = CellState {
@@ -287,7 +287,7 @@ fn what_was_only_known_in_part_goes_on_whole_and_ends() {
 fn what_was_declined_is_sent_again_once_it_is_wanted() {
     let (mut left, mut right) = (Side::new(1, 2), Side::new(2, 1));
     let dead = origin(9);
-    let many = ((WINDOW + 2) * BATCH_CELLS) as u64;
+    let many = ((MAX_UNACKNOWLEDGED_BATCHES + 2) * BATCH_CELLS) as u64;
     for counter in 0..many {
         let slot = left.slot(counter);
         let state = CellState {

@@ -193,7 +193,7 @@ fn descend<'a>(
 }
 
 /// Calls `change` for every secret of a kind, and stops at the first failure.
-fn each(
+fn try_for_each_secret(
     list: &[(&str, &[SecretPathStep])],
     kind: &str,
     body: &mut Value,
@@ -209,7 +209,7 @@ impl KeyRing {
     /// Encrypts the secrets of an entity's body. A value that is already encrypted for
     /// its field is kept; one that belongs to another field is refused.
     pub fn seal_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
-        each(SEALED, kind, body, |found| {
+        try_for_each_secret(SEALED, kind, body, |found| {
             let place = place(kind, name, &found.field);
             let Some(text) = found.text() else {
                 return Ok(());
@@ -229,7 +229,7 @@ impl KeyRing {
     /// Decrypts the secrets of a stored body. The body then contains plain text and must
     /// be dropped as soon as the entity is built from it.
     pub fn open_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
-        each(SEALED, kind, body, |found| {
+        try_for_each_secret(SEALED, kind, body, |found| {
             let place = place(kind, name, &found.field);
             let opened = match found.text() {
                 Some(text) => self.open(text, &place),
@@ -246,7 +246,7 @@ impl KeyRing {
     pub fn reseal_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<bool, BodyError> {
         let first = self.sealing().map(|key| key.id().to_owned());
         let mut changed = false;
-        each(SEALED, kind, body, |found| {
+        try_for_each_secret(SEALED, kind, body, |found| {
             let place = place(kind, name, &found.field);
             let opened = match found.text() {
                 Some(text) if is_sealed(text) => self.open(text, &place),

@@ -26,7 +26,7 @@ use super::probe::is_refusal;
 use super::{ResponseBody, SendError, SendProgress, Upstream, locked};
 
 /// Failures in a row after which an endpoint gets no requests.
-const FAILURES: usize = 2;
+const FAILURE_THRESHOLD: usize = 2;
 
 /// Most bytes of a response that are read, so that the connection can be reused.
 const BODY_MAX: usize = 64 * 1024;
@@ -187,6 +187,6 @@ impl HealthCheck for EndpointCheck {
     }
 
     fn health_threshold(&self, success: bool) -> usize {
-        if success { 1 } else { FAILURES }
+        if success { 1 } else { FAILURE_THRESHOLD }
     }
 }

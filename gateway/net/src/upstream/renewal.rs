@@ -6,13 +6,13 @@ use rand::RngExt;
 use serde_json::Value;
 
 /// A credential is renewed this long before it expires, or after three quarters of a shorter life.
-const LEAD: Duration = Duration::from_secs(600);
+const RENEWAL_LEAD: Duration = Duration::from_secs(600);
 /// Credentials that do not expire are read again after this time.
-const REREAD: Duration = Duration::from_secs(3_600);
+const REREAD_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Shortest and longest pause after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Shortest time between two fetches, whatever the credential says.
-const SHORTEST: Duration = Duration::from_secs(5);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// A failure that goes on is reported again after this time.
 const WARN_EVERY: Duration = Duration::from_secs(300);
 
@@ -52,8 +52,8 @@ impl Renewal {
         is_wanted: impl FnOnce() -> bool,
     ) -> bool {
         let Some(due) = self.due else { return false };
-        let has_rested = self.began.is_none_or(|began| now >= began + pause);
-        if now < due && !(has_rested && is_wanted()) {
+        let retry_delay_elapsed = self.began.is_none_or(|began| now >= began + pause);
+        if now < due && !(retry_delay_elapsed && is_wanted()) {
             return false;
         }
         (self.due, self.began) = (None, Some(now));
@@ -62,8 +62,10 @@ impl Renewal {
 
     /// `lifetime`: how long the credential is valid from `now` on.
     pub fn succeeded(&mut self, now: Instant, lifetime: Option<Duration>) {
-        let wait = lifetime.map_or(REREAD, |lifetime| lifetime - LEAD.min(lifetime / 4));
-        self.due = Some(now + wait.max(SHORTEST));
+        let wait = lifetime.map_or(REREAD_INTERVAL, |lifetime| {
+            lifetime - RENEWAL_LEAD.min(lifetime / 4)
+        });
+        self.due = Some(now + wait.max(MIN_FETCH_INTERVAL));
         (self.failures, self.warned) = (0, None);
     }
 

@@ -49,7 +49,7 @@ pub struct Services {
     pub site: Option<Arc<cluster::site::Site>>,
     /// The objects that providers keep for virtual keys.
     pub objects: ObjectDirectory,
-    /// What providers still work on.
+    /// Batches and background responses that await settlement.
     pub jobs: PendingJobs,
     /// The connections to MCP servers.
     pub mcp: Arc<McpServerPool>,

@@ -10,7 +10,7 @@ use crate::cell::CellKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cell::{MOST_CELLS, Merged, Slot};
+use crate::cell::{MAX_CELLS, Merged, Slot};
 use crate::core::limits::limit_state::LimitState;
 use crate::core::limits::timing;
 use crate::core::peer_links::peer::Peer;
@@ -26,7 +26,7 @@ use crate::origin::{NodeKey, Origin};
 const STILL_SAYING: Duration = Duration::from_millis(1_500);
 
 /// A process that was heard this recently over its own link reports its cells itself.
-const SPEAKING: Duration = Duration::from_secs(2);
+const DIRECT_REPORT_WINDOW: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Publishes and sends the counters that are due.
@@ -306,7 +306,7 @@ impl CounterSync {
         local.figures.cells_refused += 1;
         if !std::mem::replace(&mut self.refused, true) {
             tracing::error!(
-                most = MOST_CELLS,
+                most = MAX_CELLS,
                 "too many counters from other nodes: new ones are ignored; use fewer limits"
             );
         }
@@ -317,7 +317,8 @@ impl LocalNode {
     /// Returns true if a process reports its cells itself, so that those from other nodes are
     /// ignored.
     pub(super) fn reports_directly(&self, origin: Origin, now: Now) -> bool {
-        self.link(origin.node)
-            .is_some_and(|link| link.origin() == origin && link.silent_for(now.mono) < SPEAKING)
+        self.link(origin.node).is_some_and(|link| {
+            link.origin() == origin && link.silent_for(now.mono) < DIRECT_REPORT_WINDOW
+        })
     }
 }

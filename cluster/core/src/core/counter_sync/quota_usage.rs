@@ -13,10 +13,10 @@ use crate::origin::Origin;
 
 /// The name of the cell with the number of nodes among which quotas are divided; 0 once they have
 /// ended.
-const NODES: &str = "quota/nodes";
+const NODE_COUNT_CELL: &str = "quota/nodes";
 
 /// The prefix of the cells with the usage of a quota. The counter's name follows.
-const USED: &str = "quota/used/";
+const QUOTA_USAGE_PREFIX: &str = "quota/used/";
 
 /// How long a `quota/nodes` cell lasts at least, in milliseconds. Its epoch is that time.
 const RECORD_MS: u64 = 30 * 24 * 3_600 * 1_000;
@@ -32,7 +32,7 @@ pub(in crate::core) struct QuotaRecord {
 impl CounterSync {
     /// Returns the record of the quotas that this node has. `None` if they have ended.
     pub(in crate::core) fn quota_record(&self) -> Option<QuotaRecord> {
-        let slot = self.counters.find(NODES)?;
+        let slot = self.counters.find(NODE_COUNT_CELL)?;
         let runs = self.store.origins().filter(|(run, _)| self.is_past(*run));
         let records = runs.flat_map(|(run, cells)| {
             cells.of(slot).map(move |(_, state)| QuotaRecord {
@@ -52,7 +52,7 @@ impl CounterSync {
             used: 1,
             held: nodes,
         };
-        self.publish_cell(NODES, epoch.cast_signed(), amounts, expires_at)
+        self.publish_cell(NODE_COUNT_CELL, epoch.cast_signed(), amounts, expires_at)
     }
 
     fn publish_cell(
@@ -79,7 +79,7 @@ impl CounterSync {
             let state = self.store.origin(self.me)?.state((slot, epoch))?;
             let before = tracked.baseline().live(|other| other == epoch).own;
             let held = state.used.checked_sub(before).filter(|used| *used > 0)?;
-            let name = format!("{USED}{}", counter.text());
+            let name = format!("{QUOTA_USAGE_PREFIX}{}", counter.text());
             Some((name, epoch, held, counter.id().expires_at(epoch)?))
         };
         let cells: Vec<_> = changed.iter().filter_map(usage).collect();
@@ -95,7 +95,11 @@ impl CounterSync {
         let cells = self.earlier_runs().flat_map(|(run, cells)| {
             cells.iter().filter_map(move |((slot, epoch), state)| {
                 let cell = WireCell {
-                    counter: self.counters.text(slot)?.strip_prefix(USED)?.into(),
+                    counter: self
+                        .counters
+                        .text(slot)?
+                        .strip_prefix(QUOTA_USAGE_PREFIX)?
+                        .into(),
                     epoch,
                     ver: 0,
                     used: state.held,
@@ -120,7 +124,10 @@ impl CounterSync {
         record: QuotaRecord,
         now: Timestamp,
     ) -> u64 {
-        let name = self.counters.text(slot).map(|text| format!("{USED}{text}"));
+        let name = self
+            .counters
+            .text(slot)
+            .map(|text| format!("{QUOTA_USAGE_PREFIX}{text}"));
         let Some(slot) = name.and_then(|name| self.counters.find(&name)) else {
             return 0;
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use policy::{Counter, CounterId, CounterTable, Enforcement, Timestamp};
 
 use crate::cell::{
-    Amounts, CellKey, CellState, CellStore, MOST_CELLS, Merged, Slot, Slots, in_turn,
+    Amounts, CellKey, CellState, CellStore, MAX_CELLS, Merged, Slot, Slots, in_turn,
 };
 use crate::core::Now;
 use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until};
@@ -19,12 +19,12 @@ use crate::origin::Origin;
 use crate::replication::CellEncoder;
 
 /// Most changed counters that are collected at once, and in one tick.
-const TAKE: usize = 4_096;
+const COLLECT_BATCH: usize = 4_096;
 
-const TAKE_MOST: usize = 65_536;
+const MAX_COLLECTED_PER_TICK: usize = 65_536;
 
 /// Cells checked by one step of the sweep.
-const SWEEP: usize = 2_000;
+const SWEEP_BATCH: usize = 2_000;
 
 /// Usage that counts for less than this is not worth keeping for the next process.
 const LOGGED_FROM: Duration = Duration::from_secs(70);
@@ -63,7 +63,7 @@ impl CounterSync {
         Self {
             me,
             table,
-            store: CellStore::new(MOST_CELLS),
+            store: CellStore::new(MAX_CELLS),
             counters: Slots::new(),
             dirty: BTreeSet::new(),
             stale: BTreeSet::new(),
@@ -269,7 +269,7 @@ impl CounterSync {
     pub(crate) fn sweep(&mut self, me: Origin, live: &BTreeSet<Origin>, now: Timestamp) {
         let mut removed = Vec::new();
         self.store.sweep(
-            SWEEP,
+            SWEEP_BATCH,
             now,
             |origin| origin == me || live.contains(&origin),
             |cell| removed.push(cell),
@@ -290,15 +290,15 @@ impl CounterSync {
                 );
             }
         }
-        self.refused &= self.store.len() >= MOST_CELLS;
+        self.refused &= self.store.len() >= MAX_CELLS;
     }
 
     /// Collects the counters that changed on this node.
     pub(crate) fn collect(&mut self, now: Timestamp) {
-        let mut left = TAKE_MOST;
+        let mut left = MAX_COLLECTED_PER_TICK;
         while left > 0 {
-            let changed = self.table.take_changed(TAKE);
-            let last = changed.len() < TAKE;
+            let changed = self.table.take_changed(COLLECT_BATCH);
+            let last = changed.len() < COLLECT_BATCH;
             left -= changed.len().min(left);
             for counter in &changed {
                 let slot = self.slot_of(counter);

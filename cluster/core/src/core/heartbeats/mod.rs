@@ -1,6 +1,6 @@
 //! Heartbeats: each node renews its row in the store and reads those of the others.
 //!
-//! A process whose row is younger than [`STALE`] may be serving, even if no node reaches it. A
+//! A process whose row is younger than [`HEARTBEAT_STALE_AFTER`] may be serving, even if no node reaches it. A
 //! process is gone if its node has a row with a larger boot. Readers measure the age by the
 //! database's clock. The owner measures from when it *requested* the last renewal, which is never
 //! later, and considers its row stale [`MARGIN`] earlier.
@@ -14,7 +14,9 @@ pub(super) mod state;
 
 use std::time::Duration;
 
-use crate::core::heartbeats::state::{EVERY, MOST, NonMember, STALE};
+use crate::core::heartbeats::state::{
+    HEARTBEAT_INTERVAL, HEARTBEAT_STALE_AFTER, MAX_NON_MEMBERS, NonMember,
+};
 use crate::core::{HeartbeatTable, LocalNode, Now, StartupState, StoreRequest};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::membership::Member;
@@ -30,7 +32,7 @@ impl HeartbeatTable {
         if self.asked.is_some() || self.reading {
             return;
         }
-        self.next = now + EVERY;
+        self.next = now + HEARTBEAT_INTERVAL;
         self.asked = Some(now);
         self.reading = true;
         local.request_store(StoreRequest::RenewHeartbeat);
@@ -52,10 +54,14 @@ impl HeartbeatTable {
             .into_iter()
             .partition(|row| row.is_authentic || is_known(row));
         let running = foreign.iter();
-        let running = running.filter(|row| row.stale_for < STALE && row.name != DEPARTED_NAME);
+        let running = running
+            .filter(|row| row.stale_for < HEARTBEAT_STALE_AFTER && row.name != DEPARTED_NAME);
         let is_older = |row: &HeartbeatRow| row.origin.boot < local.config.me.boot;
         self.has_older_foreign = running.clone().any(is_older);
-        let unknown = running.map(|row| row.name.clone()).take(MOST).collect();
+        let unknown = running
+            .map(|row| row.name.clone())
+            .take(MAX_NON_MEMBERS)
+            .collect();
         // Gossip may not know a process of an older build yet when its row is first read.
         let before = std::mem::replace(&mut self.unknown, unknown);
         let names = &before & &self.unknown;

@@ -10,19 +10,19 @@ use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::origin::{NodeKey, Origin};
 
 /// Interval of renewing this node's row and reading the others.
-pub(crate) const EVERY: Duration = Duration::from_secs(5);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A row of this age is stale: its process is gone, or cut off from the store.
-pub(crate) const STALE: Duration = Duration::from_secs(15);
+pub(crate) const HEARTBEAT_STALE_AFTER: Duration = Duration::from_secs(15);
 
 /// How much earlier a process considers its own row stale.
-const MARGIN: Duration = Duration::from_secs(2);
+const OWN_STALE_MARGIN: Duration = Duration::from_secs(2);
 
 /// Time for a process with a row to join before it counts as missing.
 const JOINS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Most rows that are kept in `non_members`.
-pub(crate) const MOST: usize = 1_024;
+pub(crate) const MAX_NON_MEMBERS: usize = 1_024;
 
 /// Rows of other nodes, and this node's own.
 #[derive(Debug, Default)]
@@ -102,7 +102,7 @@ impl HeartbeatTable {
     /// Updates the rows of all nodes but `me`.
     pub(crate) fn update_rows(&mut self, me: NodeKey, rows: &[HeartbeatRow], now: Duration) {
         let age = |row: &HeartbeatRow| match row.name == DEPARTED_NAME {
-            true => STALE.max(row.stale_for),
+            true => HEARTBEAT_STALE_AFTER.max(row.stale_for),
             false => row.stale_for,
         };
         let others = || rows.iter().filter(|row| row.origin.node != me);
@@ -113,7 +113,7 @@ impl HeartbeatTable {
             (row.origin.node, entry)
         });
         self.rows = Some(kept.collect());
-        let old = others().filter(|row| age(row) >= STALE);
+        let old = others().filter(|row| age(row) >= HEARTBEAT_STALE_AFTER);
         self.stale = old.map(|row| row.origin).collect();
         let mut before = std::mem::take(&mut self.non_members);
         for row in others() {
@@ -123,8 +123,8 @@ impl HeartbeatTable {
                 non_member.boot == origin.boot && row.name != DEPARTED_NAME
             };
             let before = before.filter(same);
-            let young = age(row) < STALE;
-            if (young || before.is_some()) && self.non_members.len() < MOST {
+            let young = age(row) < HEARTBEAT_STALE_AFTER;
+            if (young || before.is_some()) && self.non_members.len() < MAX_NON_MEMBERS {
                 let non_member = NonMember {
                     boot: origin.boot,
                     name: row.name.clone(),
@@ -157,7 +157,8 @@ impl HeartbeatTable {
     /// Returns true if the row of this process is fresh at `now`.
     pub(crate) fn is_fresh(&self, origin: Origin, now: Duration) -> bool {
         self.row(origin.node).is_some_and(|row| {
-            row.boot == origin.boot && row.age + now.saturating_sub(row.told) < STALE
+            row.boot == origin.boot
+                && row.age + now.saturating_sub(row.told) < HEARTBEAT_STALE_AFTER
         })
     }
 
@@ -169,14 +170,15 @@ impl HeartbeatTable {
 
     /// Returns true if a process had no fresh row when the rows were last read.
     pub(crate) fn was_old(&self, origin: Origin) -> bool {
-        let fresh = |row: &HeartbeatEntry| row.boot == origin.boot && row.age < STALE;
+        let fresh =
+            |row: &HeartbeatEntry| row.boot == origin.boot && row.age < HEARTBEAT_STALE_AFTER;
         self.were_read() && !self.row(origin.node).is_some_and(fresh)
     }
 
     /// Returns true if the others may already consider this process's row stale.
     pub(crate) fn is_late(&self, now: Duration) -> bool {
         self.renewed
-            .is_none_or(|at| now.saturating_sub(at) >= STALE - MARGIN)
+            .is_none_or(|at| now.saturating_sub(at) >= HEARTBEAT_STALE_AFTER - OWN_STALE_MARGIN)
     }
 
     fn row(&self, node: NodeKey) -> Option<&HeartbeatEntry> {
@@ -204,7 +206,7 @@ impl NonMember {
 
     /// Returns how long it may have been running unnoticed.
     pub(crate) fn unnoticed_for(&self, now: Duration) -> Duration {
-        let noticed = |since| now.saturating_sub(since) + EVERY;
+        let noticed = |since| now.saturating_sub(since) + HEARTBEAT_INTERVAL;
         self.since.map_or(Duration::ZERO, noticed)
     }
 

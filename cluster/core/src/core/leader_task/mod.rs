@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::config::TaskScope;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
-use crate::core::leader_task::state::{CLUSTER, LeaderTask, SEAL, SEAL_EVERY};
+use crate::core::leader_task::state::{CLUSTER_SCOPE, LeaderTask, SEAL_EVERY, SEAL_TASK};
 use crate::core::{
     ClusterEvent, Effect, HeartbeatTable, LeaderTasks, LocalNode, Now, StartupState, StoreRequest,
 };
@@ -21,13 +21,13 @@ use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::reachability::MemberState;
 
 /// How long a term lasts, by the store's clock.
-const LEASE: Duration = Duration::from_secs(20);
+const TERM_DURATION: Duration = Duration::from_secs(20);
 
 /// How much earlier its holder stops using it.
-const MARGIN: Duration = Duration::from_secs(2);
+const TERM_MARGIN: Duration = Duration::from_secs(2);
 
 /// How often it is renewed.
-const RENEW: Duration = Duration::from_secs(7);
+const TERM_RENEW_INTERVAL: Duration = Duration::from_secs(7);
 
 /// After this time without the store, an idempotent task runs without a term.
 const WITHOUT_STORE: Duration = Duration::from_secs(60);
@@ -114,7 +114,7 @@ impl LeaderTasks {
         let leader_task = &mut self.list[at];
         if now.mono >= leader_task.next_ask && leader_task.asked.is_none() {
             leader_task.asked = Some(now.mono);
-            leader_task.next_ask = now.mono + RENEW;
+            leader_task.next_ask = now.mono + TERM_RENEW_INTERVAL;
             let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
             local.request_store(StoreRequest::TakeTerm { scope, task });
         }
@@ -153,7 +153,7 @@ impl LeaderTasks {
         let asked = leader_task.asked.take().unwrap_or(now.mono);
         match result {
             Ok(Some(term)) => {
-                leader_task.held = Some((term, asked + (LEASE - MARGIN)));
+                leader_task.held = Some((term, asked + (TERM_DURATION - TERM_MARGIN)));
                 leader_task.store_away = None;
                 self.set_granted_term(&(task.to_owned(), scope.to_owned()), term, local);
             }
@@ -196,7 +196,7 @@ impl LeaderTasks {
         let leader_task = &mut self.list[at];
         leader_task.running = Some((term, now.mono));
         let (task, scope) = key;
-        if task == SEAL {
+        if task == SEAL_TASK {
             local.request_store(StoreRequest::SealWindows { term });
         } else {
             local
@@ -210,13 +210,13 @@ impl LeaderTasks {
     }
 
     pub(super) fn windows_sealed(&mut self, term: u64, ok: bool, now: Now) {
-        if let Some(leader_task) = self.find(SEAL, CLUSTER)
+        if let Some(leader_task) = self.find(SEAL_TASK, CLUSTER_SCOPE)
             && leader_task
                 .running
                 .is_some_and(|(running, _)| running == term)
         {
             leader_task.running = None;
-            let next_run = now.mono + if ok { SEAL_EVERY } else { RENEW };
+            let next_run = now.mono + if ok { SEAL_EVERY } else { TERM_RENEW_INTERVAL };
             leader_task.next_run = next_run.max(leader_task.next_run);
         }
     }
@@ -304,5 +304,5 @@ fn has_lost_store(now: Duration, ready: &StartupState, heartbeats: &HeartbeatTab
         Some(at) => now.saturating_sub(at),
         None => ready.runs_for(now),
     };
-    passed >= LEASE
+    passed >= TERM_DURATION
 }

@@ -7,7 +7,7 @@ use crate::message::Outcome;
 use crate::origin::NodeKey;
 
 /// Most outcomes that are kept: one per task and scope.
-pub(crate) const MOST_OUTCOMES: usize = 256;
+pub(crate) const MAX_OUTCOMES: usize = 256;
 
 /// Shortest interval between two checks of one task, unless an outcome has a newer term.
 pub(crate) const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ impl OutcomeTracker {
             Some(known) if (known.term, known.at) >= (outcome.term, outcome.at) => {
                 OutcomeStatus::Known
             }
-            None if self.newest.len() >= MOST_OUTCOMES => {
+            None if self.newest.len() >= MAX_OUTCOMES => {
                 tracing::warn!(term = outcome.term, "task outcome dropped: too many tasks");
                 OutcomeStatus::Stale
             }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::core::leader_task::outcome_tracker::{
-    ASK_EVERY, Key, MOST_OUTCOMES, OutcomeStatus, key_of,
+    ASK_EVERY, Key, MAX_OUTCOMES, OutcomeStatus, key_of,
 };
 use crate::core::{ClusterEvent, Effect, LeaderTasks, LocalNode, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
@@ -22,7 +22,7 @@ use crate::origin::NodeKey;
 const NAME_BYTES: usize = 128;
 
 /// Most outcomes that wait for a check: one per sender, task and scope.
-const MOST_WAITING: usize = 64;
+const MAX_UNCHECKED_OUTCOMES: usize = 64;
 
 impl LeaderTasks {
     /// Handles an outcome from a peer.
@@ -51,7 +51,7 @@ impl LeaderTasks {
         }
         let key = key_of(&outcome);
         let place = (key.clone(), from);
-        let has_room = outcomes.waiting.len() < MOST_WAITING;
+        let has_room = outcomes.waiting.len() < MAX_UNCHECKED_OUTCOMES;
         if has_room || outcomes.waiting.contains_key(&place) {
             outcomes.waiting.insert(place, (outcome, now.mono));
         }
@@ -95,7 +95,7 @@ impl LeaderTasks {
     fn read_granted_term(&mut self, key: Key, now: Now, local: &mut LocalNode) {
         let (task, scope) = key.clone();
         let asked = &mut self.outcomes.asked;
-        if asked.len() >= MOST_OUTCOMES * 2 {
+        if asked.len() >= MAX_OUTCOMES * 2 {
             asked.retain(|_, (at, _)| now.mono.saturating_sub(*at) < ASK_EVERY);
         }
         asked.insert(key, (now.mono, false));
@@ -138,7 +138,7 @@ impl LeaderTasks {
     pub(in crate::core) fn set_granted_term(&mut self, key: &Key, row: u64, local: &mut LocalNode) {
         let outcomes = &mut self.outcomes;
         outcomes.unverified.remove(key);
-        if outcomes.rows.len() < MOST_OUTCOMES || outcomes.rows.contains_key(key) {
+        if outcomes.rows.len() < MAX_OUTCOMES || outcomes.rows.contains_key(key) {
             outcomes.rows.insert(key.clone(), row);
         }
         let known = outcomes.newest.get(key);

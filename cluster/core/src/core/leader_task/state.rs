@@ -7,13 +7,13 @@ use crate::core::leader_task::outcome_tracker::OutcomeTracker;
 use crate::leader_election::LeaderElection;
 
 /// A task without an outcome after this time is started again.
-const UNANSWERED: Duration = Duration::from_secs(300);
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The scope of tasks that run once for the whole cluster.
-pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER_SCOPE: &str = "cluster";
 
 /// The task that seals the totals of past periods. This crate runs it itself.
-pub(crate) const SEAL: &str = "seal";
+pub(crate) const SEAL_TASK: &str = "seal";
 
 pub(crate) const SEAL_EVERY: Duration = Duration::from_secs(60);
 
@@ -48,7 +48,7 @@ pub(crate) struct LeaderTasks {
 impl LeaderTasks {
     pub(crate) fn new(tasks: &[Task], region: &str) -> Self {
         let own = [Task {
-            name: SEAL.to_owned(),
+            name: SEAL_TASK.to_owned(),
             every: SEAL_EVERY,
             scope: TaskScope::Cluster,
             idempotent: false,
@@ -80,7 +80,7 @@ impl LeaderTasks {
     /// Leaves time to correct clocks that have jumped ahead, the database's among them. A period that
     /// was sealed by them would no longer count.
     pub(in crate::core) fn postpone_sealing(&mut self, now: Duration) {
-        if let Some(leader_task) = self.find(SEAL, CLUSTER) {
+        if let Some(leader_task) = self.find(SEAL_TASK, CLUSTER_SCOPE) {
             leader_task.next_run = now + SEAL_AFTER_LEAP;
             tracing::warn!(
                 "the common time jumped ahead: check the clocks of all nodes; this node closes no budget period for a day"
@@ -103,7 +103,7 @@ impl LeaderTasks {
 impl LeaderTask {
     fn new(task: Task, region: &str) -> Self {
         let scope = match task.scope {
-            TaskScope::Cluster => CLUSTER.to_owned(),
+            TaskScope::Cluster => CLUSTER_SCOPE.to_owned(),
             TaskScope::Region => region.to_owned(),
         };
         Self {
@@ -126,6 +126,6 @@ impl LeaderTask {
 
     pub(crate) fn runs(&self, now: Duration) -> bool {
         self.running
-            .is_some_and(|(_, since)| now.saturating_sub(since) < UNANSWERED)
+            .is_some_and(|(_, since)| now.saturating_sub(since) < TASK_TIMEOUT)
     }
 }

@@ -26,7 +26,7 @@ const PER_TICK: usize = 1_000;
 const NEAR_PER_TICK: usize = 250;
 
 /// Interval between two rounds over all counters.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A guard band ends when this many times its size is left.
 const LEAVE_PARTS: u64 = 2;
@@ -61,7 +61,7 @@ impl Core {
             .some_from(self.limit_evaluator.next, PER_TICK);
         let in_round = self.limit_evaluator.next != Slot::FIRST
             || self.limit_evaluator.round_began.is_zero()
-            || now.mono.saturating_sub(self.limit_evaluator.round_began) >= ROUND;
+            || now.mono.saturating_sub(self.limit_evaluator.round_began) >= ROUND_INTERVAL;
         if in_round {
             if self.limit_evaluator.next == Slot::FIRST {
                 self.limit_evaluator.round_began = now.mono;

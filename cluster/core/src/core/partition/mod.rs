@@ -35,20 +35,20 @@ use crate::membership::Member;
 use crate::origin::{NodeKey, Origin};
 
 /// How long a known member may be without a link before it is missing.
-const UNLINKED: Duration = Duration::from_secs(1);
+const MISSING_LINK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a new member may be without its first link.
-const FIRST_LINK: Duration = Duration::from_secs(3);
+const FIRST_LINK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a member with a link may be silent; pings come more often.
-const SILENT: Duration = Duration::from_secs(3);
+const MISSING_SILENCE: Duration = Duration::from_secs(3);
 
 /// After this many sync intervals of silence a member counts as unreachable. Every link carries
 /// data in at least every second interval.
-const QUIET_INTERVALS: u32 = 5;
+const UNREACHABLE_SYNC_INTERVALS: u32 = 5;
 
 /// Lower bound of that time, and the time for a member without a link.
-const QUIET: Duration = Duration::from_millis(500);
+const MIN_UNREACHABLE_SILENCE: Duration = Duration::from_millis(500);
 
 impl Core {
     /// Updates the reachability of all members.
@@ -285,15 +285,15 @@ impl PartitionState {
         let peer = local.peers.get(&node);
         match peer.and_then(Peer::link) {
             Some(link) => {
-                link.silent_for(now) >= SILENT
+                link.silent_for(now) >= MISSING_SILENCE
                     // A returning member is missing until its cells are merged.
                     || self.missing.contains_key(&node) && !link.is_caught_up()
             }
             None if self.full_membership.contains(&node) || self.missing.contains_key(&node) => {
                 let heard = peer.and_then(Peer::heard).unwrap_or(member.since);
-                now.saturating_sub(heard) >= UNLINKED
+                now.saturating_sub(heard) >= MISSING_LINK_TIMEOUT
             }
-            None => now.saturating_sub(member.since) >= FIRST_LINK,
+            None => now.saturating_sub(member.since) >= FIRST_LINK_TIMEOUT,
         }
     }
 
@@ -313,7 +313,7 @@ impl PartitionState {
             }
             None if was_unreachable || self.full_membership.contains(&node) => {
                 let heard = peer.and_then(Peer::heard).unwrap_or(member.since);
-                now.saturating_sub(heard) >= QUIET
+                now.saturating_sub(heard) >= MIN_UNREACHABLE_SILENCE
             }
             None => false,
         }
@@ -338,5 +338,5 @@ pub(super) fn has_no_contact(
 
 /// Returns how long a member with a link may be silent before it counts as unreachable.
 pub(super) fn silence_timeout(interval: Duration) -> Duration {
-    QUIET.max(interval * QUIET_INTERVALS)
+    MIN_UNREACHABLE_SILENCE.max(interval * UNREACHABLE_SYNC_INTERVALS)
 }

@@ -20,32 +20,32 @@ use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
 use crate::message::{Frame, Hello, PROTOCOL_MIN};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
-use crate::replication::MOST_RELAYED;
+use crate::replication::MAX_RELAYED_ORIGINS;
 
 /// First and longest time between two dials.
-const REDIAL: Duration = Duration::from_millis(100);
-const REDIAL_MOST: Duration = Duration::from_secs(5);
+const MIN_REDIAL_DELAY: Duration = Duration::from_millis(100);
+const MAX_REDIAL_DELAY: Duration = Duration::from_secs(5);
 
 /// A dial without a result is repeated after this time: the host may have slept.
-const PATIENCE: Duration = Duration::from_secs(2);
+const DIAL_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Interval between pings on a link; shorter in a small cluster, which can afford more.
-const PING: Duration = Duration::from_millis(500);
-const PING_SMALL: Duration = Duration::from_millis(250);
-const SMALL: usize = 10;
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+const SMALL_CLUSTER_PING_INTERVAL: Duration = Duration::from_millis(250);
+const SMALL_CLUSTER_SIZE: usize = 10;
 
 /// Every link carries data within this many sync intervals, so that silence means a failure.
 const SAY_WITHIN: u32 = 2;
 
 /// A link that has been silent for this long is closed.
-const DEAD: Duration = Duration::from_secs(5);
+const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between digests to a random peer.
 const DIGEST_EVERY: Duration = Duration::from_secs(10);
 
 /// Interval and number of digests while cells may be missing, as after a member went down.
-const HURRY: Duration = Duration::from_millis(500);
-const HURRIED: u32 = 8;
+const FAST_DIGEST_INTERVAL: Duration = Duration::from_millis(500);
+const FAST_DIGEST_COUNT: u32 = 8;
 
 impl Core {
     pub(super) fn on_link_up(&mut self, id: u64, hello: Hello, now: Now) {
@@ -68,7 +68,7 @@ impl Core {
             self.local.effects.push(Effect::CloseLink { link: id });
             if let Some(peer) = self.local.peers.get_mut(&node) {
                 peer.dial.pending = None;
-                peer.dial.not_before = now.mono + REDIAL_MOST;
+                peer.dial.not_before = now.mono + MAX_REDIAL_DELAY;
             }
             return;
         }
@@ -141,8 +141,8 @@ impl Core {
         let mut dead = Vec::new();
         let mut pings = Vec::new();
         let every = match self.local.peers.len() {
-            ..=SMALL => PING_SMALL,
-            _ => PING,
+            ..=SMALL_CLUSTER_SIZE => SMALL_CLUSTER_PING_INTERVAL,
+            _ => PING_INTERVAL,
         };
         let silence =
             (self.local.config.sync_interval * SAY_WITHIN).saturating_sub(MAINTENANCE_INTERVAL);
@@ -151,7 +151,7 @@ impl Core {
                 continue;
             };
             let due = link.has_been_silent(silence, now.mono) || now.mono >= link.next_ping;
-            if link.silent_for(now.mono) >= DEAD {
+            if link.silent_for(now.mono) >= LINK_IDLE_TIMEOUT {
                 dead.push((*node, link.id));
             } else if due {
                 link.next_ping = now.mono + every;
@@ -170,7 +170,12 @@ impl Core {
         if now.mono >= self.anti_entropy.next_digest {
             let hurried = self.anti_entropy.hurried_digests > 0;
             self.anti_entropy.hurried_digests = self.anti_entropy.hurried_digests.saturating_sub(1);
-            self.anti_entropy.next_digest = now.mono + if hurried { HURRY } else { DIGEST_EVERY };
+            self.anti_entropy.next_digest = now.mono
+                + if hurried {
+                    FAST_DIGEST_INTERVAL
+                } else {
+                    DIGEST_EVERY
+                };
             send_digest_to_one(&self.ready, &self.counter_sync, &mut self.local);
         }
         self.anti_entropy
@@ -344,7 +349,8 @@ impl LocalNode {
         let dial = &mut peer.dial;
         dial.pending = None;
         dial.failures = dial.failures.saturating_add(1);
-        let wait = (REDIAL * 2_u32.saturating_pow(dial.failures.min(8))).min(REDIAL_MOST);
+        let wait =
+            (MIN_REDIAL_DELAY * 2_u32.saturating_pow(dial.failures.min(8))).min(MAX_REDIAL_DELAY);
         dial.not_before = now.mono + wait.mul_f64(jitter);
         let outcome = match refused {
             true => ProbeOutcome::Refused,
@@ -366,7 +372,7 @@ impl LocalNode {
                         && peer
                             .dial
                             .pending
-                            .is_none_or(|since| now.mono >= since + PATIENCE)
+                            .is_none_or(|since| now.mono >= since + DIAL_RETRY_AFTER)
                         && now.mono >= peer.dial.not_before
                 }
             })
@@ -465,17 +471,17 @@ impl AntiEntropy {
             partition.is_unreachable(origin.node) && !local.reports_directly(*origin, now)
         });
         let wanted = unlinked.map(|origin| (origin, counter_sync.cells().seen(origin)));
-        let wanted: Vec<(Origin, u64)> = wanted.take(MOST_RELAYED).collect();
+        let wanted: Vec<(Origin, u64)> = wanted.take(MAX_RELAYED_ORIGINS).collect();
         if !wanted.is_empty() {
-            self.next_relay_request = now.mono + HURRY;
+            self.next_relay_request = now.mono + FAST_DIGEST_INTERVAL;
             local.send_all(&Frame::Relay(wanted), None);
         }
     }
 
     /// Sends the next digests sooner, because this node or another one may lack cells.
     pub(super) fn hurry_digests(&mut self, now: Duration) {
-        self.hurried_digests = HURRIED;
-        self.next_digest = self.next_digest.min(now + HURRY);
+        self.hurried_digests = FAST_DIGEST_COUNT;
+        self.next_digest = self.next_digest.min(now + FAST_DIGEST_INTERVAL);
     }
 }
 

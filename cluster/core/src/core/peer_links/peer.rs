@@ -11,10 +11,10 @@ use crate::origin::Origin;
 use crate::replication::LinkSync;
 
 /// Number of round trips that are kept. The fastest of them gives the best clock offset.
-const SAMPLES: usize = 8;
+const ROUND_TRIP_SAMPLES: usize = 8;
 
 /// Upper bound of the time for which a link may be silent.
-const PATIENCE_MOST: Duration = Duration::from_secs(3);
+const MAX_LINK_SILENCE: Duration = Duration::from_secs(3);
 
 /// One other node.
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl PeerLink {
             said: false,
             spoke: now,
             resumed: None,
-            silence_timeout: PATIENCE_MOST,
+            silence_timeout: MAX_LINK_SILENCE,
             caught_up: false,
             protocol,
             next_ping: now,
@@ -206,7 +206,7 @@ impl PeerLink {
         self.heard = now;
         // A slow link may be silent for longer. The bound changes only when data arrives.
         let usual = self.sync.usual_lag(now) * 2;
-        self.silence_timeout = usual.min(PATIENCE_MOST).max(least);
+        self.silence_timeout = usual.min(MAX_LINK_SILENCE).max(least);
     }
 
     /// Returns true if the link has been silent for too long.
@@ -242,7 +242,7 @@ impl PeerLink {
 impl Samples {
     /// Adds the answer to a ping; `raw` is this node's own wall clock now.
     pub(crate) fn add(&mut self, rtt: Duration, wall: Timestamp, raw: Timestamp) {
-        if self.0.len() == SAMPLES {
+        if self.0.len() == ROUND_TRIP_SAMPLES {
             self.0.pop_front();
         }
         let half = i64::try_from(rtt.as_millis() / 2).unwrap_or(i64::MAX);

@@ -15,7 +15,7 @@ use crate::core::{Core, EntitySync, HeartbeatTable, LocalNode, Now, PartitionSta
 use crate::time::CLOCK_TOLERANCE_MS;
 
 /// Longest wait for the first measurement of another clock.
-const CLOCK_AT_MOST: Duration = Duration::from_secs(3);
+const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Longest wait for further clocks after the first one.
 const CLOCK_MORE: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl Core {
             .ready
             .measured
             .is_some_and(|at| since(at) >= CLOCK_MORE);
-        let waited = since(self.ready.began) >= CLOCK_AT_MOST;
+        let waited = since(self.ready.began) >= CLOCK_SAMPLE_TIMEOUT;
         // The ports of nodes that start together are closed for a moment.
         let started = !self.local.config.seeds_expected || since(self.ready.began) >= CLOCK_MORE;
         if all || enough || waited || started && self.ready.is_alone(&self.local) {

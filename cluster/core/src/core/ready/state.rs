@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// How long a node waits for a store and peers that do not respond.
-const AT_MOST: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this node knows since its start.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl StartupState {
     /// Returns true if this node may serve. `alone`: there is no other node to ask. `behind`: a
     /// peer has newer entities.
     pub(crate) fn may_serve(&self, alone: bool, behind: bool, now: Duration) -> bool {
-        let waited = now.saturating_sub(self.began) >= AT_MOST;
+        let waited = now.saturating_sub(self.began) >= STARTUP_TIMEOUT;
         if behind && !waited {
             return false;
         }

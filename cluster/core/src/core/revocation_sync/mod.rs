@@ -16,17 +16,17 @@ use crate::message::{Frame, MessageId, Revocation};
 use crate::origin::NodeKey;
 
 /// Number of the newest revocations that are sent over every new link, even if they are stored.
-const NEWEST: usize = 500;
+const RESENT_REVOCATIONS: usize = 500;
 
 /// Most revocations in one frame.
 const PER_FRAME: usize = 500;
 
 /// Most messages that wait for an acknowledgement.
-const AWAITED: usize = 4_096;
+const MAX_UNACKNOWLEDGED: usize = 4_096;
 
 /// Most messages of peers that this node still has to acknowledge. Older ones are not acknowledged,
 /// and are sent again over the next link.
-const OWED: usize = 4_096;
+const MAX_OWED_ACKNOWLEDGEMENTS: usize = 4_096;
 
 impl RevocationSync {
     /// Distributes the revocation of a key on this node.
@@ -86,7 +86,7 @@ impl RevocationSync {
             }
         }
         let pending_acks = &mut self.pending_acks;
-        if pending_acks.len() >= OWED {
+        if pending_acks.len() >= MAX_OWED_ACKNOWLEDGEMENTS {
             pending_acks.remove(0);
         }
         pending_acks.push((from, id, open));
@@ -117,7 +117,7 @@ impl RevocationSync {
     /// Sends a new peer the revocations that the store does not have, and the newest ones. Each
     /// acknowledgement is followed by the next part.
     pub(super) fn send_revocations(&mut self, node: NodeKey, local: &mut LocalNode) {
-        let newest: BTreeSet<&String> = self.order.iter().rev().take(NEWEST).collect();
+        let newest: BTreeSet<&String> = self.order.iter().rev().take(RESENT_REVOCATIONS).collect();
         let open: Vec<String> = self
             .by_hash
             .iter()
@@ -165,7 +165,7 @@ impl RevocationSync {
                 Some(Revocation { hash, change })
             })
             .collect();
-        if self.sent_order.len() >= AWAITED
+        if self.sent_order.len() >= MAX_UNACKNOWLEDGED
             && let Some(oldest) = self.sent_order.pop_front()
         {
             self.sent.remove(&oldest);

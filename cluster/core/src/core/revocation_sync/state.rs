@@ -8,10 +8,10 @@ use crate::origin::NodeKey;
 use crate::view::AppliedOn;
 
 /// Most revocations that are kept. Beyond it, the oldest are in the store only.
-const MOST: usize = 65_536;
+const MAX_REVOCATIONS: usize = 65_536;
 
 /// Most revocations in the view, which shows on how many nodes each one is in force.
-const SHOWN: usize = 4_096;
+const MAX_SHOWN_REVOCATIONS: usize = 4_096;
 
 /// The known revocations and their distribution.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl RevocationSync {
             entry.in_force |= in_force;
             return false;
         }
-        if self.order.len() >= MOST
+        if self.order.len() >= MAX_REVOCATIONS
             && let Some(oldest) = self.order.pop_front()
         {
             self.by_hash.remove(&oldest);
@@ -74,7 +74,7 @@ impl RevocationSync {
 
     /// Returns on how many of the live nodes each of the newest revocations is in force.
     pub(crate) fn applied_counts(&self, live: &BTreeSet<NodeKey>) -> BTreeMap<String, AppliedOn> {
-        let newest = self.order.iter().rev().take(SHOWN);
+        let newest = self.order.iter().rev().take(MAX_SHOWN_REVOCATIONS);
         newest
             .filter_map(|hash| {
                 let entry = self.by_hash.get(hash)?;

@@ -1,8 +1,8 @@
 //! Round trips to all members for a diagnosis: over UDP, over TCP and over the link.
 //!
-//! Each result is reported as soon as it arrives, or as a failure after [`DEADLINE`]; then the
+//! Each result is reported as soon as it arrives, or as a failure after [`PING_TIMEOUT`]; then the
 //! diagnosis ends. Round trips change no other state: a member that does not answer is not
-//! suspected because of them. A datagram may be lost, so it is sent up to [`TRIES`] times.
+//! suspected because of them. A datagram may be lost, so it is sent up to [`MAX_DATAGRAMS`] times.
 
 pub(super) mod state;
 
@@ -10,18 +10,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::core::effect::Diagnosis;
-use crate::core::round_trips::state::{Channel, DEADLINE, PendingPing, PingRound};
+use crate::core::round_trips::state::{Channel, PING_TIMEOUT, PendingPing, PingRound};
 use crate::core::{Effect, LocalNode, Now, RoundTrips};
-use crate::membership::{PINGS, Ping};
+use crate::membership::{Ping, RESERVED_PINGS};
 use crate::message::Frame;
 use crate::origin::NodeKey;
 use crate::reachability::ExchangeFailure;
 
 /// Wait before a datagram without an answer is sent again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RESEND_DELAY: Duration = Duration::from_millis(500);
 
 /// Most datagrams per member.
-const TRIES: u8 = PINGS - 1;
+const MAX_DATAGRAMS: u8 = RESERVED_PINGS - 1;
 
 impl RoundTrips {
     /// Sends a ping to each member over each channel.
@@ -33,7 +33,7 @@ impl RoundTrips {
         local: &mut LocalNode,
     ) {
         let mut round = PingRound {
-            until: now.mono + DEADLINE,
+            until: now.mono + PING_TIMEOUT,
             first: local.membership.ping_numbers(),
             awaited: Vec::new(),
         };
@@ -137,14 +137,14 @@ impl RoundTrips {
                     report_round_trip(*id, awaited, Err(detail), local);
                 }
             }
-            let tries = (1..=TRIES)
+            let tries = (1..=MAX_DATAGRAMS)
                 .map(|nth| round.over_udp(nth))
                 .collect::<Vec<_>>();
             let late = |awaited: &&mut PendingPing| {
                 let last = awaited.sent.last().map(|(_, at)| *at);
                 awaited.channel == Channel::Udp
                     && awaited.sent.len() < tries.len()
-                    && last.is_some_and(|last| now.mono >= last + AGAIN)
+                    && last.is_some_and(|last| now.mono >= last + RESEND_DELAY)
             };
             for awaited in round.awaited.iter_mut().filter(late) {
                 let number = tries[awaited.sent.len()];

@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::origin::NodeKey;
 
 /// How long a ping waits for its answer.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most concurrent diagnoses.
-const ROUNDS: usize = 4;
+const MAX_DIAGNOSES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Channel {
@@ -73,7 +73,7 @@ impl PingRound {
 
 impl RoundTrips {
     pub(crate) fn has_room(&self) -> bool {
-        self.0.len() < ROUNDS
+        self.0.len() < MAX_DIAGNOSES
     }
 
     /// Removes the selected pings and returns them with their diagnosis.
@@ -97,7 +97,7 @@ impl PendingPing {
     }
 
     pub(crate) fn unanswered(&self) -> String {
-        let within = DEADLINE.as_secs();
+        let within = PING_TIMEOUT.as_secs();
         let Self { addr, sent, .. } = self;
         match self.channel {
             Channel::Udp => format!(

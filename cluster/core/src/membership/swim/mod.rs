@@ -27,21 +27,21 @@ use tracing::{debug, info};
 use self::path::{PacketTransport, PeerTransports};
 use self::probe::{FIRST_PROBES, Probe};
 use self::rejoin::RejoinBackoff;
-pub(super) use self::timers::LATE;
+pub(super) use self::timers::LATE_TICK_THRESHOLD;
 use self::timers::Timers;
 use super::effect::{GossipStats, MembershipEffect, Ping};
 use super::identity::Identity;
 use super::notice::{Notice, NoticeHandler};
-use super::wire::{Exchange, WRAPPED, WireCodec};
-use super::{DATAGRAM_BYTES, MembershipConfig, PINGS};
+use super::wire::{Exchange, MAX_WRAPPED_DATAGRAMS, WireCodec};
+use super::{DATAGRAM_BYTES, MembershipConfig, RESERVED_PINGS};
 
 /// Addresses of removed members that may be kept before they are cleaned up.
 const SPARE_PATHS: usize = 16;
 
 /// How many times at least each node sends a change that it learns. Doubled while probes are lost.
-const TRANSMISSIONS: u8 = 4;
+const MIN_TRANSMISSIONS: u8 = 4;
 /// Most members that this node informs directly when it leaves. The others learn it by gossip.
-const FAREWELLS: usize = 64;
+const MAX_LEAVE_RECIPIENTS: usize = 64;
 
 /// The sender of a packet.
 #[derive(Debug)]
@@ -256,11 +256,11 @@ impl Swim {
         })
     }
 
-    /// Returns the first of [`PINGS`] numbers, far from the number of foca's probe, which grows by
+    /// Returns the first of [`RESERVED_PINGS`] numbers, far from the number of foca's probe, which grows by
     /// one a second.
     pub(super) fn ping_numbers(&mut self) -> u8 {
         let probe = self.probe.as_ref().map_or(0, |probe| probe.number);
-        self.pings = self.pings.wrapping_add(PINGS) % 128;
+        self.pings = self.pings.wrapping_add(RESERVED_PINGS) % 128;
         probe.wrapping_add(64).wrapping_add(self.pings)
     }
 
@@ -384,7 +384,7 @@ impl Swim {
         let told: Vec<Identity> = self
             .foca
             .iter_members()
-            .take(FAREWELLS)
+            .take(MAX_LEAVE_RECIPIENTS)
             .map(|member| member.id().clone())
             .collect();
         for to in told {
@@ -470,7 +470,7 @@ impl Swim {
         }
         if let Some((captured, packets)) = &mut self.captured
             && *captured == to.addr
-            && packets.len() < WRAPPED
+            && packets.len() < MAX_WRAPPED_DATAGRAMS
         {
             packets.push(packet);
             return;
@@ -519,7 +519,7 @@ impl Swim {
 
 fn push(wraps: &mut BTreeMap<SocketAddr, Vec<Vec<u8>>>, to: SocketAddr, packet: Vec<u8>) {
     let packets = wraps.entry(to).or_default();
-    if packets.len() < WRAPPED {
+    if packets.len() < MAX_WRAPPED_DATAGRAMS {
         packets.push(packet);
     }
 }
@@ -527,7 +527,7 @@ fn push(wraps: &mut BTreeMap<SocketAddr, Vec<Vec<u8>>>, to: SocketAddr, packet: 
 fn foca_config(Conditions { members, lossy }: Conditions, suspicion: Duration) -> Config {
     let mut config = Config::new_lan(NonZeroU32::new(members).unwrap_or(NonZeroU32::MIN));
     config.max_packet_size = NonZeroUsize::new(DATAGRAM_BYTES).unwrap_or(NonZeroUsize::MIN);
-    let told = config.max_transmissions.get().max(TRANSMISSIONS);
+    let told = config.max_transmissions.get().max(MIN_TRANSMISSIONS);
     let told = if lossy { told.saturating_mul(2) } else { told };
     config.max_transmissions = NonZeroU8::new(told).unwrap_or(NonZeroU8::MIN);
     let calm = config.suspect_to_down_after.min(suspicion);

@@ -8,17 +8,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Consecutive direct probes without an answer after which a peer's packets go over TCP.
-const MISSES: u32 = 3;
+const TCP_FALLBACK_MISSES: u32 = 3;
 /// How often UDP is retried while TCP is used.
-const RETRY: Duration = Duration::from_secs(60);
+const UDP_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Most pending exchanges with one peer.
-const OUTSTANDING: usize = 4;
+const MAX_PENDING_EXCHANGES: usize = 4;
 /// An exchange that is pending for this long counts as lost.
-const LOST: Duration = Duration::from_secs(10);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of latest probes over which the loss is measured.
-const WINDOW: u32 = 64;
+const LOSS_WINDOW_PROBES: u32 = 64;
 /// Fewest probes from which the loss can be derived.
-const ENOUGH: u32 = 16;
+const MIN_LOSS_PROBES: u32 = 16;
 
 /// The state of the transport to one peer.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl PeerTransports {
             .map(|path| &mut path.wrapped_until)
         {
             Some(Some(until)) if is_probe && now >= *until => {
-                *until = now + RETRY;
+                *until = now + UDP_RETRY_INTERVAL;
                 PacketTransport::Both
             }
             Some(Some(_)) => PacketTransport::Tcp,
@@ -71,8 +71,8 @@ impl PeerTransports {
     /// Returns true if one more exchange with `to` is allowed, and counts it as pending.
     pub(super) fn begin_exchange(&mut self, to: SocketAddr, now: Duration) -> bool {
         let outstanding = &mut self.by_addr.entry(to).or_default().outstanding;
-        outstanding.retain(|since| now < *since + LOST);
-        let free = outstanding.len() < OUTSTANDING;
+        outstanding.retain(|since| now < *since + EXCHANGE_TIMEOUT);
+        let free = outstanding.len() < MAX_PENDING_EXCHANGES;
         if free {
             outstanding.push(now);
         }
@@ -117,8 +117,8 @@ impl PeerTransports {
         if path.wrapped_until.is_some() {
             return 0;
         }
-        if by_tcp && path.missed >= MISSES {
-            path.wrapped_until = Some(now + RETRY);
+        if by_tcp && path.missed >= TCP_FALLBACK_MISSES {
+            path.wrapped_until = Some(now + UDP_RETRY_INTERVAL);
         }
         for _ in 0..lost {
             self.record(true);
@@ -128,12 +128,12 @@ impl PeerTransports {
 
     fn record(&mut self, lost: bool) {
         self.lost = self.lost << 1 | u64::from(lost);
-        self.probes = (self.probes + 1).min(WINDOW);
+        self.probes = (self.probes + 1).min(LOSS_WINDOW_PROBES);
     }
 
     /// Returns true if more than 5 % of the probes are lost, or if there are too few to tell.
     pub(super) fn lossy(&self) -> bool {
-        self.probes < ENOUGH || self.lost.count_ones() * 20 > self.probes
+        self.probes < MIN_LOSS_PROBES || self.lost.count_ones() * 20 > self.probes
     }
 
     pub(super) fn wrapped(&self) -> usize {
@@ -150,7 +150,8 @@ impl PeerTransports {
     /// Removes addresses that are not in use.
     pub(super) fn keep(&mut self, used: impl Fn(SocketAddr) -> bool, now: Duration) {
         self.by_addr.retain(|addr, path| {
-            path.outstanding.retain(|since| now < *since + LOST);
+            path.outstanding
+                .retain(|since| now < *since + EXCHANGE_TIMEOUT);
             used(*addr) || !path.outstanding.is_empty()
         });
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// First and longest wait between two new identities.
-const WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const REJOIN_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Debug, Default)]
 pub(super) struct RejoinBackoff {
@@ -22,10 +22,12 @@ impl RejoinBackoff {
 
     /// Records that this node took a new identity.
     pub(super) fn note(&mut self, now: Duration) {
-        let is_calm = self.last.is_none_or(|last| now >= last + WAIT.1 * 2);
+        let is_calm = self
+            .last
+            .is_none_or(|last| now >= last + REJOIN_BACKOFF.1 * 2);
         self.wait = match is_calm {
-            true => WAIT.0,
-            false => (self.wait * 2).min(WAIT.1),
+            true => REJOIN_BACKOFF.0,
+            false => (self.wait * 2).min(REJOIN_BACKOFF.1),
         };
         self.last = Some(now);
     }
@@ -50,6 +52,6 @@ mod tests {
         // After a minute without a new identity the backoff starts again.
         let later = Duration::from_secs(700);
         rejoins.note(later);
-        assert!(rejoins.may_rejoin(later + WAIT.0));
+        assert!(rejoins.may_rejoin(later + REJOIN_BACKOFF.0));
     }
 }

@@ -11,11 +11,11 @@ use foca::Timer;
 use super::super::identity::Identity;
 
 /// A tick that is late by more than this is noted.
-pub(crate) const LATE: Duration = Duration::from_millis(250);
+pub(crate) const LATE_TICK_THRESHOLD: Duration = Duration::from_millis(250);
 /// Worst value of the local health.
-const WORST: u32 = 8;
+const WORST_LOCAL_HEALTH: u32 = 8;
 /// Time without lateness after which the health improves by one.
-const RECOVERY: Duration = Duration::from_secs(10);
+const HEALTH_RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// One round of probes.
 pub(super) const PROBE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -64,10 +64,10 @@ impl Timers {
     pub(super) fn note_lateness(&mut self, late: Duration, now: Duration) {
         // Lateness that was noted a moment ago by another caller is not counted twice.
         let late = late.min(now.saturating_sub(self.noted));
-        if late <= LATE {
+        if late <= LATE_TICK_THRESHOLD {
             return;
         }
-        self.health = (self.health + 1).min(WORST);
+        self.health = (self.health + 1).min(WORST_LOCAL_HEALTH);
         self.noted = now;
         for ((at, ..), timer) in std::mem::take(&mut self.waiting) {
             let held = match timer {
@@ -78,9 +78,9 @@ impl Timers {
         }
     }
 
-    /// Improves the health if this node has been on time for [`RECOVERY`].
+    /// Improves the health if this node has been on time for [`HEALTH_RECOVERY_INTERVAL`].
     pub(super) fn recover(&mut self, now: Duration) {
-        if self.health > 0 && now >= self.noted + RECOVERY {
+        if self.health > 0 && now >= self.noted + HEALTH_RECOVERY_INTERVAL {
             self.health -= 1;
             self.noted = now;
         }

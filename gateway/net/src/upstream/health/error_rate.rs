@@ -11,7 +11,7 @@ const HALF_LIFE: Duration = Duration::from_millis(500);
 const IDLE_HALF_LIFE: Duration = Duration::from_secs(2);
 
 /// Width of the confidence interval, in standard deviations.
-const DEVIATIONS: f64 = 2.0;
+const CONFIDENCE_DEVIATIONS: f64 = 2.0;
 
 /// Exponentially weighted counts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,8 +53,9 @@ impl ErrorRate {
 
     /// The lower end of the Wilson score interval.
     pub(super) fn lower_bound(self) -> f64 {
-        let square = DEVIATIONS * DEVIATIONS;
-        let spread = DEVIATIONS * (self.failures * (1.0 - self.mean()) + square / 4.0).sqrt();
+        let square = CONFIDENCE_DEVIATIONS * CONFIDENCE_DEVIATIONS;
+        let spread =
+            CONFIDENCE_DEVIATIONS * (self.failures * (1.0 - self.mean()) + square / 4.0).sqrt();
         ((self.failures + square / 2.0 - spread) / (self.requests + square)).max(0.0)
     }
 

@@ -10,12 +10,12 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
 /// Timeout of a process. A lookup ends soon afterwards.
-const TIME: Duration = Duration::from_secs(10);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of its output, and of its messages.
 const OUTPUT_MAX: u64 = 64 * 1024;
 const MESSAGES_MAX: u64 = 4 * 1024;
 /// Between two looks at a process that has closed its output and should end.
-const POLL: Duration = Duration::from_millis(10);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Starts programs without a shell.
 #[derive(Clone, Copy, Debug)]
@@ -31,9 +31,11 @@ impl CommandExecute for CredentialProcess {
                 "cannot run the credential process {program}: {error}"
             ))
         };
-        let ran = tokio::time::timeout(TIME, run(program, args)).await;
+        let ran = tokio::time::timeout(PROCESS_TIMEOUT, run(program, args)).await;
         let ran = ran.map_err(|_| {
-            Error::unexpected(format!("the credential process took longer than {TIME:?}"))
+            Error::unexpected(format!(
+                "the credential process took longer than {PROCESS_TIMEOUT:?}"
+            ))
         })?;
         ran.map_err(failed)
     }
@@ -72,7 +74,7 @@ impl Running {
             if let Some(status) = self.0.try_wait()? {
                 return Ok(status);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 }
