@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::meter::{Batch, EVENT_HELD_MAX, EventSplitter, Meter};
 use libfuzzer_sys::fuzz_target;
 
@@ -27,7 +27,7 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(ends.is_subset(&all), "{ends:?} {all:?}");
         assert_eq!(ends.last(), all.last(), "a complete event was held back");
     }
-    for endpoint in Endpoint::ALL {
+    for endpoint in ApiOperation::ALL {
         assert_eq!(stream(endpoint, bytes, 1), stream(endpoint, bytes, WHOLE));
         assert_eq!(
             document(endpoint, bytes, 1),
@@ -63,7 +63,7 @@ fn event_ends(bytes: &[u8], size: usize, max_held: usize) -> BTreeSet<usize> {
 }
 
 /// What the client receives of an event stream, and what is metered.
-fn stream(endpoint: Endpoint, bytes: &[u8], size: usize) -> (Vec<u8>, String) {
+fn stream(endpoint: ApiOperation, bytes: &[u8], size: usize) -> (Vec<u8>, String) {
     let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
     let mut meter = Meter::for_stream(endpoint, true);
     let mut received = Vec::new();
@@ -81,7 +81,7 @@ fn stream(endpoint: Endpoint, bytes: &[u8], size: usize) -> (Vec<u8>, String) {
 }
 
 /// What is metered of a JSON document.
-fn document(endpoint: Endpoint, bytes: &[u8], size: usize) -> String {
+fn document(endpoint: ApiOperation, bytes: &[u8], size: usize) -> String {
     let mut meter = Meter::for_json(endpoint);
     for piece in bytes.chunks(size) {
         meter.on_chunk(piece);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::{RequestBodyError, RequestFacts, read_facts, upstream_body};
-use gateway_protocol::{Endpoint, OutputBound};
+use gateway_protocol::{ApiOperation, OutputBound};
 use libfuzzer_sys::fuzz_target;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -23,7 +23,7 @@ fuzz_target!(|bytes: &[u8]| {
     let body = Bytes::copy_from_slice(bytes);
     let is_json = serde_json::from_slice::<&RawValue>(bytes).is_ok();
     assert_eq!(JsonIndex::new(bytes).is_ok(), is_json);
-    for endpoint in Endpoint::ALL {
+    for endpoint in ApiOperation::ALL {
         if let Ok(facts) = read_facts(&body, endpoint, MAX_DEPTH) {
             check_copy(&body, endpoint, &facts);
             check_order(&body, endpoint);
@@ -31,7 +31,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts) {
+fn check_copy(body: &Bytes, endpoint: ApiOperation, facts: &RequestFacts) {
     let same = upstream_body(body, facts, &facts.model, false);
     assert_eq!(same.as_ptr(), body.as_ptr(), "copied without an edit");
 
@@ -68,14 +68,14 @@ fn check_copy(body: &Bytes, endpoint: Endpoint, facts: &RequestFacts) {
     }
 }
 
-fn check_bound(body: &[u8], endpoint: Endpoint) {
+fn check_bound(body: &[u8], endpoint: ApiOperation) {
     let read = read_facts(body, endpoint, MAX_DEPTH).expect("a bound keeps the body valid");
     let has_bound = matches!(
         endpoint,
-        Endpoint::ChatCompletions
-            | Endpoint::Completions
-            | Endpoint::Messages
-            | Endpoint::Responses
+        ApiOperation::ChatCompletions
+            | ApiOperation::Completions
+            | ApiOperation::Messages
+            | ApiOperation::Responses
     );
     let is_bounded = matches!(read.max_output_tokens, Some(1..=MAX_OUTPUT));
     assert_eq!(is_bounded, has_bound);
@@ -95,7 +95,7 @@ fn unedited(body: &[u8]) -> Option<(Value, Map<String, Value>)> {
     Some((body, options))
 }
 
-fn check_order(body: &[u8], endpoint: Endpoint) {
+fn check_order(body: &[u8], endpoint: ApiOperation) {
     let Ok(fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body) else {
         return;
     };
@@ -114,7 +114,7 @@ fn check_order(body: &[u8], endpoint: Endpoint) {
 }
 
 /// All facts that do not depend on the place of a field.
-fn summary(body: &str, endpoint: Endpoint) -> Result<String, RequestBodyError> {
+fn summary(body: &str, endpoint: ApiOperation) -> Result<String, RequestBodyError> {
     let mut facts = read_facts(body.as_bytes(), endpoint, MAX_DEPTH)?;
     facts.named_models.sort();
     let read = (

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::request::{BodyReader, Separator, upstream_body};
 
 const CONTENT_TYPE: &str = "multipart/form-data; boundary=boundary";
@@ -20,7 +20,7 @@ pub fn form(bytes: &[u8]) {
 fn check(body: Bytes) {
     let content_type = (header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
     let form = Separator::read(&HeaderMap::from_iter([content_type])).ok();
-    for endpoint in [Endpoint::Transcriptions, Endpoint::ImageEdits] {
+    for endpoint in [ApiOperation::Transcriptions, ApiOperation::ImageEdits] {
         let reader = BodyReader {
             endpoint,
             named: None,

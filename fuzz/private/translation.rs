@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 
 use serde::de::IgnoredAny;
 
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::conversation::{Caller, Event, Notes, StopFilter, Target};
 use crate::translation::{self, ResponseTranslation, StreamTranslator};
 
-const CALLERS: [Endpoint; 4] = [
-    Endpoint::ChatCompletions,
-    Endpoint::Responses,
-    Endpoint::Messages,
-    Endpoint::GenerateContent,
+const CALLERS: [ApiOperation; 4] = [
+    ApiOperation::ChatCompletions,
+    ApiOperation::Responses,
+    ApiOperation::Messages,
+    ApiOperation::GenerateContent,
 ];
 
 /// Each endpoint of providers, with a model.
-const PROVIDERS: [(Endpoint, &str); 5] = [
-    (Endpoint::ChatCompletions, "gpt-5.5"),
-    (Endpoint::Responses, "gpt-5.5"),
-    (Endpoint::Messages, "claude-sonnet-4-5"),
-    (Endpoint::GenerateContent, "gemini-3-flash"),
-    (Endpoint::Converse, "us.amazon.nova-pro-v1:0"),
+const PROVIDERS: [(ApiOperation, &str); 5] = [
+    (ApiOperation::ChatCompletions, "gpt-5.5"),
+    (ApiOperation::Responses, "gpt-5.5"),
+    (ApiOperation::Messages, "claude-sonnet-4-5"),
+    (ApiOperation::GenerateContent, "gemini-3-flash"),
+    (ApiOperation::Converse, "us.amazon.nova-pro-v1:0"),
 ];
 
 /// Translates the input as a request of each protocol.

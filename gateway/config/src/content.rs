@@ -9,7 +9,7 @@ use gateway_content::checker::{CheckerApi, Direction};
 use gateway_content::detector::Detector;
 use gateway_content::parameters::ParameterRules;
 use gateway_net::upstream::{self, Secret};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use http::HeaderName;
 use policy::{ContentSettings, CredentialRef, ModelId, Provider, VirtualKey};
 
@@ -84,11 +84,11 @@ pub struct RequestChanges {
 
 impl RequestChanges {
     /// A provider's rules are meant for text generation; its other endpoints would refuse them.
-    pub fn rules(&self, endpoint: Endpoint) -> Option<&ParameterRules> {
+    pub fn rules(&self, endpoint: ApiOperation) -> Option<&ParameterRules> {
         let rules = match endpoint {
-            _ if endpoint.is_translated() || endpoint == Endpoint::Completions => &self.all,
+            _ if endpoint.is_translated() || endpoint == ApiOperation::Completions => &self.all,
             _ if endpoint.counts_tokens() || endpoint.takes_forms() => return None,
-            Endpoint::Realtime | Endpoint::Compact => return None,
+            ApiOperation::Realtime | ApiOperation::Compact => return None,
             _ => &self.own,
         };
         (!rules.is_empty()).then_some(rules)

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gateway_protocol::conversation::{Content, StreamEvent};
 use gateway_protocol::json_index::{JsonIndex, RawJson};
 use gateway_protocol::meter::Events;
-use gateway_protocol::{Endpoint, event_stream, json_size, to_unicode, translation};
+use gateway_protocol::{ApiOperation, event_stream, json_size, to_unicode, translation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ impl RawMessage<'_> {
 }
 
 /// The messages of a request.
-pub fn input(endpoint: Endpoint, body: &[u8]) -> Vec<Message> {
+pub fn input(endpoint: ApiOperation, body: &[u8]) -> Vec<Message> {
     raw_input(endpoint, body, None)
         .into_iter()
         .filter_map(RawMessage::parse)
@@ -91,8 +91,12 @@ pub fn input(endpoint: Endpoint, body: &[u8]) -> Vec<Message> {
 }
 
 /// Splits a request into its messages without decoding them. It is indexed here unless the caller has its index.
-pub fn raw_input(endpoint: Endpoint, body: &[u8], index: Option<JsonIndex>) -> Vec<RawMessage<'_>> {
-    if endpoint == Endpoint::Mcp {
+pub fn raw_input(
+    endpoint: ApiOperation,
+    body: &[u8],
+    index: Option<JsonIndex>,
+) -> Vec<RawMessage<'_>> {
+    if endpoint == ApiOperation::Mcp {
         return vec![RawMessage {
             section: Section::ToolArguments,
             json: body,
@@ -127,7 +131,7 @@ pub fn raw_input(endpoint: Endpoint, body: &[u8], index: Option<JsonIndex>) -> V
 }
 
 /// The messages of a response, which may be a stream that was cut off.
-pub fn output(endpoint: Endpoint, body: &Bytes) -> Vec<Message> {
+pub fn output(endpoint: ApiOperation, body: &Bytes) -> Vec<Message> {
     if event_stream::begins_with(body) == Some(true) {
         return Vec::from_iter(message("assistant", streamed(endpoint, body)));
     }
@@ -143,7 +147,7 @@ pub fn output(endpoint: Endpoint, body: &Bytes) -> Vec<Message> {
             .map(|it| first(it, &["message", "content", "text"]))
             .collect(),
     };
-    let role = if endpoint == Endpoint::Mcp {
+    let role = if endpoint == ApiOperation::Mcp {
         "tool"
     } else {
         "assistant"
@@ -154,7 +158,7 @@ pub fn output(endpoint: Endpoint, body: &Bytes) -> Vec<Message> {
         .collect()
 }
 
-fn streamed(endpoint: Endpoint, body: &Bytes) -> Vec<Value> {
+fn streamed(endpoint: ApiOperation, body: &Bytes) -> Vec<Value> {
     let (mut reader, mut events) = (translation::stream_reader(endpoint), Vec::new());
     for mut event in Events::new(body, true) {
         reader.read(&event.as_text(), &mut events);
@@ -296,25 +300,25 @@ mod tests {
         let function = json!({"name": "f", "arguments": "{\"a\":1}"});
         for (endpoint, body) in [
             (
-                Endpoint::ChatCompletions,
+                ApiOperation::ChatCompletions,
                 json!({"messages": [{"role": "system", "content": "S"}, user,
                 {"role": "assistant", "tool_calls": [{"type": "function", "function": function}]},
                 {"role": "tool", "content": "R"}]}),
             ),
             (
-                Endpoint::Responses,
+                ApiOperation::Responses,
                 json!({"instructions": "S", "input": [user,
                 {"type": "function_call", "name": "f", "arguments": function["arguments"]},
                 {"type": "function_call_output", "output": "R"}]}),
             ),
             (
-                Endpoint::Messages,
+                ApiOperation::Messages,
                 json!({"system": [{"type": "text", "text": "S"}], "messages": [user,
                 {"role": "assistant", "content": [{"type": "tool_use", "name": "f", "input": {"a": 1}}]},
                 {"role": "user", "content": [{"type": "tool_result", "content": [{"text": "R"}]}]}]}),
             ),
             (
-                Endpoint::GenerateContent,
+                ApiOperation::GenerateContent,
                 json!({"systemInstruction": {"parts": [{"text": "S"}]}, "contents": [
                 {"parts": [{"text": "Hi"}]},
                 {"role": "model", "parts": [{"functionCall": {"name": "f", "args": {"a": 1}}}]},

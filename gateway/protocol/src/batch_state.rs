@@ -2,7 +2,7 @@
 
 use policy::Usage;
 
-use crate::Endpoint;
+use crate::ApiOperation;
 
 /// A batch, as the provider describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub struct BatchState {
     /// All of its requests have succeeded, failed or expired, or were cancelled.
     pub has_ended: bool,
     /// The endpoint that its requests call.
-    pub endpoint: Option<Endpoint>,
+    pub endpoint: Option<ApiOperation>,
     /// It was refused as a whole.
     pub has_failed: bool,
     /// Its files with results and with errors.

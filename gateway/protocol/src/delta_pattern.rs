@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::json_index::{after_digits, scan_string};
 use crate::json_view::{self as view, Json};
 
@@ -49,7 +49,7 @@ impl DeltaPattern {
     /// text, and `is_whole_effect` confirms that the parser has found just this text.
     pub(crate) fn learn(
         &mut self,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         event: &[u8],
         data: &[u8],
         is_whole_effect: impl FnOnce(&[u8]) -> bool,
@@ -131,12 +131,12 @@ impl DeltaPattern {
 }
 
 /// The only text of an event that has no usage.
-fn delta_text(endpoint: Endpoint, data: Json<'_>) -> Option<&[u8]> {
+fn delta_text(endpoint: ApiOperation, data: Json<'_>) -> Option<&[u8]> {
     let [delta, choices, usage, groq] = data.pick(["delta", "choices", "usage", "x_groq"]);
     let delta = match endpoint {
         _ if usage.is_set() || groq.is_set() => return None,
-        Endpoint::Messages | Endpoint::Responses => delta,
-        Endpoint::ChatCompletions => {
+        ApiOperation::Messages | ApiOperation::Responses => delta,
+        ApiOperation::ChatCompletions => {
             let [delta, usage] = only(choices.items())?.pick(["delta", "usage"]);
             Some(delta).filter(|_| !usage.is_set())?
         }

@@ -56,9 +56,9 @@ use serde_json::{Value, json};
 pub use surrogates::{lossy_text, to_unicode};
 pub(crate) use usage_accumulator::UsageAccumulator;
 
-/// An API endpoint whose requests go to a provider.
+/// An operation of the API whose requests go to a provider. Logs and records call it `endpoint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Endpoint {
+pub enum ApiOperation {
     /// `POST /v1/chat/completions`
     ChatCompletions,
     /// `POST /v1/completions`
@@ -117,50 +117,50 @@ pub enum Endpoint {
     Decisions,
 }
 
-impl Endpoint {
+impl ApiOperation {
     /// All endpoints, in the order of their declaration.
-    pub const ALL: [Endpoint; 28] = [
-        Endpoint::ChatCompletions,
-        Endpoint::Completions,
-        Endpoint::Embeddings,
-        Endpoint::Responses,
-        Endpoint::Messages,
-        Endpoint::CountTokens,
-        Endpoint::GenerateContent,
-        Endpoint::Converse,
-        Endpoint::Moderations,
-        Endpoint::ImageGenerations,
-        Endpoint::ImageEdits,
-        Endpoint::ImageVariations,
-        Endpoint::Speech,
-        Endpoint::Transcriptions,
-        Endpoint::Translations,
-        Endpoint::Rerank,
-        Endpoint::InputTokens,
-        Endpoint::Compact,
-        Endpoint::StoredObjects,
-        Endpoint::Files,
-        Endpoint::Batches,
-        Endpoint::MessageBatches,
-        Endpoint::Realtime,
-        Endpoint::Mcp,
-        Endpoint::CountContentTokens,
-        Endpoint::EmbedContent,
-        Endpoint::BatchEmbedContents,
-        Endpoint::Decisions,
+    pub const ALL: [ApiOperation; 28] = [
+        ApiOperation::ChatCompletions,
+        ApiOperation::Completions,
+        ApiOperation::Embeddings,
+        ApiOperation::Responses,
+        ApiOperation::Messages,
+        ApiOperation::CountTokens,
+        ApiOperation::GenerateContent,
+        ApiOperation::Converse,
+        ApiOperation::Moderations,
+        ApiOperation::ImageGenerations,
+        ApiOperation::ImageEdits,
+        ApiOperation::ImageVariations,
+        ApiOperation::Speech,
+        ApiOperation::Transcriptions,
+        ApiOperation::Translations,
+        ApiOperation::Rerank,
+        ApiOperation::InputTokens,
+        ApiOperation::Compact,
+        ApiOperation::StoredObjects,
+        ApiOperation::Files,
+        ApiOperation::Batches,
+        ApiOperation::MessageBatches,
+        ApiOperation::Realtime,
+        ApiOperation::Mcp,
+        ApiOperation::CountContentTokens,
+        ApiOperation::EmbedContent,
+        ApiOperation::BatchEmbedContents,
+        ApiOperation::Decisions,
     ];
 
     /// The API dialect that a provider must speak to serve this endpoint.
     pub fn dialect(self) -> Dialect {
         match self {
-            Endpoint::Messages | Endpoint::CountTokens | Endpoint::MessageBatches => {
+            ApiOperation::Messages | ApiOperation::CountTokens | ApiOperation::MessageBatches => {
                 Dialect::Anthropic
             }
-            Endpoint::GenerateContent
-            | Endpoint::CountContentTokens
-            | Endpoint::EmbedContent
-            | Endpoint::BatchEmbedContents => Dialect::Gemini,
-            Endpoint::Converse => Dialect::Bedrock,
+            ApiOperation::GenerateContent
+            | ApiOperation::CountContentTokens
+            | ApiOperation::EmbedContent
+            | ApiOperation::BatchEmbedContents => Dialect::Gemini,
+            ApiOperation::Converse => Dialect::Bedrock,
             _ => Dialect::OpenAi,
         }
     }
@@ -170,11 +170,11 @@ impl Endpoint {
     pub fn is_translated(self) -> bool {
         matches!(
             self,
-            Endpoint::ChatCompletions
-                | Endpoint::Responses
-                | Endpoint::Messages
-                | Endpoint::GenerateContent
-                | Endpoint::Converse
+            ApiOperation::ChatCompletions
+                | ApiOperation::Responses
+                | ApiOperation::Messages
+                | ApiOperation::GenerateContent
+                | ApiOperation::Converse
         )
     }
 
@@ -184,16 +184,18 @@ impl Endpoint {
             || self.counts_tokens()
             || matches!(
                 self,
-                Endpoint::Embeddings | Endpoint::EmbedContent | Endpoint::BatchEmbedContents
+                ApiOperation::Embeddings
+                    | ApiOperation::EmbedContent
+                    | ApiOperation::BatchEmbedContents
             )
     }
 
     /// The endpoint whose prompts it counts, or else itself.
-    pub fn counted(self) -> Endpoint {
+    pub fn counted(self) -> ApiOperation {
         match self {
-            Endpoint::CountTokens => Endpoint::Messages,
-            Endpoint::InputTokens => Endpoint::Responses,
-            Endpoint::CountContentTokens => Endpoint::GenerateContent,
+            ApiOperation::CountTokens => ApiOperation::Messages,
+            ApiOperation::InputTokens => ApiOperation::Responses,
+            ApiOperation::CountContentTokens => ApiOperation::GenerateContent,
             other => other,
         }
     }
@@ -202,7 +204,9 @@ impl Endpoint {
     pub fn counts_tokens(self) -> bool {
         matches!(
             self,
-            Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens
+            ApiOperation::CountTokens
+                | ApiOperation::InputTokens
+                | ApiOperation::CountContentTokens
         )
     }
 
@@ -211,11 +215,11 @@ impl Endpoint {
         self.counts_tokens()
             || matches!(
                 self,
-                Endpoint::Embeddings
-                    | Endpoint::EmbedContent
-                    | Endpoint::BatchEmbedContents
-                    | Endpoint::Moderations
-                    | Endpoint::Decisions
+                ApiOperation::Embeddings
+                    | ApiOperation::EmbedContent
+                    | ApiOperation::BatchEmbedContents
+                    | ApiOperation::Moderations
+                    | ApiOperation::Decisions
             )
     }
 
@@ -223,19 +227,19 @@ impl Endpoint {
     pub(crate) fn refers_to_objects(self) -> bool {
         matches!(
             self,
-            Endpoint::Responses | Endpoint::InputTokens | Endpoint::Compact
+            ApiOperation::Responses | ApiOperation::InputTokens | ApiOperation::Compact
         )
     }
 
     /// What its requests are billed by if the provider reports no tokens.
     pub fn unit(self) -> BillingUnit {
         match self {
-            Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
-                BillingUnit::Image
-            }
-            Endpoint::Speech => BillingUnit::Character,
-            Endpoint::Transcriptions | Endpoint::Translations => BillingUnit::AudioSecond,
-            Endpoint::Rerank => BillingUnit::Rerank,
+            ApiOperation::ImageGenerations
+            | ApiOperation::ImageEdits
+            | ApiOperation::ImageVariations => BillingUnit::Image,
+            ApiOperation::Speech => BillingUnit::Character,
+            ApiOperation::Transcriptions | ApiOperation::Translations => BillingUnit::AudioSecond,
+            ApiOperation::Rerank => BillingUnit::Rerank,
             _ => BillingUnit::Token,
         }
     }
@@ -244,50 +248,50 @@ impl Endpoint {
     pub fn takes_forms(self) -> bool {
         matches!(
             self,
-            Endpoint::ImageEdits
-                | Endpoint::ImageVariations
-                | Endpoint::Transcriptions
-                | Endpoint::Translations
-                | Endpoint::Files
+            ApiOperation::ImageEdits
+                | ApiOperation::ImageVariations
+                | ApiOperation::Transcriptions
+                | ApiOperation::Translations
+                | ApiOperation::Files
         )
     }
 
     /// Returns true if its requests may have many times the size of others.
     pub fn takes_uploads(self) -> bool {
-        matches!(self, Endpoint::Files | Endpoint::MessageBatches)
+        matches!(self, ApiOperation::Files | ApiOperation::MessageBatches)
     }
 
     /// The name in metrics, logs and usage records.
     pub fn as_str(self) -> &'static str {
         match self {
-            Endpoint::ChatCompletions => "chat_completions",
-            Endpoint::Completions => "completions",
-            Endpoint::Embeddings => "embeddings",
-            Endpoint::Responses => "responses",
-            Endpoint::Messages => "messages",
-            Endpoint::CountTokens => "count_tokens",
-            Endpoint::GenerateContent => "generate_content",
-            Endpoint::Converse => "converse",
-            Endpoint::Moderations => "moderations",
-            Endpoint::Decisions => "decisions",
-            Endpoint::ImageGenerations => "image_generations",
-            Endpoint::ImageEdits => "image_edits",
-            Endpoint::ImageVariations => "image_variations",
-            Endpoint::Speech => "speech",
-            Endpoint::Transcriptions => "transcriptions",
-            Endpoint::Translations => "translations",
-            Endpoint::Rerank => "rerank",
-            Endpoint::InputTokens => "input_tokens",
-            Endpoint::Compact => "compact",
-            Endpoint::StoredObjects => "stored_objects",
-            Endpoint::Files => "files",
-            Endpoint::Batches => "batches",
-            Endpoint::MessageBatches => "message_batches",
-            Endpoint::Realtime => "realtime",
-            Endpoint::Mcp => "mcp",
-            Endpoint::CountContentTokens => "count_content_tokens",
-            Endpoint::EmbedContent => "embed_content",
-            Endpoint::BatchEmbedContents => "batch_embed_contents",
+            ApiOperation::ChatCompletions => "chat_completions",
+            ApiOperation::Completions => "completions",
+            ApiOperation::Embeddings => "embeddings",
+            ApiOperation::Responses => "responses",
+            ApiOperation::Messages => "messages",
+            ApiOperation::CountTokens => "count_tokens",
+            ApiOperation::GenerateContent => "generate_content",
+            ApiOperation::Converse => "converse",
+            ApiOperation::Moderations => "moderations",
+            ApiOperation::Decisions => "decisions",
+            ApiOperation::ImageGenerations => "image_generations",
+            ApiOperation::ImageEdits => "image_edits",
+            ApiOperation::ImageVariations => "image_variations",
+            ApiOperation::Speech => "speech",
+            ApiOperation::Transcriptions => "transcriptions",
+            ApiOperation::Translations => "translations",
+            ApiOperation::Rerank => "rerank",
+            ApiOperation::InputTokens => "input_tokens",
+            ApiOperation::Compact => "compact",
+            ApiOperation::StoredObjects => "stored_objects",
+            ApiOperation::Files => "files",
+            ApiOperation::Batches => "batches",
+            ApiOperation::MessageBatches => "message_batches",
+            ApiOperation::Realtime => "realtime",
+            ApiOperation::Mcp => "mcp",
+            ApiOperation::CountContentTokens => "count_content_tokens",
+            ApiOperation::EmbedContent => "embed_content",
+            ApiOperation::BatchEmbedContents => "batch_embed_contents",
         }
     }
 
@@ -295,35 +299,35 @@ impl Endpoint {
     /// in `/v1`, the others do not.
     pub fn upstream_path(self, model: &str, stream: bool) -> Cow<'static, str> {
         Cow::Borrowed(match self {
-            Endpoint::ChatCompletions => "/chat/completions",
-            Endpoint::Completions => "/completions",
-            Endpoint::Embeddings => "/embeddings",
-            Endpoint::Responses => "/responses",
-            Endpoint::Messages => "/v1/messages",
-            Endpoint::CountTokens => "/v1/messages/count_tokens",
-            Endpoint::Moderations => "/moderations",
-            Endpoint::Decisions => "/decisions",
-            Endpoint::ImageGenerations => "/images/generations",
-            Endpoint::ImageEdits => "/images/edits",
-            Endpoint::ImageVariations => "/images/variations",
-            Endpoint::Speech => "/audio/speech",
-            Endpoint::Transcriptions => "/audio/transcriptions",
-            Endpoint::Translations => "/audio/translations",
-            Endpoint::Rerank => openai::RERANK,
-            Endpoint::InputTokens => "/responses/input_tokens",
-            Endpoint::Compact => "/responses/compact",
-            Endpoint::Realtime => "/realtime",
+            ApiOperation::ChatCompletions => "/chat/completions",
+            ApiOperation::Completions => "/completions",
+            ApiOperation::Embeddings => "/embeddings",
+            ApiOperation::Responses => "/responses",
+            ApiOperation::Messages => "/v1/messages",
+            ApiOperation::CountTokens => "/v1/messages/count_tokens",
+            ApiOperation::Moderations => "/moderations",
+            ApiOperation::Decisions => "/decisions",
+            ApiOperation::ImageGenerations => "/images/generations",
+            ApiOperation::ImageEdits => "/images/edits",
+            ApiOperation::ImageVariations => "/images/variations",
+            ApiOperation::Speech => "/audio/speech",
+            ApiOperation::Transcriptions => "/audio/transcriptions",
+            ApiOperation::Translations => "/audio/translations",
+            ApiOperation::Rerank => openai::RERANK,
+            ApiOperation::InputTokens => "/responses/input_tokens",
+            ApiOperation::Compact => "/responses/compact",
+            ApiOperation::Realtime => "/realtime",
             // These requests have paths of their own.
-            Endpoint::StoredObjects
-            | Endpoint::Files
-            | Endpoint::Batches
-            | Endpoint::MessageBatches
-            | Endpoint::Mcp => "",
-            Endpoint::GenerateContent
-            | Endpoint::CountContentTokens
-            | Endpoint::EmbedContent
-            | Endpoint::BatchEmbedContents => return gemini::path(self, model, stream).into(),
-            Endpoint::Converse => return bedrock::path(model, stream).into(),
+            ApiOperation::StoredObjects
+            | ApiOperation::Files
+            | ApiOperation::Batches
+            | ApiOperation::MessageBatches
+            | ApiOperation::Mcp => "",
+            ApiOperation::GenerateContent
+            | ApiOperation::CountContentTokens
+            | ApiOperation::EmbedContent
+            | ApiOperation::BatchEmbedContents => return gemini::path(self, model, stream).into(),
+            ApiOperation::Converse => return bedrock::path(model, stream).into(),
         })
     }
 }
@@ -526,18 +530,20 @@ pub(crate) fn service_tier(dialect: Dialect, word: &str) -> Option<&str> {
 /// Returns the events that end an interrupted stream, so that the official SDKs raise an error.
 /// `position` is that of a Responses stream: the events continue its numbering and id.
 pub fn stream_error(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     request_id: &str,
     why: &str,
     position: Option<StreamPosition<'_>>,
 ) -> String {
     let message = format!("the response stream was interrupted: {why}");
     match endpoint {
-        Endpoint::Messages | Endpoint::CountTokens => anthropic::stream_error(request_id, &message),
-        Endpoint::Responses => {
+        ApiOperation::Messages | ApiOperation::CountTokens => {
+            anthropic::stream_error(request_id, &message)
+        }
+        ApiOperation::Responses => {
             openai::responses_stream_error(request_id, &message, position.unwrap_or_default())
         }
-        Endpoint::GenerateContent => gemini::stream_error(&message),
+        ApiOperation::GenerateContent => gemini::stream_error(&message),
         _ => openai::stream_error(&message),
     }
 }
@@ -545,14 +551,14 @@ pub fn stream_error(
 /// Returns the event that ends a stream with the body of an error response. Unlike an interruption,
 /// it keeps the type and code, by which clients decide whether to retry.
 pub fn stream_refusal(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &[u8],
     position: Option<StreamPosition<'_>>,
 ) -> String {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     match endpoint {
-        Endpoint::Messages => format!("event: error\ndata: {body}\n\n"),
-        Endpoint::Responses => {
+        ApiOperation::Messages => format!("event: error\ndata: {body}\n\n"),
+        ApiOperation::Responses => {
             openai::responses_error_event(&body["error"], position.unwrap_or_default().0)
         }
         _ => format!("data: {body}\n\n"),
@@ -565,7 +571,7 @@ mod tests {
 
     #[test]
     fn endpoints_are_listed_in_the_order_of_their_declaration() {
-        for (index, endpoint) in Endpoint::ALL.into_iter().enumerate() {
+        for (index, endpoint) in ApiOperation::ALL.into_iter().enumerate() {
             assert_eq!(endpoint as usize, index, "{endpoint:?}");
         }
     }
@@ -574,18 +580,18 @@ mod tests {
     fn each_protocol_has_its_own() {
         for (endpoint, start, word) in [
             (
-                Endpoint::ChatCompletions,
+                ApiOperation::ChatCompletions,
                 "data: {\"error\":",
                 "server_error",
             ),
             (
-                Endpoint::Completions,
+                ApiOperation::Completions,
                 "data: {\"error\":",
                 "upstream_stream_lost",
             ),
-            (Endpoint::Messages, "event: error\ndata: {", "api_error"),
+            (ApiOperation::Messages, "event: error\ndata: {", "api_error"),
             (
-                Endpoint::Responses,
+                ApiOperation::Responses,
                 "event: response.failed\ndata: {",
                 "\"failed\"",
             ),
@@ -604,7 +610,7 @@ mod tests {
             (Some((7, None)), 7, "resp_r1"),
             (Some((8, Some("resp_own"))), 8, "resp_own"),
         ] {
-            let events = stream_error(Endpoint::Responses, "r1", "why", position);
+            let events = stream_error(ApiOperation::Responses, "r1", "why", position);
             let text = events.as_str();
             let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
             let data: Vec<serde_json::Value> = data

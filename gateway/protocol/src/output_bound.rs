@@ -4,7 +4,7 @@
 //! one field is added, because hosted providers refuse those that they do not know.
 
 use crate::json_index::JsonIndex;
-use crate::{Endpoint, JsonObject, lossy_text};
+use crate::{ApiOperation, JsonObject, lossy_text};
 
 /// Top-level fields that some server prefers to that of the protocol.
 const ALL_FIELDS: [&str; 6] = [
@@ -31,14 +31,14 @@ impl OutputBound {
     ///
     /// # Errors
     /// A field is given twice, so that the provider may read another value.
-    pub fn write(self, endpoint: Endpoint, body: &[u8]) -> serde_json::Result<Option<String>> {
+    pub fn write(self, endpoint: ApiOperation, body: &[u8]) -> serde_json::Result<Option<String>> {
         self.write_indexed(endpoint, body, None)
     }
 
     /// Like [`Self::write`], but skips the prompt if the caller has the index of this very body.
     pub fn write_indexed(
         self,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         body: &[u8],
         index: Option<&JsonIndex>,
     ) -> serde_json::Result<Option<String>> {
@@ -68,19 +68,19 @@ impl OutputBound {
 
     fn write_top_level(
         self,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         request: &mut JsonObject<'_>,
         fields: &[&'static str],
     ) {
         let stated = fields.iter().filter_map(|name| count(request, name)).max();
         // At a vendor, this asks to score a prompt or to fill the cache.
-        let may_be_zero = matches!(endpoint, Endpoint::Completions | Endpoint::Messages);
+        let may_be_zero = matches!(endpoint, ApiOperation::Completions | ApiOperation::Messages);
         if stated == Some(0) && may_be_zero && !self.needs_max_tokens {
             return;
         }
         self.lower(request, &ALL_FIELDS);
         self.add(request, fields);
-        if self.needs_max_tokens && endpoint == Endpoint::ChatCompletions {
+        if self.needs_max_tokens && endpoint == ApiOperation::ChatCompletions {
             let least = fields.iter().filter_map(|name| count(request, name)).min();
             if request.take("max_completion_tokens").is_some() {
                 request.set("max_tokens", least.unwrap_or(self.tokens).to_string());
@@ -120,13 +120,13 @@ impl OutputBound {
 
 /// The names of the object that has the bound, unless that is the body, and the names of the bound.
 /// The first name is the usual one.
-fn fields_of(endpoint: Endpoint) -> (&'static [&'static str], &'static [&'static str]) {
+fn fields_of(endpoint: ApiOperation) -> (&'static [&'static str], &'static [&'static str]) {
     match endpoint {
-        Endpoint::ChatCompletions => (&[], &["max_completion_tokens", "max_tokens"]),
-        Endpoint::Completions | Endpoint::Messages => (&[], &["max_tokens"]),
-        Endpoint::Responses => (&[], &["max_output_tokens"]),
-        Endpoint::Converse => (&["inferenceConfig"], &["maxTokens"]),
-        Endpoint::GenerateContent => (
+        ApiOperation::ChatCompletions => (&[], &["max_completion_tokens", "max_tokens"]),
+        ApiOperation::Completions | ApiOperation::Messages => (&[], &["max_tokens"]),
+        ApiOperation::Responses => (&[], &["max_output_tokens"]),
+        ApiOperation::Converse => (&["inferenceConfig"], &["maxTokens"]),
+        ApiOperation::GenerateContent => (
             &["generationConfig", "generation_config"],
             &["maxOutputTokens", "max_output_tokens"],
         ),

@@ -47,7 +47,7 @@ fn code_unit(json: &[u8], at: usize) -> Option<u16> {
 mod tests {
     use super::*;
     use crate::conversation::Notes;
-    use crate::{Endpoint, json_view, translation};
+    use crate::{ApiOperation, json_view, translation};
 
     #[test]
     fn only_halves_are_replaced() {
@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(response.as_deref(), Some("cut \u{fffd}"));
         let body = br#"{"model":"m","messages":[{"role":"user","content":"cut \ud83e"}]}"#;
         let read =
-            translation::read_request(Endpoint::ChatCompletions, body, &mut Notes::default());
+            translation::read_request(ApiOperation::ChatCompletions, body, &mut Notes::default());
         assert!(format!("{:?}", read.unwrap()).contains("cut \u{fffd}"));
     }
 }

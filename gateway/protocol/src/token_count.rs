@@ -8,7 +8,7 @@ use policy::Model;
 use serde_json::{Value, json};
 
 use crate::conversation::TranslationError;
-use crate::{Endpoint, JsonObject, bedrock, gemini, json_text, lossy_text, percent_encoded};
+use crate::{ApiOperation, JsonObject, bedrock, gemini, json_text, lossy_text, percent_encoded};
 
 /// A provider's API that counts the tokens of a prompt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +58,9 @@ impl CountApi {
     /// The path below the provider's `base_url`.
     pub fn path(self, model: &Model) -> String {
         let endpoint = match self {
-            Self::OpenAi => Endpoint::InputTokens,
-            Self::Anthropic => Endpoint::CountTokens,
-            Self::Gemini | Self::Vertex => Endpoint::CountContentTokens,
+            Self::OpenAi => ApiOperation::InputTokens,
+            Self::Anthropic => ApiOperation::CountTokens,
+            Self::Gemini | Self::Vertex => ApiOperation::CountContentTokens,
             Self::Bedrock => {
                 // This operation takes no inference profile.
                 let is_hidden = bedrock::hides_model(&model.upstream_name);
@@ -113,10 +113,12 @@ impl CountApi {
 }
 
 /// Writes the response for a client of `endpoint`.
-pub fn write_response(endpoint: Endpoint, tokens: u64) -> String {
+pub fn write_response(endpoint: ApiOperation, tokens: u64) -> String {
     let response = match endpoint {
-        Endpoint::InputTokens => json!({"object": "response.input_tokens", "input_tokens": tokens}),
-        Endpoint::CountContentTokens => json!({"totalTokens": tokens}),
+        ApiOperation::InputTokens => {
+            json!({"object": "response.input_tokens", "input_tokens": tokens})
+        }
+        ApiOperation::CountContentTokens => json!({"totalTokens": tokens}),
         _ => json!({"input_tokens": tokens}),
     };
     response.to_string()

@@ -24,11 +24,11 @@ use crate::conversation::{
 };
 use crate::json_index::JsonIndex;
 use crate::openai::{chat, responses};
-use crate::{Endpoint, bedrock, gemini};
+use crate::{ApiOperation, bedrock, gemini};
 
 /// Reads the body of a request to `endpoint`.
 pub fn read_request(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &[u8],
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
@@ -39,15 +39,15 @@ pub fn read_request(
 
 /// The same for a body that has been indexed.
 pub fn read_indexed_request(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &[u8],
     index: &JsonIndex,
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
-    if endpoint == Endpoint::CountContentTokens
+    if endpoint == ApiOperation::CountContentTokens
         && let Some(counted) = gemini::counted_request(body)
     {
-        return read_request(Endpoint::GenerateContent, counted, notes);
+        return read_request(ApiOperation::GenerateContent, counted, notes);
     }
     // A replacement has the same length, so the index stays valid.
     let repaired = index
@@ -56,9 +56,9 @@ pub fn read_indexed_request(
     let body = index.root(repaired.as_deref().unwrap_or(body));
     let body = body.ok_or_else(|| TranslationError::invalid("body", "it is not JSON"))?;
     let request = match endpoint.counted() {
-        Endpoint::Responses => responses::read_request(body, notes),
-        Endpoint::Messages => messages::read_request(body, notes),
-        Endpoint::GenerateContent => gemini::read_request(body, notes),
+        ApiOperation::Responses => responses::read_request(body, notes),
+        ApiOperation::Messages => messages::read_request(body, notes),
+        ApiOperation::GenerateContent => gemini::read_request(body, notes),
         _ => chat::read_request(body, notes),
     }?;
     limits::check(&request)?;
@@ -75,14 +75,14 @@ pub(crate) fn may_be_marked(literal: &[u8]) -> bool {
 }
 
 /// Returns true if the body of a request has signatures of a provider with another protocol.
-pub fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
+pub fn has_foreign_signature(endpoint: ApiOperation, body: &[u8]) -> bool {
     static PLAIN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(MARK));
     static BASE64: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(BASE64_MARK));
     let (start, is_marked): (&Finder<'_>, fn(_) -> _) = match endpoint {
-        Endpoint::Messages | Endpoint::ChatCompletions | Endpoint::Responses => {
+        ApiOperation::Messages | ApiOperation::ChatCompletions | ApiOperation::Responses => {
             (&*PLAIN, Signature::is_marked)
         }
-        Endpoint::GenerateContent => (&*BASE64, gemini::is_marked),
+        ApiOperation::GenerateContent => (&*BASE64, gemini::is_marked),
         _ => return false,
     };
     // An escaped quote is inside a text.
@@ -92,79 +92,85 @@ pub fn has_foreign_signature(endpoint: Endpoint, body: &[u8]) -> bool {
 
 /// Returns the body of a request without the citations of other providers, if its own would refuse
 /// them.
-pub fn without_foreign_citations(endpoint: Endpoint, body: &[u8]) -> Option<String> {
+pub fn without_foreign_citations(endpoint: ApiOperation, body: &[u8]) -> Option<String> {
     match endpoint {
-        Endpoint::Messages | Endpoint::CountTokens => messages::without_foreign_citations(body),
+        ApiOperation::Messages | ApiOperation::CountTokens => {
+            messages::without_foreign_citations(body)
+        }
         _ => None,
     }
 }
 
 /// Writes the body of a request to a provider's `endpoint`.
 pub fn write_request(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
     match endpoint {
-        Endpoint::Responses => responses::write_request(request, target, notes),
-        Endpoint::Messages => messages::write_request(request, target, notes),
-        Endpoint::GenerateContent => gemini::write_request(request, target, notes),
-        Endpoint::Converse => bedrock::write_request(request, target, notes),
+        ApiOperation::Responses => responses::write_request(request, target, notes),
+        ApiOperation::Messages => messages::write_request(request, target, notes),
+        ApiOperation::GenerateContent => gemini::write_request(request, target, notes),
+        ApiOperation::Converse => bedrock::write_request(request, target, notes),
         _ => chat::write_request(request, target, notes),
     }
 }
 
 /// Reads a complete response of `endpoint`.
-pub fn read_response(endpoint: Endpoint, body: &[u8]) -> Option<Response> {
+pub fn read_response(endpoint: ApiOperation, body: &[u8]) -> Option<Response> {
     match endpoint {
-        Endpoint::Responses => responses::read_response(body),
-        Endpoint::Messages => messages::read_response(body),
-        Endpoint::GenerateContent => gemini::read_response(body),
-        Endpoint::Converse => bedrock::read_response(body),
+        ApiOperation::Responses => responses::read_response(body),
+        ApiOperation::Messages => messages::read_response(body),
+        ApiOperation::GenerateContent => gemini::read_response(body),
+        ApiOperation::Converse => bedrock::read_response(body),
         _ => chat::read_response(body),
     }
 }
 
 /// Writes a complete response of `endpoint`.
-pub(crate) fn write_response(endpoint: Endpoint, response: Response, caller: &Caller) -> String {
+pub(crate) fn write_response(
+    endpoint: ApiOperation,
+    response: Response,
+    caller: &Caller,
+) -> String {
     match endpoint {
-        Endpoint::Responses => responses::write_response(response, caller).to_string(),
-        Endpoint::Messages => messages::write_response(response, caller),
-        Endpoint::GenerateContent => gemini::write_response(response, caller),
+        ApiOperation::Responses => responses::write_response(response, caller).to_string(),
+        ApiOperation::Messages => messages::write_response(response, caller),
+        ApiOperation::GenerateContent => gemini::write_response(response, caller),
         _ => chat::write_response(response, caller).to_string(),
     }
 }
 
 /// Reads the stream of `endpoint`.
-pub fn stream_reader(endpoint: Endpoint) -> Box<dyn StreamReader> {
+pub fn stream_reader(endpoint: ApiOperation) -> Box<dyn StreamReader> {
     Box::new(checked_reader::CheckedReader::new(
         endpoint,
         match endpoint {
-            Endpoint::Responses => Box::<responses::Reader>::default(),
-            Endpoint::Messages => Box::<messages::Reader>::default(),
-            Endpoint::GenerateContent => Box::<gemini::Reader>::default(),
-            Endpoint::Converse => Box::<bedrock::Reader>::default(),
+            ApiOperation::Responses => Box::<responses::Reader>::default(),
+            ApiOperation::Messages => Box::<messages::Reader>::default(),
+            ApiOperation::GenerateContent => Box::<gemini::Reader>::default(),
+            ApiOperation::Converse => Box::<bedrock::Reader>::default(),
             _ => Box::<chat::Reader>::default(),
         },
     ))
 }
 
 /// Writes a stream of `endpoint`.
-pub(crate) fn stream_writer(endpoint: Endpoint, caller: Caller) -> Box<dyn StreamWriter> {
+pub(crate) fn stream_writer(endpoint: ApiOperation, caller: Caller) -> Box<dyn StreamWriter> {
     match endpoint {
-        Endpoint::Responses => Box::new(responses::Writer::new(caller)),
-        Endpoint::Messages => Box::new(messages::Writer::new(caller)),
-        Endpoint::GenerateContent => Box::new(gemini::Writer::new(caller)),
+        ApiOperation::Responses => Box::new(responses::Writer::new(caller)),
+        ApiOperation::Messages => Box::new(messages::Writer::new(caller)),
+        ApiOperation::GenerateContent => Box::new(gemini::Writer::new(caller)),
         _ => Box::new(chat::Writer::new(caller)),
     }
 }
 
 /// Merges responses of `endpoint`, without the calls of `hidden` tools.
-pub fn response_merger(endpoint: Endpoint, hidden: HiddenTools) -> Box<dyn ResponseMerger> {
+pub fn response_merger(endpoint: ApiOperation, hidden: HiddenTools) -> Box<dyn ResponseMerger> {
     match endpoint {
-        Endpoint::Responses => Box::new(responses::Merger::new(hidden)),
-        Endpoint::Messages => Box::new(messages::Merger::new(hidden)),
+        ApiOperation::Responses => Box::new(responses::Merger::new(hidden)),
+        ApiOperation::Messages => Box::new(messages::Merger::new(hidden)),
         _ => Box::new(chat::Merger::new(hidden)),
     }
 }

@@ -10,7 +10,7 @@ use policy::{BillingUnit, Dialect, Usage};
 use crate::anthropic::{AnthropicUsage, Refusals};
 use crate::json_scanner::JsonScanner;
 use crate::openai::svg::SvgCalls;
-use crate::{Endpoint, PriceTerms, json_view as view, openai};
+use crate::{ApiOperation, PriceTerms, json_view as view, openai};
 
 /// The longest name of a served model that is kept, in bytes.
 const MAX_MODEL: usize = 256;
@@ -150,32 +150,34 @@ impl UsageAccumulator {
     }
 
     /// Reads a complete response that is one JSON document.
-    pub(crate) fn document(&mut self, json: &JsonScanner, endpoint: Endpoint) {
+    pub(crate) fn document(&mut self, json: &JsonScanner, endpoint: ApiOperation) {
         let usage = json.field(b"usage").unwrap_or_default();
         match endpoint {
-            Endpoint::GenerateContent | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
+            ApiOperation::GenerateContent
+            | ApiOperation::EmbedContent
+            | ApiOperation::BatchEmbedContents => {
                 self.gemini_usage(json.field(b"usageMetadata").unwrap_or_default());
                 self.hosted.searches_seen = json.searches();
                 self.hosted.has_billed_results = json.has_billed_results();
             }
-            Endpoint::Converse => self.converse_document(|name| json.field(name)),
+            ApiOperation::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
             // OpenAI does not bill the responses.
-            Endpoint::Decisions => {
+            ApiOperation::Decisions => {
                 self.usage = openai::usage(usage).map(|usage| Usage {
                     output: 0,
                     reasoning: 0,
                     ..usage
                 });
             }
-            Endpoint::Embeddings | Endpoint::Moderations => {
+            ApiOperation::Embeddings | ApiOperation::Moderations => {
                 self.usage = openai::embeddings(usage);
             }
             _ if endpoint.unit() != BillingUnit::Token => {
                 let field = |name: &[u8]| json.field(name).unwrap_or_default();
                 self.usage = openai::media_usage(endpoint, field);
             }
-            Endpoint::Messages => {
+            ApiOperation::Messages => {
                 self.message_usage(usage);
                 self.refusals = json.refusals();
             }
@@ -185,21 +187,24 @@ impl UsageAccumulator {
                     .openai_usage(usage)
                     .or_else(|| self.openai_usage(groq?));
                 // Some servers fill the field with zeros, because they do not count.
-                let is_chat = matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions);
+                let is_chat = matches!(
+                    endpoint,
+                    ApiOperation::ChatCompletions | ApiOperation::Completions
+                );
                 self.usage.take_if(|usage| is_chat && usage.is_zero());
-                let cited = endpoint == Endpoint::ChatCompletions && json.cites();
+                let cited = endpoint == ApiOperation::ChatCompletions && json.cites();
                 self.hosted.searches_seen = json.searches().max(u64::from(cited));
             }
         }
         self.usage_is_final = self.usage.is_some();
         let field = |name: &[u8]| json.field(name).unwrap_or_default();
         match endpoint {
-            Endpoint::Messages => self.stop_for(field(b"stop_reason")),
-            Endpoint::Responses => {
+            ApiOperation::Messages => self.stop_for(field(b"stop_reason")),
+            ApiOperation::Responses => {
                 self.stop_for(field(b"status"));
                 self.identify(field(b"id"));
             }
-            Endpoint::Converse => {}
+            ApiOperation::Converse => {}
             _ => self.finish_reason = json.finish_reason(),
         }
         if endpoint.dialect() == Dialect::OpenAi {

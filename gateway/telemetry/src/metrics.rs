@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use cluster_core::view::ClusterView;
 use cluster_store::RetainedData;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
 use prometheus::{
     Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
@@ -78,8 +78,8 @@ pub(crate) struct Families {
     pub(crate) durations: HistogramVec,
     pub(crate) first_byte: HistogramVec,
     pub(crate) first_token: HistogramVec,
-    /// By position in `Endpoint::ALL`.
-    pub(crate) overhead: [Histogram; Endpoint::ALL.len()],
+    /// By position in `ApiOperation::ALL`.
+    pub(crate) overhead: [Histogram; ApiOperation::ALL.len()],
     pub(crate) tokens: IntCounterVec,
     pub(crate) cost: IntCounterVec,
     pub(crate) attempts: IntCounterVec,
@@ -560,7 +560,7 @@ impl Families {
             durations: make.histograms("tyr_request_duration_seconds", "Time from the first byte of the request to the last byte of the response. `status` is the class: `2xx`, `4xx`, … Buckets from 25 ms to 10 min.", &["endpoint", "provider", "model", "status", "end"], &DURATION_BUCKETS),
             first_byte: make.histograms("tyr_time_to_first_byte_seconds", "Time from the first byte of the request to the first byte of the response. Buckets from 5 ms to 60 s.", &["endpoint", "provider", "model"], &FIRST_BYTE_BUCKETS),
             first_token: make.histograms("tyr_time_to_first_token_seconds", "Time from the first byte of the request to the first generated output of a stream. Buckets from 25 ms to 300 s.", &["endpoint", "provider", "model"], &FIRST_TOKEN_BUCKETS),
-            overhead: Endpoint::ALL.map(|endpoint| overhead.with_label_values(&[endpoint.as_str()])),
+            overhead: ApiOperation::ALL.map(|endpoint| overhead.with_label_values(&[endpoint.as_str()])),
             tokens: make.counters("tyr_tokens_total", "Tokens, reported or estimated. `kind` is `input`, `cache_read`, `cache_write`, `cache_write_1h`, `output`, `reasoning`, `audio_input`, `image_input`, `image_cache_read`, `audio_output`, `image_output`, `video_input` or `video_output`; the kinds are disjoint.", &["provider", "model", "kind"]),
             cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars; divide by 1e9 for dollars.", &["provider", "model"]),
             attempts: make.counters("tyr_upstream_attempts_total", "Attempts to send a request to a provider, retries included.", &["provider", "outcome"]),

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use policy::{NanoUsd, Usage};
 use prometheus::{Histogram, HistogramVec, IntCounter};
 
@@ -48,7 +48,7 @@ pub(crate) const TOKEN_KINDS: [&str; 13] = [
 #[derive(Clone, Copy, Debug)]
 pub struct FinishedRequest {
     /// The endpoint of the request.
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     /// The HTTP status sent to the client; 0 when nothing was sent.
     pub status: u16,
     /// Why it ended, as in the usage record.
@@ -69,7 +69,7 @@ pub struct ModelSeries {
     provider: Arc<str>,
     model: Arc<str>,
     families: Arc<Families>,
-    endpoints: [OnceLock<Box<EndpointSeries>>; Endpoint::ALL.len()],
+    endpoints: [OnceLock<Box<EndpointSeries>>; ApiOperation::ALL.len()],
     tokens: [OnceLock<IntCounter>; TOKEN_KINDS.len()],
     cost: OnceLock<IntCounter>,
 }
@@ -163,7 +163,7 @@ impl ModelSeries {
         self.families.attempts.with_label_values(&labels).inc();
     }
 
-    fn labels(&self, endpoint: Endpoint) -> [&str; 3] {
+    fn labels(&self, endpoint: ApiOperation) -> [&str; 3] {
         [&self.provider, &self.model, endpoint.as_str()]
     }
 
@@ -205,8 +205,8 @@ impl fmt::Debug for ModelSeries {
     }
 }
 
-/// The index of `endpoint` in `Endpoint::ALL`.
-pub(crate) fn position(endpoint: Endpoint) -> usize {
+/// The index of `endpoint` in `ApiOperation::ALL`.
+pub(crate) fn position(endpoint: ApiOperation) -> usize {
     endpoint as usize
 }
 

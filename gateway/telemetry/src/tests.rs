@@ -9,7 +9,7 @@ use cluster_core::view::{
     ClusterStats, ClusterView, DegradedReason, LeaseView, LimitView, MemberState, MemberView,
     TermView,
 };
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use policy::{CounterTable, LimitMode, NanoUsd, ScopeKind, Timestamp, Unit, Usage};
 
 use super::McpServerSample;
@@ -18,7 +18,7 @@ use super::series::FinishedRequest;
 
 fn finished(status: u16, end: &'static str) -> FinishedRequest {
     FinishedRequest {
-        endpoint: Endpoint::ChatCompletions,
+        endpoint: ApiOperation::ChatCompletions,
         status,
         end,
         total: Duration::from_millis(1_200),

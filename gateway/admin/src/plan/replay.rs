@@ -14,7 +14,7 @@ use cluster_store::UsageRecord;
 use gateway_config::difference::ConfigChange;
 use gateway_config::preview::PolicySandbox;
 use gateway_net::clock;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_proxy::simulation::{SimulatedOutcome, SimulatedRefusal, Simulation, qualified_name};
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -120,8 +120,8 @@ pub(super) fn run(
 
 /// Returns the endpoint of a request. The records of abandoned attempts and of later results have a
 /// suffix, and are no requests.
-pub(super) fn model_endpoint(record: &UsageRecord) -> Option<Endpoint> {
-    Endpoint::ALL
+pub(super) fn model_endpoint(record: &UsageRecord) -> Option<ApiOperation> {
+    ApiOperation::ALL
         .into_iter()
         .find(|endpoint| endpoint.as_str() == record.endpoint && !record.request_id.contains('.'))
 }

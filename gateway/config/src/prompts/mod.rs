@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gateway_protocol::{
-    Endpoint, FieldTypeError, JsonObject, PromptMessage, PromptParameters, PromptRole, add_prompt,
+    ApiOperation, FieldTypeError, JsonObject, PromptMessage, PromptParameters, PromptRole,
+    add_prompt,
 };
 pub(crate) use library::PromptLibrary;
 pub use library::PromptReference;
@@ -84,7 +85,7 @@ impl Prompt {
     /// add `bytes_max` bytes.
     pub fn add_to(
         &self,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         body: &mut JsonObject<'_>,
         values: &JsonObject<'_>,
         mut bytes_max: usize,

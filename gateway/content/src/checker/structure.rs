@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::meter::Events;
-use gateway_protocol::{Endpoint, event_stream, json_size, to_unicode};
+use gateway_protocol::{ApiOperation, event_stream, json_size, to_unicode};
 use serde_json::{Value, json};
 
 use super::changes::{as_text, replace_leaves};
@@ -28,7 +28,7 @@ pub struct Structure {
 }
 
 struct StructureReader<'a> {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     direction: Direction,
     withheld: &'a WithheldValues,
     structure: Structure,
@@ -37,14 +37,14 @@ struct StructureReader<'a> {
 impl Structure {
     /// Reads a whole body or stream. A response has only tool calls.
     pub fn read(
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         direction: Direction,
         body: &Bytes,
         withheld: &WithheldValues,
     ) -> Result<Self, TooLarge> {
         let mut reader = StructureReader {
             endpoint: match endpoint {
-                Endpoint::StoredObjects | Endpoint::Compact => Endpoint::Responses,
+                ApiOperation::StoredObjects | ApiOperation::Compact => ApiOperation::Responses,
                 other => other,
             },
             direction,
@@ -55,7 +55,7 @@ impl Structure {
             reader.read_stream(body)?;
         } else if matches!(
             endpoint,
-            Endpoint::Files | Endpoint::Batches | Endpoint::MessageBatches
+            ApiOperation::Files | ApiOperation::Batches | ApiOperation::MessageBatches
         ) {
             reader.read_batch(body)?;
         } else if let Some(document) = parse_object(body)? {
@@ -68,7 +68,7 @@ impl Structure {
 impl StructureReader<'_> {
     /// Reads one document, or JSON Lines, which may be within a form.
     fn read_batch(&mut self, body: &[u8]) -> Result<(), TooLarge> {
-        self.endpoint = Endpoint::ChatCompletions;
+        self.endpoint = ApiOperation::ChatCompletions;
         if let Ok(Some(document)) = parse_object(body) {
             items(&document["requests"])
                 .chain([&document])
@@ -96,7 +96,7 @@ impl StructureReader<'_> {
             (Direction::Response, endpoint) => {
                 self.add_messages(transcript::output(endpoint, &json))
             }
-            (Direction::Request, Endpoint::Mcp) if document["name"].is_string() => {
+            (Direction::Request, ApiOperation::Mcp) if document["name"].is_string() => {
                 let call = tool_call(&self.hidden(document.clone()));
                 self.structure.tool_calls.push(call);
             }

@@ -1,6 +1,6 @@
 //! What a service is sent, and what becomes of its changes.
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use proptest::prelude::*;
 
 use super::*;
@@ -13,7 +13,7 @@ const SUBJECT: Subject<'_> = Subject {
     model: "m",
 };
 
-fn structure(endpoint: Endpoint, direction: Direction, body: String) -> Structure {
+fn structure(endpoint: ApiOperation, direction: Direction, body: String) -> Structure {
     Structure::read(
         endpoint,
         direction,
@@ -82,7 +82,7 @@ fn a_change_in_any_field_is_applied_or_blocks() {
         ),
     ] {
         let structure = structure(
-            Endpoint::ChatCompletions,
+            ApiOperation::ChatCompletions,
             Direction::Request,
             body.to_string(),
         );
@@ -114,31 +114,31 @@ fn every_kind_of_response_shows_its_tool_calls() {
         String::from_iter(events.iter().map(|event| format!("data: {event}\n\n")))
     };
     for (endpoint, body) in [
-        (Endpoint::ChatCompletions, chat.to_string()),
+        (ApiOperation::ChatCompletions, chat.to_string()),
         (
-            Endpoint::ChatCompletions,
+            ApiOperation::ChatCompletions,
             stream(&[
                 json!({"choices": [{"index": 0, "delta": {"content": "no"}, "finish_reason": "stop"}]}),
                 json!({"choices": [{"index": 1, "delta": message, "finish_reason": "tool_calls"}]}),
             ]),
         ),
         (
-            Endpoint::Messages,
+            ApiOperation::Messages,
             stream(&[
                 json!({"type": "content_block_start", "index": 0, "content_block": {"type": "tool_use", "id": "c", "name": "f", "input": {}}}),
                 json!({"type": "content_block_delta", "index": 0, "delta": {"type": "input_json_delta", "partial_json": "{\"a\":1}"}}),
                 json!({"type": "content_block_stop", "index": 0}),
             ]),
         ),
-        (Endpoint::GenerateContent, gemini.to_string()),
-        (Endpoint::GenerateContent, stream(&[gemini])),
-        (Endpoint::StoredObjects, response.to_string()),
+        (ApiOperation::GenerateContent, gemini.to_string()),
+        (ApiOperation::GenerateContent, stream(&[gemini])),
+        (ApiOperation::StoredObjects, response.to_string()),
         (
-            Endpoint::Responses,
+            ApiOperation::Responses,
             stream(&[json!({"type": "response.completed", "response": response})]),
         ),
         (
-            Endpoint::Files,
+            ApiOperation::Files,
             format!("{{}}\n{}\n", json!({"response": {"body": chat}})),
         ),
     ] {

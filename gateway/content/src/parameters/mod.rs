@@ -13,7 +13,7 @@ mod tests;
 use std::fmt;
 
 use gateway_protocol::conversation::Parameter;
-use gateway_protocol::{Endpoint, JsonObject, OutputBound};
+use gateway_protocol::{ApiOperation, JsonObject, OutputBound};
 use names::{Common, RESERVED, is_same};
 use serde_json::{Map, Value};
 
@@ -55,7 +55,7 @@ pub enum Stage {
     /// Those for the client's body.
     Client,
     /// The others, after a translation from this endpoint or without one.
-    Provider(Endpoint),
+    Provider(ApiOperation),
     /// Both, for a body that is not translated.
     All,
 }
@@ -157,7 +157,7 @@ impl ParameterRules {
     pub fn apply(
         &self,
         stage: Stage,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         body: &str,
         longest_output: Option<u64>,
     ) -> serde_json::Result<Changed> {
@@ -187,7 +187,7 @@ impl ParameterRules {
             ignored,
         };
         if endpoint.is_translated()
-            || matches!(endpoint, Endpoint::Completions | Endpoint::Converse)
+            || matches!(endpoint, ApiOperation::Completions | ApiOperation::Converse)
         {
             for (rule, tokens) in output_ceilings {
                 rule.bound_output(&mut changed, endpoint, tokens, longest_output)?;
@@ -209,7 +209,7 @@ impl Rule {
         }
     }
 
-    fn paths(&self, endpoint: Endpoint) -> Vec<Vec<&str>> {
+    fn paths(&self, endpoint: ApiOperation) -> Vec<Vec<&str>> {
         match self.common {
             Some(common) => common
                 .paths(endpoint)
@@ -223,7 +223,7 @@ impl Rule {
     fn bound_output(
         &self,
         changed: &mut Changed,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         tokens: u64,
         longest_output: Option<u64>,
     ) -> serde_json::Result<()> {
@@ -262,7 +262,7 @@ impl Rule {
     fn apply<'a>(
         &'a self,
         object: &mut JsonObject<'a>,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         ignored: &mut Vec<String>,
     ) -> serde_json::Result<()> {
         let paths = self.paths(endpoint);
@@ -295,7 +295,7 @@ impl Rule {
 /// Returns a body without parameters that its provider has refused; `None` if it has none of them.
 pub fn without(
     parameters: &[Parameter],
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &str,
 ) -> serde_json::Result<Option<Changed>> {
     let mut object = JsonObject::parse(body)?;
@@ -318,7 +318,7 @@ pub fn without(
 
 /// Describes all that decides which parameters a model refuses. Often only a value or a combination
 /// is refused, and one client's mistake must not remove a parameter for all.
-pub fn combination(endpoint: Endpoint, body: &str) -> serde_json::Result<String> {
+pub fn combination(endpoint: ApiOperation, body: &str) -> serde_json::Result<String> {
     let object = JsonObject::parse(body)?;
     let mut text = String::from(if object.value("tools").is_some() {
         "tools,"

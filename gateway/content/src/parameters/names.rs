@@ -1,6 +1,6 @@
 //! The parameters that several protocols have, and their paths in each.
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::Parameter;
 
 /// The paths of one parameter in chat completions, Responses, Messages, Gemini and Converse. `|`
@@ -53,13 +53,16 @@ impl Common {
         self.all_paths().next().unwrap_or_default()
     }
 
-    pub(super) fn paths(&self, endpoint: Endpoint) -> impl Iterator<Item = &'static str> + use<> {
+    pub(super) fn paths(
+        &self,
+        endpoint: ApiOperation,
+    ) -> impl Iterator<Item = &'static str> + use<> {
         let [chat, responses, messages, gemini, converse] = self.0;
         let paths = match endpoint {
-            Endpoint::Responses => responses,
-            Endpoint::Messages => messages,
-            Endpoint::GenerateContent => gemini,
-            Endpoint::Converse => converse,
+            ApiOperation::Responses => responses,
+            ApiOperation::Messages => messages,
+            ApiOperation::GenerateContent => gemini,
+            ApiOperation::Converse => converse,
             _ => chat,
         };
         paths.split_terminator('|')
@@ -73,7 +76,7 @@ impl Common {
 }
 
 /// The paths of a parameter that a provider may refuse.
-pub(super) fn paths_of(parameter: Parameter, endpoint: Endpoint) -> Vec<&'static str> {
+pub(super) fn paths_of(parameter: Parameter, endpoint: ApiOperation) -> Vec<&'static str> {
     match (parameter, Common::find(parameter.name())) {
         (Parameter::Reasoning, _) => vec![
             "reasoning",

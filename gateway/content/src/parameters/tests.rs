@@ -12,7 +12,7 @@ fn rules(rules: &Value) -> Result<ParameterRules, ParameterError> {
 #[test]
 #[rustfmt::skip]
 fn rules_apply_in_every_spelling() {
-    use Endpoint::{ChatCompletions as Chat, GenerateContent as Gemini, Messages, Responses};
+    use ApiOperation::{ChatCompletions as Chat, GenerateContent as Gemini, Messages, Responses};
     let thinking = json!({"type": "enabled", "budget_tokens": 2000});
     for (endpoint, rule, body, expected, ignored) in [
         (Chat, json!({"defaults": {"max_tokens": 9}}), r#"{"max_tokens":null}"#, r#"{"max_tokens":9}"#, ""),
@@ -29,7 +29,7 @@ fn rules_apply_in_every_spelling() {
         (Chat, json!({"ceilings": {"max_tokens": 9}}), r#"{"MAX_TOKENS":-1}"#, r#"{"max_tokens":9}"#, "max_tokens"),
         (Chat, json!({"ceilings": {"max_tokens": 9}}), r#"{}"#, r#"{"max_tokens":9}"#, ""),
         (Chat, json!({"ceilings": {"max_tokens": 9000}}), r#"{}"#, r#"{}"#, ""),
-        (Endpoint::Embeddings, json!({"ceilings": {"max_tokens": 9}}), r#"{}"#, r#"{}"#, ""),
+        (ApiOperation::Embeddings, json!({"ceilings": {"max_tokens": 9}}), r#"{}"#, r#"{}"#, ""),
         (Responses, json!({"ceilings": {"max_tokens": 90}}), r#"{"max_output_tokens":91}"#, r#"{"max_output_tokens":90}"#, "max_output_tokens"),
         (Gemini, json!({"ceilings": {"max_tokens": 9}}), r#"{"generation_config":{"max_output_tokens":50}}"#, r#"{"generationConfig":{"maxOutputTokens":9}}"#, "generationConfig.maxOutputTokens"),
         (Messages, json!({"ceilings": {"max_tokens": 2000}}), r#"{"thinking":{"budget_tokens":3000},"max_tokens":4000}"#, r#"{"thinking":{"budget_tokens":1999},"max_tokens":2000}"#, "max_tokens"),
@@ -77,7 +77,7 @@ fn unsafe_rules_and_ambiguous_bodies_are_refused() {
     assert!(
         rule.apply(
             Stage::All,
-            Endpoint::Responses,
+            ApiOperation::Responses,
             r#"{"a":{},"A":{"b":1}}"#,
             None
         )

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::{BatchState, Endpoint, json_view as view};
+use crate::{ApiOperation, BatchState, json_view as view};
 
 /// Most requests of a batch.
 pub const REQUESTS_MAX: usize = 100_000;
@@ -27,7 +27,7 @@ pub struct BatchRequest<'a> {
 /// Reads a batch object.
 pub fn state(batch: &[u8]) -> BatchState {
     let mut state = BatchState {
-        endpoint: Some(Endpoint::Messages),
+        endpoint: Some(ApiOperation::Messages),
         ..BatchState::default()
     };
     for (name, value) in view::fields(batch) {
@@ -69,7 +69,7 @@ mod tests {
             let expected = BatchState {
                 id: Some("msgbatch_1".to_owned()),
                 has_ended,
-                endpoint: Some(Endpoint::Messages),
+                endpoint: Some(ApiOperation::Messages),
                 ..BatchState::default()
             };
             assert_eq!(state(batch.as_bytes()), expected);

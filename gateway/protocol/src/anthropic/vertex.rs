@@ -5,7 +5,7 @@
 
 use super::DEFAULT_VERSION;
 use crate::conversation::TranslationError;
-use crate::{Endpoint, JsonObject, gemini, json_text, lossy_text};
+use crate::{ApiOperation, JsonObject, gemini, json_text, lossy_text};
 
 /// Vertex AI's name for [`DEFAULT_VERSION`]. Later versions have the same name as at Anthropic.
 const FIRST_VERSION: &str = "vertex-2023-10-16";
@@ -13,7 +13,7 @@ const FIRST_VERSION: &str = "vertex-2023-10-16";
 /// Returns the path and the body for a request in Anthropic's protocol. `version` is the client's
 /// `anthropic-version`, which decides the format of the response.
 pub fn raw_predict(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     model: &str,
     stream: bool,
     version: Option<&str>,

@@ -9,9 +9,9 @@ use crate::meter::Meter;
 use crate::translation::stream_reader;
 
 /// In these events, `$` stands for text, `#` for a number and `~` for spaces. The first two are plain.
-const STREAMS: [(Endpoint, &[&str]); 3] = [
+const STREAMS: [(ApiOperation, &[&str]); 3] = [
     (
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         &[
             r#"{"id":"c","created":#,"choices":[{"index":0,"delta":{"content":"$"},"finish_reason":null}],"usage":null,"obfuscation":"x#"}"#,
             r#"{"choices":[{"delta":{"tool_calls":[{"index":0,"function":{"arguments":"$"}}]}}]}"#,
@@ -25,7 +25,7 @@ const STREAMS: [(Endpoint, &[&str]); 3] = [
         ],
     ),
     (
-        Endpoint::Messages,
+        ApiOperation::Messages,
         &[
             r#"{"type":"content_block_delta","index":0,"delta":{"type":"text_delta","text":"$"}~}"#,
             r#"{"type":"content_block_delta","index":1,"delta":{"type":"input_json_delta","partial_json":"$"}}"#,
@@ -38,7 +38,7 @@ const STREAMS: [(Endpoint, &[&str]); 3] = [
         ],
     ),
     (
-        Endpoint::Responses,
+        ApiOperation::Responses,
         &[
             r#"{"type":"response.output_text.delta","sequence_number":#,"delta":"$","obfuscation":"x#"}"#,
             r#"{"type":"response.reasoning_summary_text.delta","delta":"$"}"#,

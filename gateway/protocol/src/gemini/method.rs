@@ -1,31 +1,37 @@
 //! The methods of Google's models, and the places in which their requests name the model.
 
 use crate::conversation::TranslationError;
-use crate::{Endpoint, JsonObject, json_text, json_view as view, percent_encoded};
+use crate::{ApiOperation, JsonObject, json_text, json_view as view, percent_encoded};
 
 /// Most texts that are embedded at once. Google takes far fewer.
 const REQUESTS_MAX: usize = 10_000;
 
 /// Each method with its endpoint, and true if it streams.
-const METHODS: [(&str, (Endpoint, bool)); 5] = [
-    ("generateContent", (Endpoint::GenerateContent, false)),
-    ("streamGenerateContent", (Endpoint::GenerateContent, true)),
-    ("countTokens", (Endpoint::CountContentTokens, false)),
-    ("embedContent", (Endpoint::EmbedContent, false)),
-    ("batchEmbedContents", (Endpoint::BatchEmbedContents, false)),
+const METHODS: [(&str, (ApiOperation, bool)); 5] = [
+    ("generateContent", (ApiOperation::GenerateContent, false)),
+    (
+        "streamGenerateContent",
+        (ApiOperation::GenerateContent, true),
+    ),
+    ("countTokens", (ApiOperation::CountContentTokens, false)),
+    ("embedContent", (ApiOperation::EmbedContent, false)),
+    (
+        "batchEmbedContents",
+        (ApiOperation::BatchEmbedContents, false),
+    ),
 ];
 
 /// Both spellings of the field with the request whose tokens are counted.
 const COUNTED: [&str; 2] = ["generateContentRequest", "generate_content_request"];
 
 /// Returns the endpoint of a method, and true if it streams.
-pub fn endpoint_of_method(method: &str) -> Option<(Endpoint, bool)> {
+pub fn endpoint_of_method(method: &str) -> Option<(ApiOperation, bool)> {
     let found = METHODS.iter().find(|(name, _)| *name == method);
     found.map(|(_, target)| *target)
 }
 
 /// The path of a request for a model, below the version.
-pub(crate) fn path(endpoint: Endpoint, model: &str, stream: bool) -> String {
+pub(crate) fn path(endpoint: ApiOperation, model: &str, stream: bool) -> String {
     let found = METHODS.iter().find(|(_, it)| *it == (endpoint, stream));
     let method = found.map_or("", |(name, _)| name);
     model_path(model, method)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use policy::{BillingUnit, Tokens, Usage};
 
 use crate::delta_pattern::DeltaPattern;
-use crate::{Endpoint, JsonScanner, PriceTerms, UsageAccumulator, json_view};
+use crate::{ApiOperation, JsonScanner, PriceTerms, UsageAccumulator, json_view};
 
 mod digest;
 mod large_event;
@@ -47,7 +47,7 @@ pub enum ServedBy<'a> {
 /// Measures one provider response.
 #[derive(Debug)]
 pub struct Meter {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     hide_usage_chunk: bool,
     tally: UsageAccumulator,
     source: MeterInput,
@@ -78,7 +78,7 @@ enum MeterInput {
 impl Meter {
     /// For a stream of events. `hide_usage_chunk`: the client did not ask for
     /// the usage chunk of chat and completions, the gateway did.
-    pub fn for_stream(endpoint: Endpoint, hide_usage_chunk: bool) -> Self {
+    pub fn for_stream(endpoint: ApiOperation, hide_usage_chunk: bool) -> Self {
         Self {
             endpoint,
             hide_usage_chunk,
@@ -96,7 +96,7 @@ impl Meter {
     /// For a transcript that `model` has written in a realtime session. Without `is_reported`, the
     /// usage is an estimate.
     pub fn for_transcript(model: String, usage: Usage, is_reported: bool) -> Self {
-        let mut meter = Self::for_bytes(Endpoint::Realtime);
+        let mut meter = Self::for_bytes(ApiOperation::Realtime);
         meter.transcriber = Some(model);
         meter.tally.usage = Some(usage);
         meter.tally.usage_is_final = is_reported;
@@ -109,9 +109,9 @@ impl Meter {
     }
 
     /// For a response that is one JSON document.
-    pub fn for_json(endpoint: Endpoint) -> Self {
+    pub fn for_json(endpoint: ApiOperation) -> Self {
         let scanner = match endpoint {
-            Endpoint::Responses => JsonScanner::keeping_id(),
+            ApiOperation::Responses => JsonScanner::keeping_id(),
             _ => JsonScanner::new(),
         };
         Self {
@@ -121,7 +121,7 @@ impl Meter {
     }
 
     /// For a response that is neither JSON nor a stream of events.
-    pub fn for_bytes(endpoint: Endpoint) -> Self {
+    pub fn for_bytes(endpoint: ApiOperation) -> Self {
         Self {
             source: MeterInput::Unread,
             ..Self::for_stream(endpoint, false)
@@ -201,7 +201,7 @@ impl Meter {
     fn next_to_parse<'a>(&mut self, events: &mut Events<'a>) -> Option<Event<'a>> {
         while let Some(delta) = self.pattern.read(events.rest()) {
             self.tally.output_bytes += json_view::text_len(delta.text);
-            if self.endpoint == Endpoint::Responses {
+            if self.endpoint == ApiOperation::Responses {
                 self.tally.advance(json_view::number(delta.sequence_number));
             }
             events.skip_bytes(delta.length);
@@ -332,7 +332,7 @@ impl Meter {
     /// that translate into these protocols write them for what they do not know. Only a refusal is
     /// really free.
     fn is_zero_missing(&self) -> bool {
-        use Endpoint::{Converse, GenerateContent, Messages};
+        use ApiOperation::{Converse, GenerateContent, Messages};
         matches!(self.endpoint, Messages | GenerateContent | Converse)
             && !matches!(
                 self.finish_reason(),
@@ -471,16 +471,16 @@ pub fn is_whole(events: &[u8]) -> bool {
 }
 
 /// Reads one event. Returns true for a chunk that contains nothing but usage.
-fn read(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &Event<'_>) -> bool {
+fn read(endpoint: ApiOperation, tally: &mut UsageAccumulator, event: &Event<'_>) -> bool {
     match endpoint {
-        Endpoint::ChatCompletions | Endpoint::Completions => {
+        ApiOperation::ChatCompletions | ApiOperation::Completions => {
             return tally.chat(event.name, &event.data);
         }
-        Endpoint::Responses | Endpoint::Compact => tally.responses(event.name, &event.data),
-        Endpoint::Messages => tally.messages(event.name, &event.data),
-        Endpoint::Realtime => tally.realtime(&event.data),
-        Endpoint::GenerateContent => tally.gemini(&event.data),
-        Endpoint::Converse => tally.converse(event.name, &event.data),
+        ApiOperation::Responses | ApiOperation::Compact => tally.responses(event.name, &event.data),
+        ApiOperation::Messages => tally.messages(event.name, &event.data),
+        ApiOperation::Realtime => tally.realtime(&event.data),
+        ApiOperation::GenerateContent => tally.gemini(&event.data),
+        ApiOperation::Converse => tally.converse(event.name, &event.data),
         _ if endpoint.is_input_only() => {}
         media => tally.media(media, event.name, &event.data),
     }
@@ -488,11 +488,11 @@ fn read(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &Event<'_>) -> 
 }
 
 /// Returns true if the endpoint's responses contain generated text.
-fn has_text(endpoint: Endpoint) -> bool {
+fn has_text(endpoint: ApiOperation) -> bool {
     endpoint.unit() == BillingUnit::Token && !endpoint.is_input_only()
 }
 
-fn read_large(endpoint: Endpoint, tally: &mut UsageAccumulator, event: &LargeEvent) {
+fn read_large(endpoint: ApiOperation, tally: &mut UsageAccumulator, event: &LargeEvent) {
     let before = tally.output_bytes;
     read(endpoint, tally, &event.as_event());
     // Only the protocol knows whether the text is output or repeats it.

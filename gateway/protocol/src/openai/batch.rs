@@ -6,20 +6,20 @@ use policy::Usage;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::{BatchState, Endpoint, json_view as view};
+use crate::{ApiOperation, BatchState, json_view as view};
 
 /// Most requests of a batch.
 pub const REQUESTS_MAX: usize = 50_000;
 
 /// The endpoints that a batch may call.
-const ENDPOINTS: [Endpoint; 7] = [
-    Endpoint::Responses,
-    Endpoint::ChatCompletions,
-    Endpoint::Completions,
-    Endpoint::Embeddings,
-    Endpoint::Moderations,
-    Endpoint::ImageGenerations,
-    Endpoint::ImageEdits,
+const ENDPOINTS: [ApiOperation; 7] = [
+    ApiOperation::Responses,
+    ApiOperation::ChatCompletions,
+    ApiOperation::Completions,
+    ApiOperation::Embeddings,
+    ApiOperation::Moderations,
+    ApiOperation::ImageGenerations,
+    ApiOperation::ImageEdits,
 ];
 
 /// Some editors write it. Not every provider accepts it.
@@ -58,7 +58,7 @@ pub fn lines(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 
 /// The endpoint that `url` names in a file or in the request for a batch. Azure leaves out the
 /// version.
-pub fn endpoint(url: &str) -> Option<Endpoint> {
+pub fn endpoint(url: &str) -> Option<ApiOperation> {
     let path = url.strip_prefix("/v1").unwrap_or(url);
     let mut known = ENDPOINTS.into_iter();
     known.find(|endpoint| endpoint.upstream_path("", false) == path)
@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn urls_name_endpoints() {
         for (url, expected) in [
-            ("/v1/chat/completions", Some(Endpoint::ChatCompletions)),
-            ("/chat/completions", Some(Endpoint::ChatCompletions)),
-            ("/v1/responses", Some(Endpoint::Responses)),
-            ("/v1/images/edits", Some(Endpoint::ImageEdits)),
+            ("/v1/chat/completions", Some(ApiOperation::ChatCompletions)),
+            ("/chat/completions", Some(ApiOperation::ChatCompletions)),
+            ("/v1/responses", Some(ApiOperation::Responses)),
+            ("/v1/images/edits", Some(ApiOperation::ImageEdits)),
             ("/v1/audio/speech", None),
             ("/v1/messages", None),
             ("https://other/v1/responses", None),
@@ -151,7 +151,7 @@ mod tests {
         let state = state(ended);
         assert!(state.has_ended);
         assert_eq!(state.files().collect::<Vec<_>>(), ["file-1", "file-2"]);
-        assert_eq!(state.endpoint, Some(Endpoint::Embeddings));
+        assert_eq!(state.endpoint, Some(ApiOperation::Embeddings));
         let usage = Usage {
             input: 5,
             cache_read: 4,

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use policy::{BillingUnit, Usage};
 
 use super::{embeddings, image_tool, usage as read_tokens};
-use crate::{Endpoint, UsageAccumulator, json_view as view};
+use crate::{ApiOperation, UsageAccumulator, json_view as view};
 
 /// The path of rerank requests below a provider's `base_url`.
 pub(crate) const RERANK: &str = "/rerank";
@@ -25,7 +25,7 @@ pub fn rerank_prefix<'a>(base: &'a str, path: &str) -> Cow<'a, str> {
 
 /// Usage of a complete response; `field` finds its top-level fields.
 pub(crate) fn media_usage<'a>(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     field: impl Fn(&[u8]) -> &'a [u8],
 ) -> Option<Usage> {
     let reported = usage(endpoint, field(b"usage"));
@@ -36,7 +36,7 @@ pub(crate) fn media_usage<'a>(
     })
 }
 
-fn usage(endpoint: Endpoint, value: &[u8]) -> Option<Usage> {
+fn usage(endpoint: ApiOperation, value: &[u8]) -> Option<Usage> {
     match endpoint.unit() {
         BillingUnit::Image => {
             let usage = Usage {
@@ -100,7 +100,7 @@ fn billed_units(meta: &[u8]) -> Option<Usage> {
 
 impl UsageAccumulator {
     /// One event of a stream with images, audio or a transcript.
-    pub(crate) fn media(&mut self, endpoint: Endpoint, name: &[u8], data: &[u8]) {
+    pub(crate) fn media(&mut self, endpoint: ApiOperation, name: &[u8], data: &[u8]) {
         let mut kind = name;
         let (mut delta, mut reported, mut failed) = (0, None, name == b"error");
         for (name, value) in view::fields(data) {
@@ -140,7 +140,7 @@ mod tests {
     use crate::JsonScanner;
 
     #[track_caller]
-    fn check(endpoint: Endpoint, body: &str, expected: Option<Usage>) {
+    fn check(endpoint: ApiOperation, body: &str, expected: Option<Usage>) {
         let mut json = JsonScanner::new();
         json.push(body.as_bytes());
         let found = media_usage(endpoint, |name| json.field(name).unwrap_or_default());
@@ -150,7 +150,7 @@ mod tests {
     /// Responses as the providers document them.
     #[test]
     fn providers_report_in_units_of_their_own() {
-        use Endpoint::{ImageGenerations, Rerank, Speech, Transcriptions};
+        use ApiOperation::{ImageGenerations, Rerank, Speech, Transcriptions};
         let none = Usage::default();
         #[rustfmt::skip]
         let cases = [
@@ -202,9 +202,9 @@ mod tests {
             "[DONE]",
         ];
         for (endpoint, events, tokens, seconds) in [
-            (Endpoint::ImageEdits, pictures, 14, 0),
-            (Endpoint::Transcriptions, transcript, 0, 2),
-            (Endpoint::Transcriptions, chat, 0, 0),
+            (ApiOperation::ImageEdits, pictures, 14, 0),
+            (ApiOperation::Transcriptions, transcript, 0, 2),
+            (ApiOperation::Transcriptions, chat, 0, 0),
         ] {
             let mut tally = UsageAccumulator::default();
             tally.media(endpoint, b"", events[0].as_bytes());
@@ -215,7 +215,7 @@ mod tests {
             assert_eq!((usage.total(), usage.audio_seconds), (tokens, seconds));
         }
         let mut tally = UsageAccumulator::default();
-        tally.media(Endpoint::Speech, b"", br#"{"error":{"message":"m"}}"#);
+        tally.media(ApiOperation::Speech, b"", br#"{"error":{"message":"m"}}"#);
         assert!(tally.error);
     }
 

@@ -3,7 +3,7 @@
 use policy::Usage;
 use serde_json::{Value, json};
 
-use crate::{Endpoint, json_view as view, percent_encoded};
+use crate::{ApiOperation, json_view as view, percent_encoded};
 
 /// What an event says about a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub fn transcript_event(event: &[u8]) -> Option<TranscriptEvent<'_>> {
         }
         b"conversation.item.input_audio_transcription.completed" => {
             let bytes = view::text_len(field(b"transcript"));
-            let usage = super::media_usage(Endpoint::Transcriptions, field);
+            let usage = super::media_usage(ApiOperation::Transcriptions, field);
             Some(TranscriptEvent::Completed(item(), bytes, usage))
         }
         b"conversation.item.input_audio_transcription.failed" => {

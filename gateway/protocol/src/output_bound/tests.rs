@@ -1,11 +1,11 @@
-use super::Endpoint::{
+use super::ApiOperation::{
     ChatCompletions, Completions, Converse, Embeddings, GenerateContent, Messages, Responses,
 };
 use super::*;
 
 /// Each case has the fields of a body before and after a bound of 100 is written.
 #[track_caller]
-fn check(needs_max_tokens: bool, cases: &[(Endpoint, &str, &str)]) {
+fn check(needs_max_tokens: bool, cases: &[(ApiOperation, &str, &str)]) {
     let bound = OutputBound {
         tokens: 100,
         needs_max_tokens,

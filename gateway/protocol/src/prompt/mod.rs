@@ -8,7 +8,7 @@ mod openai;
 #[cfg(test)]
 mod tests;
 
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::json_object::{JsonObject, json_text};
 
 /// The author of a message.
@@ -55,29 +55,29 @@ pub struct FieldTypeError {
     pub(crate) expected: &'static str,
 }
 
-impl Endpoint {
+impl ApiOperation {
     /// Returns true if its requests can use a prompt.
     pub fn takes_prompts(self) -> bool {
-        matches!(self, Endpoint::CountTokens | Endpoint::InputTokens)
-            || self.is_translated() && self != Endpoint::Converse
+        matches!(self, ApiOperation::CountTokens | ApiOperation::InputTokens)
+            || self.is_translated() && self != ApiOperation::Converse
     }
 }
 
 /// Adds a prompt to the body of a request. `endpoint` must take prompts.
 pub fn add_prompt(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &mut JsonObject<'_>,
     messages: &[PromptMessage],
     parameters: &PromptParameters,
 ) -> Result<(), FieldTypeError> {
     let add = match endpoint {
-        Endpoint::Messages | Endpoint::CountTokens => anthropic::add_messages,
-        Endpoint::GenerateContent => gemini::add_messages,
-        Endpoint::Responses | Endpoint::InputTokens => openai::add_input,
+        ApiOperation::Messages | ApiOperation::CountTokens => anthropic::add_messages,
+        ApiOperation::GenerateContent => gemini::add_messages,
+        ApiOperation::Responses | ApiOperation::InputTokens => openai::add_input,
         _ => openai::add_messages,
     };
     add(body, messages)?;
-    if endpoint != Endpoint::GenerateContent {
+    if endpoint != ApiOperation::GenerateContent {
         // The SDKs require a model, which may be empty.
         if body.value("model") == Some("\"\"") {
             body.take("model");
@@ -86,10 +86,10 @@ pub fn add_prompt(
         body.set_default("model", model);
     }
     match endpoint {
-        Endpoint::Messages => anthropic::set_parameters(body, parameters),
-        Endpoint::GenerateContent => gemini::set_parameters(body, parameters)?,
-        Endpoint::Responses => openai::set_response_parameters(body, parameters),
-        Endpoint::ChatCompletions => openai::set_chat_parameters(body, parameters),
+        ApiOperation::Messages => anthropic::set_parameters(body, parameters),
+        ApiOperation::GenerateContent => gemini::set_parameters(body, parameters)?,
+        ApiOperation::Responses => openai::set_response_parameters(body, parameters),
+        ApiOperation::ChatCompletions => openai::set_chat_parameters(body, parameters),
         // The endpoints that count tokens refuse parameters.
         _ => {}
     }

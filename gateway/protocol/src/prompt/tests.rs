@@ -28,7 +28,7 @@ fn prompt() -> (Vec<PromptMessage>, PromptParameters) {
 }
 
 #[track_caller]
-fn check(endpoint: Endpoint, body: &str, expected: &str) {
+fn check(endpoint: ApiOperation, body: &str, expected: &str) {
     let (messages, parameters) = prompt();
     let mut object = JsonObject::parse(body).unwrap();
     add_prompt(endpoint, &mut object, &messages, &parameters).unwrap();
@@ -40,12 +40,12 @@ fn chats_have_all_messages_in_order() {
     let messages = r#"{"role":"system","content":"Say \"hi\"."},{"role":"user","content":"Ada"},{"role":"assistant","content":"hi"},{"role":"system","content":"Go on."}"#;
     let parameters = r#""max_completion_tokens":50,"temperature":0.5,"stop":["\n"]"#;
     check(
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         "{}",
         &format!(r#"{{"messages":[{messages}],"model":"fast",{parameters}}}"#),
     );
     check(
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         r#"{"messages": [ {"role": "user"} ], "max_tokens": 1, "stop": null, "temperature": 0, "model": "m"}"#,
         &format!(
             r#"{{"messages":[{messages},{{"role": "user"}}],"max_tokens":1,"stop":["\n"],"temperature":0,"model":"m"}}"#
@@ -58,7 +58,7 @@ fn responses_have_instructions_and_input() {
     let items = r#"{"role":"user","content":"Ada"},{"role":"assistant","content":"hi"}"#;
     let rest = r#""model":"fast","max_output_tokens":50,"temperature":0.5"#;
     check(
-        Endpoint::Responses,
+        ApiOperation::Responses,
         r#"{"input":"more","instructions":"Own."}"#,
         &format!(
             r#"{{"input":[{items},{{"role":"user","content":"more"}}],"instructions":"Say \"hi\".\n\nGo on.\n\nOwn.",{rest}}}"#
@@ -66,14 +66,14 @@ fn responses_have_instructions_and_input() {
     );
     // The earlier response has followed the messages already.
     check(
-        Endpoint::Responses,
+        ApiOperation::Responses,
         r#"{"input":"more","previous_response_id":"resp_1"}"#,
         &format!(
             r#"{{"input":"more","previous_response_id":"resp_1","instructions":"Say \"hi\".\n\nGo on.",{rest}}}"#
         ),
     );
     check(
-        Endpoint::InputTokens,
+        ApiOperation::InputTokens,
         r#"{"input":[],"model":""}"#,
         &format!(r#"{{"input":[{items}],"instructions":"Say \"hi\".\n\nGo on.","model":"fast"}}"#),
     );
@@ -84,7 +84,7 @@ fn anthropic_has_the_system_apart() {
     let messages = r#"{"role":"user","content":"Ada"},{"role":"assistant","content":"hi"}"#;
     let parameters = r#""max_tokens":50,"temperature":0.5,"stop_sequences":["\n"]"#;
     check(
-        Endpoint::Messages,
+        ApiOperation::Messages,
         "{}",
         &format!(
             r#"{{"system":"Say \"hi\".\n\nGo on.","messages":[{messages}],"model":"fast",{parameters}}}"#
@@ -92,14 +92,14 @@ fn anthropic_has_the_system_apart() {
     );
     let block = r#"{"type":"text","text":"Say \"hi\".\n\nGo on."}"#;
     check(
-        Endpoint::CountTokens,
+        ApiOperation::CountTokens,
         r#"{"system":"Own.","messages":[{}],"model":"m"}"#,
         &format!(
             r#"{{"system":[{block},{{"type":"text","text":"Own."}}],"messages":[{messages},{{}}],"model":"m"}}"#
         ),
     );
     check(
-        Endpoint::CountTokens,
+        ApiOperation::CountTokens,
         r#"{"system":[{"cache_control": {}}],"model":"m"}"#,
         &format!(
             r#"{{"system":[{block},{{"cache_control": {{}}}}],"model":"m","messages":[{messages}]}}"#
@@ -113,14 +113,14 @@ fn gemini_keeps_the_spelling_of_the_client() {
     let contents =
         r#"{"role":"user","parts":[{"text":"Ada"}]},{"role":"model","parts":[{"text":"hi"}]}"#;
     check(
-        Endpoint::GenerateContent,
+        ApiOperation::GenerateContent,
         "{}",
         &format!(
             r#"{{"systemInstruction":{{"parts":[{part}]}},"contents":[{contents}],"generationConfig":{{"maxOutputTokens":50,"temperature":0.5,"stopSequences":["\n"]}}}}"#
         ),
     );
     check(
-        Endpoint::GenerateContent,
+        ApiOperation::GenerateContent,
         r#"{"system_instruction":{"parts":[{"text":"a"}],"role":"user"},"contents":[{}],"generation_config":{"max_output_tokens":9,"topK":3}}"#,
         &format!(
             r#"{{"system_instruction":{{"parts":[{part},{{"text":"a"}}],"role":"user"}},"contents":[{contents},{{}}],"generation_config":{{"max_output_tokens":9,"topK":3,"temperature":0.5,"stopSequences":["\n"]}}}}"#
@@ -132,21 +132,25 @@ fn gemini_keeps_the_spelling_of_the_client() {
 fn fields_of_another_type_are_named() {
     let (messages, parameters) = prompt();
     for (endpoint, body, field) in [
-        (Endpoint::ChatCompletions, r#"{"messages":"a"}"#, "messages"),
         (
-            Endpoint::Responses,
+            ApiOperation::ChatCompletions,
+            r#"{"messages":"a"}"#,
+            "messages",
+        ),
+        (
+            ApiOperation::Responses,
             r#"{"instructions":[]}"#,
             "instructions",
         ),
-        (Endpoint::Responses, r#"{"input":{}}"#, "input"),
-        (Endpoint::Messages, r#"{"system":1}"#, "system"),
+        (ApiOperation::Responses, r#"{"input":{}}"#, "input"),
+        (ApiOperation::Messages, r#"{"system":1}"#, "system"),
         (
-            Endpoint::GenerateContent,
+            ApiOperation::GenerateContent,
             r#"{"systemInstruction":"a"}"#,
             "systemInstruction",
         ),
         (
-            Endpoint::GenerateContent,
+            ApiOperation::GenerateContent,
             r#"{"generationConfig":[]}"#,
             "generationConfig",
         ),
@@ -191,12 +195,12 @@ proptest! {
     #[test]
     fn every_request_stays_valid(
         endpoint in select(vec![
-            Endpoint::ChatCompletions,
-            Endpoint::Responses,
-            Endpoint::InputTokens,
-            Endpoint::Messages,
-            Endpoint::CountTokens,
-            Endpoint::GenerateContent,
+            ApiOperation::ChatCompletions,
+            ApiOperation::Responses,
+            ApiOperation::InputTokens,
+            ApiOperation::Messages,
+            ApiOperation::CountTokens,
+            ApiOperation::GenerateContent,
         ]),
         fields in prop::collection::btree_map(select(FIELDS.to_vec()), select(VALUES.to_vec()), 0..6),
     ) {

@@ -15,7 +15,7 @@ use crate::request::letter_case::miscased_in;
 use crate::request::{
     Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units,
 };
-use crate::{Endpoint, OutputBound, anthropic, json_view, openai};
+use crate::{ApiOperation, OutputBound, anthropic, json_view, openai};
 
 /// Most combinations of a model and parameters in one batch.
 const GROUPS_MAX: usize = 256;
@@ -41,7 +41,7 @@ pub struct BatchRequests {
 /// Requests that differ in nothing but the lengths of prompt and output.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchGroup {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     /// The first of them, with the service tier of batches.
     pub facts: RequestFacts,
 }
@@ -99,7 +99,7 @@ impl<'a> Upload<'a> {
 }
 
 impl BatchGroup {
-    pub fn endpoint(&self) -> Endpoint {
+    pub fn endpoint(&self) -> ApiOperation {
         self.endpoint
     }
 }
@@ -149,8 +149,13 @@ impl BatchRequests {
         for (index, item) in json_view::items(list).enumerate() {
             let request: anthropic::batch::BatchRequest<'_> = read_object(item, &["params"])
                 .map_err(|error| error.within(format!("requests.{index}")))?;
-            read.add(body, request.params.get(), Endpoint::Messages, max_depth)
-                .map_err(|error| error.within(format!("requests.{index}.params")))?;
+            read.add(
+                body,
+                request.params.get(),
+                ApiOperation::Messages,
+                max_depth,
+            )
+            .map_err(|error| error.within(format!("requests.{index}.params")))?;
         }
         read.checked("'requests' is empty")
     }
@@ -169,7 +174,7 @@ impl BatchRequests {
         &mut self,
         whole: &[u8],
         text: &str,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         max_depth: usize,
     ) -> Result<(), RequestBodyError> {
         let facts = read_facts(text.as_bytes(), endpoint, max_depth)?;
@@ -223,7 +228,7 @@ impl BatchRequests {
     fn group_of(
         &mut self,
         facts: &RequestFacts,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
     ) -> Result<usize, RequestBodyError> {
         let mut terms = facts.terms.clone();
         terms.tier = Some(TIER.into());
@@ -329,7 +334,7 @@ impl BatchItem {
         &self,
         body: &[u8],
         renaming: Option<Edit>,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         bound: OutputBound,
     ) -> Result<Option<Edit>, RequestBodyError> {
         let Range { start, end } = self.body;
@@ -360,7 +365,7 @@ impl BatchItem {
 }
 
 /// The endpoint and the body of a line.
-fn read_line(line: &[u8]) -> Result<(Endpoint, &str), RequestBodyError> {
+fn read_line(line: &[u8]) -> Result<(ApiOperation, &str), RequestBodyError> {
     let line: openai::batch::BatchLine<'_> = read_object(line, &["url", "body"])?;
     let endpoint = openai::batch::endpoint(&line.url).ok_or(RequestBodyError::Unsupported {
         field: "url",

@@ -5,29 +5,29 @@ use serde_json::value::RawValue;
 
 use super::{KnownFields, RequestBodyError, RequestFacts, fields};
 use crate::json_index::RawJson;
-use crate::{Endpoint, json_view};
+use crate::{ApiOperation, json_view};
 
 /// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
 pub const RESPONSES_LEAST: u64 = 16;
 
 /// Returns the largest bound stated.
 pub(super) fn read(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     known: &KnownFields<'_>,
 ) -> Result<Option<u64>, RequestBodyError> {
     let named: &[(&'static str, Option<RawJson<'_>>)] = match endpoint {
-        Endpoint::ChatCompletions => &[
+        ApiOperation::ChatCompletions => &[
             ("max_completion_tokens", known.max_completion_tokens),
             ("max_tokens", known.max_tokens),
         ],
-        Endpoint::Completions | Endpoint::Messages => &[("max_tokens", known.max_tokens)],
-        Endpoint::Responses => &[("max_output_tokens", known.max_output_tokens)],
-        Endpoint::Embeddings
-        | Endpoint::CountTokens
-        | Endpoint::InputTokens
-        | Endpoint::Compact
-        | Endpoint::GenerateContent
-        | Endpoint::Converse => &[],
+        ApiOperation::Completions | ApiOperation::Messages => &[("max_tokens", known.max_tokens)],
+        ApiOperation::Responses => &[("max_output_tokens", known.max_output_tokens)],
+        ApiOperation::Embeddings
+        | ApiOperation::CountTokens
+        | ApiOperation::InputTokens
+        | ApiOperation::Compact
+        | ApiOperation::GenerateContent
+        | ApiOperation::Converse => &[],
         _ => &[],
     };
     let mut largest = None;
@@ -41,7 +41,7 @@ pub(super) fn read(
 /// The smallest bound with which a provider accepts the request; `bound` is the
 /// one that the request states. This reads the body again, so it is called only
 /// before a bound is lowered.
-pub fn min_output_tokens(endpoint: Endpoint, body: &[u8], bound: Option<u64>) -> u64 {
+pub fn min_output_tokens(endpoint: ApiOperation, body: &[u8], bound: Option<u64>) -> u64 {
     #[derive(Deserialize)]
     struct Budgets<'a> {
         #[serde(borrow, default)]
@@ -59,8 +59,8 @@ pub fn min_output_tokens(endpoint: Endpoint, body: &[u8], bound: Option<u64>) ->
         nested.into_iter().chain(flat).find_map(json_view::count)
     };
     let budget = match endpoint {
-        Endpoint::Responses => return RESPONSES_LEAST,
-        Endpoint::Messages | Endpoint::ChatCompletions => stated().unwrap_or(0),
+        ApiOperation::Responses => return RESPONSES_LEAST,
+        ApiOperation::Messages | ApiOperation::ChatCompletions => stated().unwrap_or(0),
         _ => 0,
     };
     // Interleaved thinking may have a budget above the bound; then the two do not depend on each other.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use policy::{BillingUnit, Dialect, Usage};
 
 use crate::json_index::{JsonIndex, RawJson};
-use crate::{Endpoint, PriceTerms, json_view};
+use crate::{ApiOperation, PriceTerms, json_view};
 
 mod audio;
 pub mod batch;
@@ -181,7 +181,7 @@ known_fields! {
 /// field may be given twice.
 pub fn read_facts(
     body: &[u8],
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     max_depth: usize,
 ) -> Result<RequestFacts, RequestBodyError> {
     let text = simdutf8::basic::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
@@ -200,7 +200,7 @@ pub fn read_facts(
     let streams = !endpoint.is_input_only()
         && !matches!(
             endpoint,
-            Endpoint::Compact | Endpoint::Speech | Endpoint::Rerank
+            ApiOperation::Compact | ApiOperation::Speech | ApiOperation::Rerank
         );
     let stream = streams && fields::flag("stream", known.stream)?.unwrap_or(false);
     let max_output_tokens = bound::read(endpoint, &known)?;
@@ -208,7 +208,7 @@ pub fn read_facts(
     if has_choices(endpoint) {
         choices_n = fields::count("n", known.n)?.unwrap_or(1).max(1);
     }
-    if endpoint == Endpoint::Completions {
+    if endpoint == ApiOperation::Completions {
         choices_n = choices_n.max(fields::count("best_of", known.best_of)?.unwrap_or(1));
         choices_n = choices_n.saturating_mul(fields::prompts(known.prompt));
     }
@@ -287,8 +287,11 @@ fn terms(known: &KnownFields<'_>, dialect: Dialect) -> PriceTerms {
 }
 
 /// Chat and completions: the endpoints with `n` and `stream_options`.
-fn has_choices(endpoint: Endpoint) -> bool {
-    matches!(endpoint, Endpoint::ChatCompletions | Endpoint::Completions)
+fn has_choices(endpoint: ApiOperation) -> bool {
+    matches!(
+        endpoint,
+        ApiOperation::ChatCompletions | ApiOperation::Completions
+    )
 }
 
 fn parse_known(body: RawJson<'_>) -> Result<KnownFields<'_>, RequestBodyError> {

@@ -14,7 +14,7 @@ use memchr::memmem;
 use super::prompt_size::FieldNames;
 use super::{RequestBodyError, RequestFacts, fields};
 use crate::json_index::RawJson;
-use crate::{Endpoint, PriceTerms, json_view};
+use crate::{ApiOperation, PriceTerms, json_view};
 
 /// Most additional models that a request may name.
 const NAMES_MAX: usize = 16;
@@ -119,12 +119,12 @@ struct ToolFields {
 /// `body` must be a JSON object.
 pub(super) fn models(
     body: RawJson<'_>,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     names: FieldNames,
     has_model: bool,
 ) -> Result<NamedModels, RequestBodyError> {
     let may_have_tool =
-        || endpoint == Endpoint::Responses && may_have_image_tool(body.get().as_bytes());
+        || endpoint == ApiOperation::Responses && may_have_image_tool(body.get().as_bytes());
     match names.may_name_models(has_model) || may_have_tool() {
         true => search_from(body, FieldRole::Top),
         false => Ok(NamedModels::default()),

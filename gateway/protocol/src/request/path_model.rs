@@ -11,7 +11,7 @@ use super::{
     ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice, named, not_json,
     parse_known, prompt_size, read_facts, units, upstream_body,
 };
-use crate::{Endpoint, JsonObject, PriceTerms, json_view};
+use crate::{ApiOperation, JsonObject, PriceTerms, json_view};
 
 /// What the path of a request says about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct PathModel {
 /// Returns the same body with the path's model in its field `model`.
 pub(super) fn with_model(
     body: &Bytes,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     model: &str,
     max_depth: usize,
 ) -> Result<Bytes, RequestBodyError> {
@@ -194,10 +194,15 @@ mod tests {
             (r#"{"model":"","n":1}"#, r#"{"model":"a/b","n":1}"#),
         ] {
             let body = Bytes::from_static(body.as_bytes());
-            let written = with_model(&body, Endpoint::ChatCompletions, "a/b", 64).unwrap();
+            let written = with_model(&body, ApiOperation::ChatCompletions, "a/b", 64).unwrap();
             assert_eq!(written, expected.as_bytes());
         }
-        let wrong = with_model(&Bytes::from_static(b"[]"), Endpoint::Embeddings, "m", 64);
+        let wrong = with_model(
+            &Bytes::from_static(b"[]"),
+            ApiOperation::Embeddings,
+            "m",
+            64,
+        );
         assert_eq!(wrong, Err(RequestBodyError::NotAnObject));
     }
 

@@ -5,12 +5,12 @@ use policy::Dialect;
 
 use super::path_model::{generate_content_facts, with_model};
 use super::{PathModel, RequestBodyError, RequestFacts, Separator, read_facts, units};
-use crate::Endpoint;
+use crate::ApiOperation;
 
 /// How to read the body of one request.
 #[derive(Clone, Debug)]
 pub struct BodyReader {
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     /// The model that the path names.
     pub named: Option<PathModel>,
     /// Separates the fields if the body is a form.

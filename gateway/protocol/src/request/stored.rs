@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::prompt_size::{self, FieldNames};
 use super::{KnownFields, RequestBodyError, fields, named};
 use crate::json_index::RawJson;
-use crate::{Endpoint, anthropic};
+use crate::{ApiOperation, anthropic};
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,21 +94,21 @@ fn id(
 pub(super) fn read(
     body: RawJson<'_>,
     known: &KnownFields<'_>,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     names: FieldNames,
 ) -> Result<StoredState, RequestBodyError> {
     let has_state = endpoint.refers_to_objects();
     let has_files = has_state
         || matches!(
             endpoint,
-            Endpoint::ChatCompletions | Endpoint::ImageEdits | Endpoint::Decisions
+            ApiOperation::ChatCompletions | ApiOperation::ImageEdits | ApiOperation::Decisions
         );
     let files = match has_files && names.may_name_files() {
         true => files(body)?,
         false => Vec::new(),
     };
     if !has_state {
-        let thread = known.thread.filter(|_| endpoint == Endpoint::Messages);
+        let thread = known.thread.filter(|_| endpoint == ApiOperation::Messages);
         return Ok(StoredState {
             files,
             continues_thread: anthropic::continues_thread(thread.map(RawJson::get)),
@@ -122,7 +122,7 @@ pub(super) fn read(
             why,
         });
     }
-    let has_response = endpoint == Endpoint::Responses;
+    let has_response = endpoint == ApiOperation::Responses;
     let is_background = fields::flag("background", known.background)?.unwrap_or(false);
     let is_kept = fields::flag("store", known.store)?.unwrap_or(true);
     Ok(StoredState {

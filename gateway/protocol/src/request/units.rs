@@ -12,7 +12,7 @@ use super::{
     INLINE_MEDIA_BYTES, ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice,
     audio, named, not_json,
 };
-use crate::{Endpoint, PriceTerms, json_view};
+use crate::{ApiOperation, PriceTerms, json_view};
 
 /// Documents that one search ranks at Cohere.
 const DOCUMENTS_PER_SEARCH: u64 = 100;
@@ -40,14 +40,16 @@ struct Fields<'a> {
 /// Adds to `facts` what a JSON request asks for. `n`: the number of images.
 pub(super) fn read(
     text: &str,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     n: u64,
     facts: &mut RequestFacts,
 ) -> Result<(), RequestBodyError> {
     let asked: Fields<'_> = serde_json::from_str(text).map_err(|error| not_json(&error))?;
     let word = |value: Option<&RawValue>| json_view::owned_text(value?.get().as_bytes());
     match endpoint {
-        Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
+        ApiOperation::ImageGenerations
+        | ApiOperation::ImageEdits
+        | ApiOperation::ImageVariations => {
             facts.units.images = n;
             let (quality, size) = (word(asked.quality), word(asked.size.or(asked.resolution)));
             facts
@@ -55,7 +57,7 @@ pub(super) fn read(
                 .read_image_kind(quality.as_deref(), size.as_deref());
             facts.prompt_bytes = word(asked.prompt).map_or(0, |prompt| prompt.len() as u64);
         }
-        Endpoint::Speech => {
+        ApiOperation::Speech => {
             // A server may speak other types, too.
             let other = asked
                 .input
@@ -66,7 +68,7 @@ pub(super) fn read(
             facts.units.characters = spoken.chars().count() as u64;
             facts.stream = word(asked.stream_format).as_deref() == Some("sse");
         }
-        Endpoint::Rerank => {
+        ApiOperation::Rerank => {
             let documents = asked.documents.map(RawValue::get).unwrap_or_default();
             let documents = json_view::items(documents.as_bytes()).count();
             let searches = (documents as u64).div_ceil(DOCUMENTS_PER_SEARCH);
@@ -154,7 +156,7 @@ impl<'a> KnownFormFields<'a> {
 pub(super) fn form_facts(
     body: &[u8],
     form: &Separator,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
 ) -> Result<RequestFacts, RequestBodyError> {
     let mut known = KnownFormFields::default();
     let mut units = Usage::default();
@@ -205,8 +207,8 @@ pub(super) fn form_facts(
 }
 
 /// The model that OpenAI runs if the request names none.
-pub(super) fn default_model(endpoint: Endpoint) -> Option<&'static str> {
-    (endpoint == Endpoint::Moderations).then_some("omni-moderation-latest")
+pub(super) fn default_model(endpoint: ApiOperation) -> Option<&'static str> {
+    (endpoint == ApiOperation::Moderations).then_some("omni-moderation-latest")
 }
 
 /// The text that names the model in a body without one, and its place.
@@ -234,38 +236,38 @@ mod tests {
         let documents = format!(r#"{{"model":"m","documents":[{}0]}}"#, "0,".repeat(100));
         for (endpoint, body, units, stream) in [
             (
-                Endpoint::ImageGenerations,
+                ApiOperation::ImageGenerations,
                 r#"{"model":"m","n":3,"stream":true}"#,
                 usage(3, 0, 0),
                 true,
             ),
             (
-                Endpoint::ImageGenerations,
+                ApiOperation::ImageGenerations,
                 r#"{"model":"m"}"#,
                 usage(1, 0, 0),
                 false,
             ),
             (
-                Endpoint::Speech,
+                ApiOperation::Speech,
                 r#"{"model":"m","input":"\u00e9 \n"}"#,
                 usage(0, 3, 0),
                 false,
             ),
             (
-                Endpoint::Speech,
+                ApiOperation::Speech,
                 r#"{"model":"m","stream_format":"sse"}"#,
                 usage(0, 0, 0),
                 true,
             ),
             (
-                Endpoint::Rerank,
+                ApiOperation::Rerank,
                 r#"{"model":"m","documents":[]}"#,
                 usage(0, 0, 1),
                 false,
             ),
-            (Endpoint::Rerank, &documents, usage(0, 0, 2), false),
+            (ApiOperation::Rerank, &documents, usage(0, 0, 2), false),
             (
-                Endpoint::Moderations,
+                ApiOperation::Moderations,
                 r#"{"model":"m","stream":true}"#,
                 usage(0, 0, 0),
                 false,
@@ -275,25 +277,25 @@ mod tests {
             assert_eq!((facts.units, facts.stream), (units, stream), "{body}");
         }
         let twice = br#"{"model":"m","input":"a","input":"long"}"#;
-        assert!(read_facts(twice, Endpoint::Speech, 64).is_err());
+        assert!(read_facts(twice, ApiOperation::Speech, 64).is_err());
     }
 
     #[test]
     fn a_resolution_is_the_size_of_a_picture() {
         let body = br#"{"model":"m","quality":"low","resolution":"2K"}"#;
-        let facts = read_facts(body, Endpoint::ImageGenerations, 64).expect("valid");
+        let facts = read_facts(body, ApiOperation::ImageGenerations, 64).expect("valid");
         assert_eq!(facts.terms.picture.as_deref(), Some("low/2k"));
     }
 
     #[test]
     fn moderation_has_a_default_model() {
         let body = Bytes::from_static(br#" {"input":"hi"}"#);
-        let facts = read_facts(&body, Endpoint::Moderations, 64).expect("valid");
+        let facts = read_facts(&body, ApiOperation::Moderations, 64).expect("valid");
         assert_eq!(facts.model, "omni-moderation-latest");
         let same = upstream_body(&body, &facts, "omni-moderation-latest", true);
         assert_eq!(same, body);
         let other = upstream_body(&body, &facts, "mine", true);
         assert_eq!(other, br#" {"model":"mine","input":"hi"}"#.as_slice());
-        assert!(read_facts(&body, Endpoint::Speech, 64).is_err());
+        assert!(read_facts(&body, ApiOperation::Speech, 64).is_err());
     }
 }

@@ -2,11 +2,11 @@
 
 use crate::conversation::{Event, StreamError, StreamEvent, StreamReader};
 use crate::delta_pattern::DeltaPattern;
-use crate::{Endpoint, json_view};
+use crate::{ApiOperation, json_view};
 
 /// Checks the events for the reader of a protocol, which skips what it cannot read.
 pub(super) struct CheckedReader {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     reader: Box<dyn StreamReader>,
     pattern: DeltaPattern,
     /// The name of the event that the pattern is from.
@@ -14,7 +14,7 @@ pub(super) struct CheckedReader {
 }
 
 impl CheckedReader {
-    pub(super) fn new(endpoint: Endpoint, reader: Box<dyn StreamReader>) -> Self {
+    pub(super) fn new(endpoint: ApiOperation, reader: Box<dyn StreamReader>) -> Self {
         CheckedReader {
             endpoint,
             reader,

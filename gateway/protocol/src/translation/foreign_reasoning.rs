@@ -2,20 +2,20 @@
 
 use super::has_foreign_signature;
 use crate::conversation::Signature;
-use crate::{Endpoint, JsonObject, gemini, json_text, json_view as view};
+use crate::{ApiOperation, JsonObject, gemini, json_text, json_view as view};
 
 /// Returns the body without items that have a marked signature; `None` if it stays as it is. For
 /// requests that are never translated: those that count tokens or compact a conversation.
-pub fn without_foreign_reasoning(endpoint: Endpoint, body: &[u8]) -> Option<String> {
+pub fn without_foreign_reasoning(endpoint: ApiOperation, body: &[u8]) -> Option<String> {
     match endpoint {
-        Endpoint::Compact | Endpoint::InputTokens
-            if has_foreign_signature(Endpoint::Responses, body) =>
+        ApiOperation::Compact | ApiOperation::InputTokens
+            if has_foreign_signature(ApiOperation::Responses, body) =>
         {
             with_items(body, "input", |item| {
                 unless_marked(item, b"encrypted_content")
             })
         }
-        Endpoint::CountTokens if has_foreign_signature(Endpoint::Messages, body) => {
+        ApiOperation::CountTokens if has_foreign_signature(ApiOperation::Messages, body) => {
             with_items(body, "messages", |message| {
                 match view::field(message, b"content")?.starts_with(b"[") {
                     true => with_items(message, "content", |it| unless_marked(it, b"signature")),
@@ -29,11 +29,13 @@ pub fn without_foreign_reasoning(endpoint: Endpoint, body: &[u8]) -> Option<Stri
 
 /// Returns the body without any signed reasoning; `None` if it has none. A signature does not show
 /// which account made it, and only that one may be able to read it.
-pub fn without_signed_reasoning(endpoint: Endpoint, body: &[u8]) -> Option<String> {
+pub fn without_signed_reasoning(endpoint: ApiOperation, body: &[u8]) -> Option<String> {
     match endpoint {
-        Endpoint::Responses | Endpoint::Compact | Endpoint::InputTokens => without_items(body),
-        Endpoint::Messages | Endpoint::CountTokens => without_thinking(body),
-        Endpoint::GenerateContent => with_placeholders(body),
+        ApiOperation::Responses | ApiOperation::Compact | ApiOperation::InputTokens => {
+            without_items(body)
+        }
+        ApiOperation::Messages | ApiOperation::CountTokens => without_thinking(body),
+        ApiOperation::GenerateContent => with_placeholders(body),
         _ => None,
     }
 }

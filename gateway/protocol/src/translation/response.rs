@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::response_editor::ResponseEditor;
 use super::{read_response, stream_reader, stream_writer, write_response};
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::conversation::{
     Caller, Event, Notes, Response, StopFilter, StreamError, StreamEvent, StreamReader,
     StreamWriter,
@@ -14,9 +14,9 @@ use crate::conversation::{
 #[derive(Clone, Debug)]
 pub struct ResponseTranslation {
     /// The provider's endpoint.
-    pub from: Endpoint,
+    pub from: ApiOperation,
     /// The caller's.
-    pub to: Endpoint,
+    pub to: ApiOperation,
     /// The request, as far as the response repeats it.
     pub caller: Caller,
     /// The ids of the calls in the request.

@@ -8,7 +8,7 @@ use super::code_fence::CodeFenceFilter;
 use crate::conversation::{
     Caller, Content, Signature, SignatureOrigin, StopFilter, StreamEvent, call_ids,
 };
-use crate::{Endpoint, gemini};
+use crate::{ApiOperation, gemini};
 
 /// The state of one response.
 pub(super) struct ResponseEditor {
@@ -35,8 +35,9 @@ impl ResponseEditor {
             stop: translation.stop.clone(),
             fence: CodeFenceFilter::default(),
             citations: CitationFilter::default(),
-            needs_signature: from != to && to == Endpoint::GenerateContent,
-            marks_unsigned: from != to && matches!(to, Endpoint::Messages | Endpoint::Responses),
+            needs_signature: from != to && to == ApiOperation::GenerateContent,
+            marks_unsigned: from != to
+                && matches!(to, ApiOperation::Messages | ApiOperation::Responses),
             unsigned: None,
         }
     }

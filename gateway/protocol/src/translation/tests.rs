@@ -21,28 +21,28 @@ use serde_json::Value;
 use super::*;
 use crate::conversation::{Content, Event, SignatureOrigin, StopFilter, StreamEvent};
 
-const CALLERS: [Endpoint; 4] = [
-    Endpoint::ChatCompletions,
-    Endpoint::Responses,
-    Endpoint::Messages,
-    Endpoint::GenerateContent,
+const CALLERS: [ApiOperation; 4] = [
+    ApiOperation::ChatCompletions,
+    ApiOperation::Responses,
+    ApiOperation::Messages,
+    ApiOperation::GenerateContent,
 ];
 
-const PROVIDERS: [Endpoint; 5] = [
-    Endpoint::ChatCompletions,
-    Endpoint::Responses,
-    Endpoint::Messages,
-    Endpoint::GenerateContent,
-    Endpoint::Converse,
+const PROVIDERS: [ApiOperation; 5] = [
+    ApiOperation::ChatCompletions,
+    ApiOperation::Responses,
+    ApiOperation::Messages,
+    ApiOperation::GenerateContent,
+    ApiOperation::Converse,
 ];
 
 /// The name of a current model behind each endpoint.
-fn target(provider: Endpoint) -> Target<'static> {
+fn target(provider: ApiOperation) -> Target<'static> {
     let (model, provider) = match provider {
-        Endpoint::ChatCompletions => ("deepseek-v4", "deepseek"),
-        Endpoint::Responses => ("gpt-5.5", "openai"),
-        Endpoint::Messages => ("claude-sonnet-4-5", "anthropic"),
-        Endpoint::GenerateContent => ("gemini-3-flash", "gemini"),
+        ApiOperation::ChatCompletions => ("deepseek-v4", "deepseek"),
+        ApiOperation::Responses => ("gpt-5.5", "openai"),
+        ApiOperation::Messages => ("claude-sonnet-4-5", "anthropic"),
+        ApiOperation::GenerateContent => ("gemini-3-flash", "gemini"),
         _ => ("us.anthropic.claude-haiku-4-5-20251001-v1:0", "bedrock"),
     };
     Target {
@@ -86,7 +86,7 @@ fn events(text: &str) -> Vec<Event<'_>> {
     events.collect()
 }
 
-fn between(from: Endpoint, to: Endpoint) -> ResponseTranslation {
+fn between(from: ApiOperation, to: ApiOperation) -> ResponseTranslation {
     ResponseTranslation {
         from,
         to,
@@ -130,7 +130,7 @@ fn received(translation: &ResponseTranslation, sent: &Value) -> Response {
 }
 
 /// What a pair of protocols makes of the conversation.
-fn translated(from: Endpoint, to: Endpoint) -> String {
+fn translated(from: ApiOperation, to: ApiOperation) -> String {
     let mut notes = Notes::default();
     let body = read(&format!("{}.json", from.as_str()));
     let mut request = read_request(from, body.as_bytes(), &mut notes).unwrap();

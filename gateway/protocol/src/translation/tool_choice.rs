@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::{Endpoint, JsonObject};
+use crate::{ApiOperation, JsonObject};
 
 /// Asks for a response without calls.
-pub fn forbid_calls(endpoint: Endpoint, request: &mut JsonObject<'_>) {
+pub fn forbid_calls(endpoint: ApiOperation, request: &mut JsonObject<'_>) {
     let none = match endpoint {
-        Endpoint::Messages => r#"{"type":"none"}"#,
+        ApiOperation::Messages => r#"{"type":"none"}"#,
         _ => "\"none\"",
     };
     request.set("tool_choice", none);
@@ -15,7 +15,7 @@ pub fn forbid_calls(endpoint: Endpoint, request: &mut JsonObject<'_>) {
 
 /// Lets the model decide again after a forced call. With `keep_any`, a demand for any of the tools
 /// stays, and only that for a named one ends.
-pub fn end_forced_call(endpoint: Endpoint, request: &mut JsonObject<'_>, keep_any: bool) {
+pub fn end_forced_call(endpoint: ApiOperation, request: &mut JsonObject<'_>, keep_any: bool) {
     let choice = request.value("tool_choice").map(serde_json::from_str);
     let Some(Ok::<Value, _>(mut choice)) = choice else {
         return;
@@ -32,7 +32,7 @@ pub fn end_forced_call(endpoint: Endpoint, request: &mut JsonObject<'_>, keep_an
         }
         Some(_) => match (endpoint, choice.as_object_mut()) {
             // It may also forbid parallel calls.
-            (Endpoint::Messages, Some(fields)) => {
+            (ApiOperation::Messages, Some(fields)) => {
                 fields.remove("name");
                 fields.insert("type".to_owned(), json!("auto"));
             }
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn a_forced_call_ends() {
-        let (chat, messages) = (Endpoint::ChatCompletions, Endpoint::Messages);
+        let (chat, messages) = (ApiOperation::ChatCompletions, ApiOperation::Messages);
         let named = json!({"type": "function", "function": {"name": "f"}});
         let allowed = |mode| json!({"type": "allowed_tools", "allowed_tools": {"mode": mode}});
         for (endpoint, keep_any, choice, expected) in [

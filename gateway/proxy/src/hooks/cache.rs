@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_store::EndReason;
 use gateway_content::body::Format;
-use gateway_protocol::{Endpoint, JsonObject, event_stream};
+use gateway_protocol::{ApiOperation, JsonObject, event_stream};
 use http::{HeaderMap, HeaderValue, header};
 use pingora_core::protocols::http::ServerSession;
 use policy::{BillingUnit, NanoUsd, Reservation};
@@ -161,7 +161,7 @@ async fn find(
 }
 
 /// The response must depend on nothing but the request.
-fn is_cacheable(request: &ProxyRequest, endpoint: Endpoint) -> bool {
+fn is_cacheable(request: &ProxyRequest, endpoint: ApiOperation) -> bool {
     let is_stateless = request
         .model
         .facts
@@ -175,7 +175,7 @@ fn is_cacheable(request: &ProxyRequest, endpoint: Endpoint) -> bool {
         });
     is_stateless
         && !request.ctx.is_round
-        && endpoint != Endpoint::Realtime
+        && endpoint != ApiOperation::Realtime
         && matches!(endpoint.unit(), BillingUnit::Token | BillingUnit::Rerank)
 }
 

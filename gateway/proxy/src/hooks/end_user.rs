@@ -1,7 +1,7 @@
 //! Identifies the end user by the body of a request, with `governance.users.from_body`.
 
 use gateway_config::users::user_in_json;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::request::Separator;
 use pingora_core::protocols::http::ServerSession;
 
@@ -14,7 +14,7 @@ use crate::state::request::ProxyRequest;
 
 /// Refuses a request without a required user if it can cost money and has no body that could name one.
 pub(crate) fn check_head(ctx: &RequestContext) -> Result<(), ErrorReply> {
-    use Endpoint::{Batches, Mcp, MessageBatches, Realtime};
+    use ApiOperation::{Batches, Mcp, MessageBatches, Realtime};
     if ctx.caller()?.user.is_none()
         && matches!(
             ctx.endpoint,

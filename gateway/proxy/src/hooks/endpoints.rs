@@ -1,6 +1,6 @@
 //! Serves the requests that are not one call to one model.
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
 
 use crate::endpoints::mcp::KeyTools;
@@ -25,7 +25,7 @@ pub(super) async fn serve(session: &mut ServerSession, request: &mut ProxyReques
                 .insert(Box::new(RequestGuard::for_request(ctx)));
             guard.outcome.object_kind = Some(object.kind.as_str());
             match object.kind.endpoint() {
-                Endpoint::StoredObjects => {
+                ApiOperation::StoredObjects => {
                     objects::serve(session, ctx, guard, object, &caller).await?
                 }
                 _ => batches::serve(session, ctx, guard, object, &caller).await?,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_net::edge::{HEADERS_MAX, URI_MAX};
 use gateway_protocol::openai::azure;
-use gateway_protocol::{Endpoint, ErrorReason};
+use gateway_protocol::{ApiOperation, ErrorReason};
 use http::StatusCode;
 use http::header::{ALLOW, UPGRADE};
 use pingora_core::protocols::http::ServerSession;
@@ -39,14 +39,15 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
     let head = session.req_header();
     ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);
     let found = route(&head.method, head.uri.path(), &head.headers);
-    if found.target == RequestTarget::Upstream(Endpoint::Realtime) && ctx.cross_origin.is_allowed()
+    if found.target == RequestTarget::Upstream(ApiOperation::Realtime)
+        && ctx.cross_origin.is_allowed()
     {
         websocket::move_key(session.req_header_mut());
     }
     ctx.protocol = found.protocol;
     ctx.endpoint = match &found.target {
         RequestTarget::Upstream(endpoint) => Some(*endpoint),
-        RequestTarget::Mcp(_) => Some(Endpoint::Mcp),
+        RequestTarget::Mcp(_) => Some(ApiOperation::Mcp),
         RequestTarget::Object(object) => Some(object.kind.endpoint()),
         _ => None,
     };

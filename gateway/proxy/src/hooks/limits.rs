@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_content::parameters::Stage;
 use gateway_protocol::request::{RESPONSES_LEAST, RequestFacts};
-use gateway_protocol::{Endpoint, request};
+use gateway_protocol::{ApiOperation, request};
 use pingora_core::protocols::http::ServerSession;
 use policy::{
     AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, ModelId, OnTight,
@@ -131,7 +131,7 @@ async fn changed_profiles(
             .map_or((&request.body, facts), |it| (&it.body, &it.facts));
         let mut profile = profile_of(call, request, facts);
         if provider_endpoint(call.endpoint, body, call.live.destination(choice.model))
-            == Endpoint::Responses
+            == ApiOperation::Responses
         {
             profile.max_output_tokens = profile.max_output_tokens.map(|it| it.max(RESPONSES_LEAST));
         }
@@ -248,7 +248,7 @@ impl<'a> Estimate<'a> {
     fn least_of_choices(&self) -> u64 {
         let uses_responses = self.route.choices.iter().any(|choice| {
             let destination = self.call.live.destination(choice.model);
-            provider_endpoint(self.call.endpoint, self.body, destination) == Endpoint::Responses
+            provider_endpoint(self.call.endpoint, self.body, destination) == ApiOperation::Responses
         });
         if uses_responses { RESPONSES_LEAST } else { 1 }
     }
@@ -256,7 +256,7 @@ impl<'a> Estimate<'a> {
     /// Makes the reservation cover the bound that providers will get.
     fn raise_tiny_bound(&mut self) {
         if let Some(stated @ ..RESPONSES_LEAST) = self.profile.max_output_tokens
-            && self.call.endpoint != Endpoint::Responses
+            && self.call.endpoint != ApiOperation::Responses
         {
             self.profile.max_output_tokens = Some(stated.max(self.least_of_choices()));
         }

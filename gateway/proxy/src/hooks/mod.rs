@@ -5,7 +5,7 @@
 //! this directory and list it in [`HOOKS`].
 
 use futures_util::future::BoxFuture;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
 
 use crate::intake::route::RequestTarget;
@@ -77,7 +77,7 @@ enum AppliesTo {
 /// Runs the hooks. `Flow::Continue` means that the request is admitted and goes to a provider.
 pub(crate) async fn run(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
     let has_model = matches!(request.target, RequestTarget::Upstream(_));
-    let is_realtime = request.ctx.endpoint == Some(Endpoint::Realtime);
+    let is_realtime = request.ctx.endpoint == Some(ApiOperation::Realtime);
     for hook in HOOKS {
         let applies = match hook.applies_to {
             AppliesTo::All => true,

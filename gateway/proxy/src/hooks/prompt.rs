@@ -10,7 +10,7 @@ use gateway_config::live::LiveConfig;
 use gateway_config::prompts::{PromptError, PromptReference};
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::RequestBodyError;
-use gateway_protocol::{Endpoint, JsonObject};
+use gateway_protocol::{ApiOperation, JsonObject};
 use http::HeaderMap;
 use memchr::memmem;
 use pingora_core::protocols::http::ServerSession;
@@ -69,7 +69,7 @@ pub(super) async fn expand(session: &mut ServerSession, request: &mut ProxyReque
 struct PromptRequest<'a> {
     live: &'a LiveConfig,
     headers: &'a HeaderMap,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     user: Option<&'a str>,
     team: Option<&'a str>,
 }

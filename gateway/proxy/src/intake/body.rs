@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use gateway_config::live::RequestBounds;
 use gateway_net::clock;
-use gateway_protocol::{Endpoint, json_size};
+use gateway_protocol::{ApiOperation, json_size};
 use http::{HeaderMap, header};
 use pingora_core::protocols::http::ServerSession;
 
@@ -51,7 +51,7 @@ pub(crate) async fn read(
     ctx: &mut RequestContext,
 ) -> Result<Bytes, ErrorReply> {
     let mut bounds = ctx.live.bounds;
-    if ctx.endpoint.is_some_and(Endpoint::takes_uploads) {
+    if ctx.endpoint.is_some_and(ApiOperation::takes_uploads) {
         bounds.max_body = max_upload(&bounds);
     }
     let headers = &session.req_header().headers;
@@ -221,7 +221,10 @@ fn cut_short(error: &pingora_core::Error) -> ErrorReply {
 
 /// Accepts JSON types and a missing header; the parser refuses what is not
 /// JSON. Some endpoints accept forms, too.
-fn judge_content_type(headers: &HeaderMap, endpoint: Option<Endpoint>) -> Result<(), ErrorReply> {
+fn judge_content_type(
+    headers: &HeaderMap,
+    endpoint: Option<ApiOperation>,
+) -> Result<(), ErrorReply> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         return Ok(());
     };
@@ -230,7 +233,7 @@ fn judge_content_type(headers: &HeaderMap, endpoint: Option<Endpoint>) -> Result
     let essence = essence.trim_ascii();
     let json = essence.eq_ignore_ascii_case(b"application/json")
         || essence.len() > 5 && essence[essence.len() - 5..].eq_ignore_ascii_case(b"+json");
-    let takes_forms = endpoint.is_some_and(Endpoint::takes_forms);
+    let takes_forms = endpoint.is_some_and(ApiOperation::takes_forms);
     if json || takes_forms && is_form(headers) {
         return Ok(());
     }

@@ -6,7 +6,7 @@
 
 use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{OutputModality, RequestFacts};
-use gateway_protocol::{Endpoint, PriceTerms};
+use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     BillingUnit, Candidate, Demand, Dialect, Model, ModelId, NanoUsd, OutputLengthPredictor, Price,
     Rates, Rejection, Snapshot, Tokens, Usage,
@@ -25,7 +25,7 @@ pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RequestProfile {
     /// The requested endpoint.
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     /// Bytes that stand for the prompt (`RequestFacts::prompt_bytes`).
     pub prompt_bytes: u64,
     /// The output bound that the request states for each response, in tokens.
@@ -52,7 +52,7 @@ pub(crate) struct RequestProfile {
 
 impl RequestProfile {
     /// The profile of a request with this body.
-    pub(crate) fn from_body(endpoint: Endpoint, facts: &RequestFacts) -> Self {
+    pub(crate) fn from_body(endpoint: ApiOperation, facts: &RequestFacts) -> Self {
         Self {
             max_output_tokens: facts.reserved_bound(),
             answers: facts.choices_n,
@@ -65,7 +65,7 @@ impl RequestProfile {
     }
 
     /// The profile of a request for one text response at the standard price.
-    pub(crate) fn for_text(endpoint: Endpoint, prompt_bytes: u64) -> Self {
+    pub(crate) fn for_text(endpoint: ApiOperation, prompt_bytes: u64) -> Self {
         Self {
             endpoint,
             prompt_bytes,
@@ -278,7 +278,7 @@ mod tests {
     fn text() -> RequestProfile {
         RequestProfile {
             answers: 2,
-            ..RequestProfile::for_text(Endpoint::ChatCompletions, 400)
+            ..RequestProfile::for_text(ApiOperation::ChatCompletions, 400)
         }
     }
 
@@ -340,7 +340,7 @@ mod tests {
             let profile = RequestProfile { endpoint, ..text() };
             profile.demand(&model(), Dialect::OpenAi, None)
         };
-        assert_eq!(of(Endpoint::Embeddings).strict_tokens, Tokens(100));
-        assert_eq!(of(Endpoint::CountTokens).strict_tokens, Tokens(0));
+        assert_eq!(of(ApiOperation::Embeddings).strict_tokens, Tokens(100));
+        assert_eq!(of(ApiOperation::CountTokens).strict_tokens, Tokens(0));
     }
 }

@@ -5,7 +5,7 @@ use gateway_config::live::Destination;
 use gateway_protocol::conversation::TranslationError;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::openai::chat;
-use gateway_protocol::{Endpoint, OutputBound};
+use gateway_protocol::{ApiOperation, OutputBound};
 use policy::{Dialect, Unit};
 
 use crate::limits::demand::RequestProfile;
@@ -38,7 +38,7 @@ pub(crate) fn for_request(
         if model.max_output_tokens.is_none() || model.is_max_output_listed {
             return None;
         }
-        if profile.endpoint == Endpoint::Completions
+        if profile.endpoint == ApiOperation::Completions
             && let Some(default) = config.vendor.and_then(|it| it.completion_tokens)
         {
             tokens = tokens.min(default);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{NamedTerms, min_output_tokens};
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use policy::{
     AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
     OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
@@ -80,7 +80,7 @@ fn decide(
     live: &LiveConfig,
     predictor: &OutputLengthPredictor,
     question: &ExplainRequest,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     is_visible: LimitVisibility<'_>,
     now: Timestamp,
     explanation: &mut ExplainResponse,
@@ -187,7 +187,7 @@ fn route(
     live: &LiveConfig,
     key: &VirtualKey,
     question: &ExplainRequest,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     user_scope: Option<&Arc<Scope>>,
     now: Timestamp,
 ) -> RouteExplanation {
@@ -302,14 +302,14 @@ impl AdmissionDryRun<'_> {
 }
 
 /// Finds an endpoint by its name or path, with or without a protocol's prefix.
-fn endpoint(asked: Option<&str>) -> Result<Endpoint, String> {
+fn endpoint(asked: Option<&str>) -> Result<ApiOperation, String> {
     let Some(asked) = asked else {
-        return Ok(Endpoint::ChatCompletions);
+        return Ok(ApiOperation::ChatCompletions);
     };
-    let mut all = Endpoint::ALL.into_iter();
+    let mut all = ApiOperation::ALL.into_iter();
     let named = all.find(|endpoint| endpoint.as_str() == asked);
     named.or_else(|| endpoint_at_path(asked)).ok_or_else(|| {
-        let names = Endpoint::ALL.map(Endpoint::as_str).join(", ");
+        let names = ApiOperation::ALL.map(ApiOperation::as_str).join(", ");
         format!("no such endpoint: expected one of {names}, or a path such as /v1/messages")
     })
 }

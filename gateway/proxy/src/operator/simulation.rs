@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cluster_store::UsageRecord;
 use gateway_config::preview::PolicySandbox;
-use gateway_protocol::{Endpoint, PriceTerms};
+use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     ActualUsage, Admitted, Candidate, Choice, Enforcement, LimitCheck, Model, ModelId, NanoUsd,
     OnTight, Rejection, Reservation, RouteRequest, Scope, Snapshot, Timestamp, Unit, VirtualKey,
@@ -100,7 +100,7 @@ impl Simulation {
     }
 
     /// Decides the next request. Records must come in the order of their start.
-    pub fn send(&mut self, record: &UsageRecord, endpoint: Endpoint) -> SimulatedOutcome {
+    pub fn send(&mut self, record: &UsageRecord, endpoint: ApiOperation) -> SimulatedOutcome {
         self.settle_until(record.started_at);
         self.count += 1;
         // Evenly spread, and the same in every simulation of these records.
@@ -145,7 +145,7 @@ impl Simulation {
     pub fn limits_by_choice(
         &mut self,
         record: &UsageRecord,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
     ) -> Result<Vec<Vec<LimitCheck>>, SimulatedRefusal> {
         let request = RoutedRequest::new(&mut self.sandbox, record, endpoint, 0)?;
         Ok(request
@@ -165,7 +165,7 @@ impl<'a> RoutedRequest<'a> {
     fn new(
         sandbox: &'a mut PolicySandbox,
         record: &'a UsageRecord,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         random: u64,
     ) -> Result<Self, SimulatedRefusal> {
         let now = record.started_at;
@@ -406,7 +406,7 @@ impl<'a> RoutedRequest<'a> {
 }
 
 /// The profile of a request that asks for exactly what the record has used.
-fn recorded_profile(record: &UsageRecord, endpoint: Endpoint) -> RequestProfile {
+fn recorded_profile(record: &UsageRecord, endpoint: ApiOperation) -> RequestProfile {
     let terms = record.details.as_deref().map(|details| PriceTerms {
         tier: details.service_tier.as_deref().map(Box::from),
         speed: details.speed.as_deref().map(Box::from),

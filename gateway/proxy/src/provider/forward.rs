@@ -1,6 +1,6 @@
 //! Sends an admitted request to a provider, and relays the response.
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
 
 use crate::endpoints::websocket;
@@ -28,7 +28,7 @@ pub(crate) async fn forward(
     } = request;
     let account = account.as_mut().ok_or_else(ErrorReply::internal)?;
     account.guard.outcome.guardrails.clone_from(&ctx.guardrails);
-    if ctx.endpoint != Some(Endpoint::Realtime) {
+    if ctx.endpoint != Some(ApiOperation::Realtime) {
         let fill = model.cache_fill.take();
         account.begin_copy(&model.body, &model.facts()?.index, fill);
     }
@@ -36,7 +36,7 @@ pub(crate) async fn forward(
     let response = Box::pin(send(session, ctx, account, model)).await?;
     *model = ModelRequest::default();
     ctx.release_bytes();
-    if ctx.endpoint == Some(Endpoint::Realtime) {
+    if ctx.endpoint == Some(ApiOperation::Realtime) {
         Box::pin(websocket::serve_session(session, ctx, account, response)).await?;
         return Ok(Flow::Responded);
     }
@@ -60,7 +60,7 @@ async fn send(
     account.shows_attempts = request.headers.contains_key(ATTEMPTS_HEADER);
     let mut query = request.query.clone();
     // The handshake of a session has filtered its query already.
-    if endpoint != Endpoint::Realtime {
+    if endpoint != ApiOperation::Realtime {
         query = query.as_deref().and_then(auth::upstream_query);
     }
     // The client may have given up while its request waited, and a provider would bill it.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gateway_config::content::RequestChanges;
 use gateway_config::live::{Destination, LiveConfig};
 use gateway_content::parameters::{self, Changed, Stage};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::{Parameter, TranslationError};
 use gateway_protocol::openai::chat::with_newer_bound;
 use gateway_protocol::request::{BodyReader, PathModel, RequestFacts};
@@ -47,7 +47,7 @@ pub(crate) async fn change_request(
     live: &Arc<LiveConfig>,
     model: ModelId,
     stage: Stage,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &Bytes,
     facts: &RequestFacts,
 ) -> Result<Option<ChangedRequest>, TranslationError> {
@@ -92,7 +92,7 @@ pub(crate) async fn change_request(
 pub(crate) fn change_body(
     to: Destination<'_>,
     stage: Stage,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: &str,
 ) -> serde_json::Result<Changed> {
     let Some(rules) = to.changes.and_then(|it| it.rules(endpoint)) else {
@@ -102,7 +102,7 @@ pub(crate) fn change_body(
         });
     };
     let mut changed = rules.apply(stage, endpoint, body, to.model.max_output_tokens)?;
-    if endpoint == Endpoint::ChatCompletions
+    if endpoint == ApiOperation::ChatCompletions
         && !crate::limits::output_bound::serves_open_model(to)
         && let Some(body) = with_newer_bound(to.profile, &changed.body)
     {
@@ -112,7 +112,11 @@ pub(crate) fn change_body(
 }
 
 /// Identifies the requests that a model refuses alike; `None` unless it has `drop_refused`.
-pub(crate) fn refusal_key(to: Destination<'_>, endpoint: Endpoint, body: &[u8]) -> Option<Digest> {
+pub(crate) fn refusal_key(
+    to: Destination<'_>,
+    endpoint: ApiOperation,
+    body: &[u8],
+) -> Option<Digest> {
     to.changes.filter(|it| it.drops_refused)?;
     let combination = parameters::combination(endpoint, std::str::from_utf8(body).ok()?).ok()?;
     Some(digest(
@@ -131,7 +135,7 @@ impl ProviderRequest {
     pub(crate) fn apply(
         &mut self,
         changes: &RequestChanges,
-        client: Endpoint,
+        client: ApiOperation,
     ) -> Result<(), TranslationError> {
         if let Some(rules) = changes.rules(client) {
             let changed = rules.apply(

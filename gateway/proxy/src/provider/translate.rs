@@ -22,7 +22,7 @@ use gateway_protocol::request::RequestFacts;
 use gateway_protocol::token_count::CountApi;
 use gateway_protocol::translation::{self, ResponseTranslation};
 use gateway_protocol::vendor::Profile;
-use gateway_protocol::{Endpoint, anthropic, gemini, request};
+use gateway_protocol::{ApiOperation, anthropic, gemini, request};
 use http::HeaderMap;
 use policy::{Capability, Choice, Dialect, Model};
 
@@ -59,7 +59,7 @@ pub(crate) struct UpstreamPlan {
 /// The parts of a request that all its attempts share.
 pub(crate) struct OutgoingRequest<'a> {
     /// The endpoint that the client called.
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     pub body: &'a Bytes,
     /// The body before the guardrails, if they depend on the provider.
     pub unchecked_body: Option<&'a Bytes>,
@@ -87,7 +87,7 @@ pub(crate) enum Exchange {
 /// A request as one provider gets it.
 pub(crate) struct ProviderRequest {
     /// The endpoint whose format the response of an attempt has.
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: ApiOperation,
     /// The protocol of the provider's API.
     pub(crate) dialect: Dialect,
     pub(crate) exchange: Exchange,
@@ -127,9 +127,9 @@ impl ParsedRequest {
 }
 
 /// Returns true if a prompt of this length should go to another choice than `model`.
-pub(crate) fn is_prompt_too_long(model: &Model, endpoint: Endpoint, prompt_bytes: u64) -> bool {
+pub(crate) fn is_prompt_too_long(model: &Model, endpoint: ApiOperation, prompt_bytes: u64) -> bool {
     model.checks_prompt_length
-        && endpoint != Endpoint::Embeddings
+        && endpoint != ApiOperation::Embeddings
         && model
             .max_input_tokens
             .is_some_and(|most| model.estimate.estimate_strict(prompt_bytes).0 > most)
@@ -166,7 +166,7 @@ fn asks_for_usage(destination: Destination<'_>) -> bool {
 }
 
 impl ProviderRequest {
-    fn new(endpoint: Endpoint, path: Cow<'static, str>, body: Bytes) -> Self {
+    fn new(endpoint: ApiOperation, path: Cow<'static, str>, body: Bytes) -> Self {
         ProviderRequest {
             endpoint,
             dialect: endpoint.dialect(),
@@ -185,10 +185,10 @@ impl ProviderRequest {
 
     /// The handshake of a realtime session, whose query names the model.
     fn for_session(model: &str, query: Option<&str>) -> Self {
-        let path = Endpoint::Realtime.upstream_path(model, true);
+        let path = ApiOperation::Realtime.upstream_path(model, true);
         ProviderRequest {
             query: Some(realtime::query(model, query)),
-            ..Self::new(Endpoint::Realtime, path, Bytes::new())
+            ..Self::new(ApiOperation::Realtime, path, Bytes::new())
         }
     }
 
@@ -207,7 +207,7 @@ impl ProviderRequest {
     /// Turns a translated conversation into a count of its prompt, for a client of `caller`.
     fn adapt_to_count(
         &mut self,
-        caller: Endpoint,
+        caller: ApiOperation,
         destination: Destination<'_>,
     ) -> Result<(), TranslationError> {
         if let Some(api) = count_api(self.endpoint, destination) {
@@ -274,7 +274,7 @@ impl ProviderRequest {
 
 impl OutgoingRequest<'_> {
     /// The endpoint at which a provider serves this request, or the conversation that it counts.
-    fn provider_endpoint(&self, destination: Destination<'_>) -> Endpoint {
+    fn provider_endpoint(&self, destination: Destination<'_>) -> ApiOperation {
         provider_endpoint(self.endpoint.counted(), self.body, destination)
     }
 
@@ -300,7 +300,7 @@ impl OutgoingRequest<'_> {
         } = destination;
         let endpoint = self.provider_endpoint(destination);
         let name = &*model.upstream_name;
-        if endpoint == Endpoint::Realtime {
+        if endpoint == ApiOperation::Realtime {
             return Ok(ProviderRequest::for_session(name, self.query));
         }
         // A provider refuses the signatures of others from earlier in the conversation.
@@ -325,7 +325,7 @@ impl OutgoingRequest<'_> {
         if !is_native && self.endpoint.counts_tokens() {
             request.adapt_to_count(self.endpoint, destination)?;
         }
-        if endpoint == Endpoint::Embeddings {
+        if endpoint == ApiOperation::Embeddings {
             request.dialect = provider_dialect(endpoint, self.body, destination);
             if request.dialect != endpoint.dialect() {
                 Box::pin(request.split_embeddings(ctx, destination)).await?;
@@ -339,7 +339,7 @@ impl OutgoingRequest<'_> {
                 .and_then(|version| version.to_str().ok());
             request.adapt_to_raw_predict(name, self.facts.stream, version)?;
         }
-        if request.endpoint == Endpoint::GenerateContent {
+        if request.endpoint == ApiOperation::GenerateContent {
             request.adapt_to_google(upstream, self.facts.stream);
         }
         // The client's index describes the body only if nothing has rewritten it.
@@ -351,7 +351,7 @@ impl OutgoingRequest<'_> {
     async fn translate(
         &self,
         ctx: &RequestContext,
-        to: Endpoint,
+        to: ApiOperation,
         destination: Destination<'_>,
         omitted: Vec<Parameter>,
     ) -> Result<ProviderRequest, TranslationError> {
@@ -450,7 +450,7 @@ impl OutgoingRequest<'_> {
         }
         let ask_usage = asks_for_usage(destination);
         let body = request::upstream_body(self.body, self.facts, name, ask_usage);
-        if self.endpoint != Endpoint::ChatCompletions {
+        if self.endpoint != ApiOperation::ChatCompletions {
             if !self.facts.may_have_marks {
                 return Ok(body);
             }
@@ -495,8 +495,8 @@ impl OutgoingRequest<'_> {
 /// Writes a request in the protocol of a provider. It borrows nothing, so any thread can run it.
 struct RequestWriter {
     original: Bytes,
-    from: Endpoint,
-    to: Endpoint,
+    from: ApiOperation,
+    to: ApiOperation,
     model: String,
     base_model: String,
     max_output_tokens: Option<u64>,
@@ -536,7 +536,7 @@ impl RequestWriter {
         let past_calls = call_ids::all(&request);
         translation::adapt_request(endpoint, &mut request, target, &mut notes);
         let body = match (self.from, endpoint) {
-            (Endpoint::ChatCompletions, Endpoint::Responses) => {
+            (ApiOperation::ChatCompletions, ApiOperation::Responses) => {
                 responses::write_chat_request(request, &self.original, target, &mut notes)?
             }
             _ => translation::write_request(endpoint, &request, target, &mut notes)?,

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use gateway_net::upstream::{ActiveRequest, ResponseBody, ResponseError, Upstream};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::translation::ResponseTranslation;
 use http::response::Parts;
 use http_body::{Body as _, Frame};
@@ -21,7 +21,7 @@ pub(crate) struct UpstreamResponse {
     pub active: Option<ActiveRequest>,
     pub hide_usage: bool,
     /// The provider's endpoint.
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     /// How to translate the response; `None` if it passes unmodified.
     pub translation: Option<Arc<ResponseTranslation>>,
     /// When the timeout of the whole request expires.

@@ -11,19 +11,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::meter::{Batch, Meter};
 use http::{HeaderMap, HeaderName};
 
 const TIMING_HEADER: HeaderName = HeaderName::from_static("x-tyr-timing");
 
 /// Returns true if a stream must end with [`comment`]. Google's SDKs would take it for data.
-pub(crate) fn is_requested(headers: &HeaderMap, endpoint: Endpoint) -> bool {
-    headers.contains_key(TIMING_HEADER) && endpoint != Endpoint::GenerateContent
+pub(crate) fn is_requested(headers: &HeaderMap, endpoint: ApiOperation) -> bool {
+    headers.contains_key(TIMING_HEADER) && endpoint != ApiOperation::GenerateContent
 }
 
 /// Returns true if one of these whole events has generated output.
-pub(crate) fn has_output(endpoint: Endpoint, events: &Bytes) -> bool {
+pub(crate) fn has_output(endpoint: ApiOperation, events: &Bytes) -> bool {
     let mut meter = Meter::for_stream(endpoint, false);
     meter.on_first_events(Batch::Events(events.clone()), Meter::output_seen);
     meter.output_seen()

@@ -5,7 +5,7 @@
 //! conversation and token count, and for embeddings if the model's profile names their format.
 
 use gateway_config::live::{Destination, LiveConfig};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::openai::needs_responses_api;
 use gateway_protocol::token_count::CountApi;
 use gateway_protocol::vendor::{Profile, ResponsesApi, SecondApi};
@@ -15,7 +15,7 @@ use policy::{Choice, Dialect, RouteRefusal};
 /// provider, and not the profile of each model.
 pub(crate) fn keep_serving(
     live: &LiveConfig,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     mut choices: Vec<Choice>,
 ) -> Result<Vec<Choice>, RouteRefusal> {
     choices.retain(|choice| {
@@ -31,25 +31,29 @@ pub(crate) fn keep_serving(
 }
 
 /// Returns true if a model at a provider of this `kind` serves an endpoint. Few need its profile.
-pub(crate) fn serves(endpoint: Endpoint, kind: Dialect, profile: impl FnOnce() -> Profile) -> bool {
+pub(crate) fn serves(
+    endpoint: ApiOperation,
+    kind: Dialect,
+    profile: impl FnOnce() -> Profile,
+) -> bool {
     if kind == endpoint.dialect() || endpoint.counted().is_translated() {
         return true;
     }
     let profile = profile();
     profile.second_api.map(SecondApi::dialect) == Some(endpoint.dialect())
-        || endpoint == Endpoint::Embeddings && profile.embedding_api.is_some()
+        || endpoint == ApiOperation::Embeddings && profile.embedding_api.is_some()
 }
 
 /// The protocol in which a provider gets a request that was sent to `caller`.
 pub(crate) fn provider_dialect(
-    caller: Endpoint,
+    caller: ApiOperation,
     body: &[u8],
     destination: Destination<'_>,
 ) -> Dialect {
     let profile = destination.profile;
     // A compatible API has the batch size of the vendor's own, and only translation splits requests.
     let needs_parts = || {
-        caller == Endpoint::Embeddings
+        caller == ApiOperation::Embeddings
             && profile.embedding_api.is_some()
             && gateway_embeddings::has_more_texts(body, profile.embedding_batch)
     };
@@ -62,37 +66,45 @@ pub(crate) fn provider_dialect(
 
 /// The endpoint at which a provider serves a request that was sent to `caller`.
 pub(crate) fn provider_endpoint(
-    caller: Endpoint,
+    caller: ApiOperation,
     body: &[u8],
     destination: Destination<'_>,
-) -> Endpoint {
+) -> ApiOperation {
     let Destination { model, profile, .. } = destination;
     let base = &*model.base_model;
     if !caller.is_translated() {
         return caller;
     }
-    let can_stay_chat = || caller == Endpoint::ChatCompletions && !needs_responses_api(base, body);
+    let can_stay_chat =
+        || caller == ApiOperation::ChatCompletions && !needs_responses_api(base, body);
     match provider_dialect(caller, body, destination) {
-        Dialect::Anthropic => Endpoint::Messages,
-        Dialect::Gemini => Endpoint::GenerateContent,
-        Dialect::Bedrock => Endpoint::Converse,
+        Dialect::Anthropic => ApiOperation::Messages,
+        Dialect::Gemini => ApiOperation::GenerateContent,
+        Dialect::Bedrock => ApiOperation::Converse,
         Dialect::OpenAi => match profile.responses_api {
-            ResponsesApi::Missing => Endpoint::ChatCompletions,
-            _ if caller == Endpoint::Responses || model.is_responses_only => Endpoint::Responses,
-            ResponsesApi::Preferred if !can_stay_chat() => Endpoint::Responses,
-            _ => Endpoint::ChatCompletions,
+            ResponsesApi::Missing => ApiOperation::ChatCompletions,
+            _ if caller == ApiOperation::Responses || model.is_responses_only => {
+                ApiOperation::Responses
+            }
+            ResponsesApi::Preferred if !can_stay_chat() => ApiOperation::Responses,
+            _ => ApiOperation::ChatCompletions,
         },
     }
 }
 
 /// The API that counts the prompts of the provider's endpoint `conversation`, if there is one.
-pub(crate) fn count_api(conversation: Endpoint, destination: Destination<'_>) -> Option<CountApi> {
+pub(crate) fn count_api(
+    conversation: ApiOperation,
+    destination: Destination<'_>,
+) -> Option<CountApi> {
     match conversation {
-        Endpoint::Responses => Some(CountApi::OpenAi),
-        Endpoint::Messages => Some(CountApi::Anthropic),
-        Endpoint::GenerateContent if destination.upstream.is_vertex() => Some(CountApi::Vertex),
-        Endpoint::GenerateContent => Some(CountApi::Gemini),
-        Endpoint::Converse if destination.profile.counts_converse_tokens => Some(CountApi::Bedrock),
+        ApiOperation::Responses => Some(CountApi::OpenAi),
+        ApiOperation::Messages => Some(CountApi::Anthropic),
+        ApiOperation::GenerateContent if destination.upstream.is_vertex() => Some(CountApi::Vertex),
+        ApiOperation::GenerateContent => Some(CountApi::Gemini),
+        ApiOperation::Converse if destination.profile.counts_converse_tokens => {
+            Some(CountApi::Bedrock)
+        }
         _ => None,
     }
 }

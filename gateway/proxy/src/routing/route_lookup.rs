@@ -1,6 +1,6 @@
 //! Gets the upstream choices for a model from `policy::route`, and reports what the rules did.
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use policy::{Choice, RouteDecision, RouteRefusal, RuleOutcome, RuleStep};
 use rand::RngExt;
 
@@ -14,7 +14,7 @@ pub(crate) fn find_route(
     call: &CallContext,
     input: &RuleInput<'_>,
     model: &str,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     is_translated: bool,
 ) -> Result<RouteDecision, ErrorReply> {
     let mut routed = route(
@@ -53,7 +53,7 @@ fn route(
     call: &CallContext,
     input: &RuleInput<'_>,
     model: &str,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     is_translated: bool,
     random: u64,
 ) -> Result<RouteDecision, RouteRefusal> {

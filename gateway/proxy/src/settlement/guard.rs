@@ -16,7 +16,7 @@ use cluster_store::{
 };
 use gateway_config::live::LiveConfig;
 use gateway_protocol::json_index::JsonIndex;
-use gateway_protocol::{Endpoint, ErrorReason};
+use gateway_protocol::{ApiOperation, ErrorReason};
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
 use gateway_telemetry::tags::Tags;
 use gateway_telemetry::{FinishedRequest, TeamSeries, otlp};
@@ -89,7 +89,7 @@ pub(crate) struct RequestGuard {
     pub origin: Arc<Origin>,
     pub started: Instant,
     pub started_at: Timestamp,
-    endpoint: Option<Endpoint>,
+    endpoint: Option<ApiOperation>,
     caller: Option<CallerIdentity>,
     pub reservation: Option<Reservation>,
     /// Counts the request in the queues of its limits.
@@ -353,7 +353,7 @@ impl RequestGuard {
             model_served: outcome.served_model.as_deref().map(str::to_owned),
             provider: outcome.provider.as_deref().map(str::to_owned),
             credential: outcome.credential.as_deref().map(str::to_owned),
-            endpoint: self.endpoint.map_or("", Endpoint::as_str).to_owned(),
+            endpoint: self.endpoint.map_or("", ApiOperation::as_str).to_owned(),
             stream: outcome.stream,
             usage: outcome.usage,
             cost: outcome.cost,
@@ -381,7 +381,7 @@ impl RequestGuard {
         let metrics = &self.services.metrics;
         let series = match &outcome.served_model {
             // Tools are no models, and a batch may have several.
-            _ if endpoint == Endpoint::Mcp || outcome.object_kind.is_some() => {
+            _ if endpoint == ApiOperation::Mcp || outcome.object_kind.is_some() => {
                 metrics.series(provider, "")
             }
             Some(model) => metrics.series(provider, model),
@@ -440,7 +440,7 @@ impl RequestGuard {
             target: "tyr::access",
             request_id = &*self.origin.request_id,
             record_id = &*self.origin.record_id,
-            endpoint = self.endpoint.map(Endpoint::as_str),
+            endpoint = self.endpoint.map(ApiOperation::as_str),
             client = self.origin.client.map(tracing::field::display),
             key = self.key().map(|key| &*key.name),
             team = self.key().and_then(|key| key.team.as_deref()),

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use gateway_telemetry::metrics::GaugeGuard;
 use policy::Timestamp;
 
@@ -26,7 +26,7 @@ pub(crate) struct RequestContext {
     pub(crate) started_at: Timestamp,
     pub(crate) origin: Arc<Origin>,
     /// The endpoint that the path names.
-    pub(crate) endpoint: Option<Endpoint>,
+    pub(crate) endpoint: Option<ApiOperation>,
     /// Known once the virtual key is authenticated.
     pub(crate) caller: Option<CallerIdentity>,
     /// The version of the prompt that the request uses, as `greeting@3`.
@@ -149,7 +149,7 @@ pub(crate) struct CallContext {
     pub(crate) started: Instant,
     pub(crate) started_at: Timestamp,
     pub(crate) caller: CallerIdentity,
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: ApiOperation,
     pub(crate) protocol: ClientProtocol,
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::request::{PathModel, RequestFacts};
 use http::HeaderMap;
 use policy::RouteDecision;
@@ -59,7 +59,7 @@ impl ProxyRequest {
         })
     }
 
-    pub(crate) fn endpoint(&self) -> Result<Endpoint, ErrorReply> {
+    pub(crate) fn endpoint(&self) -> Result<ApiOperation, ErrorReply> {
         self.ctx.endpoint.ok_or_else(ErrorReply::internal)
     }
 

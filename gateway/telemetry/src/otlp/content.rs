@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gateway_content::transcript::{self, Message};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::json_index::JsonIndex;
 use opentelemetry::KeyValue;
 use regex::Regex;
@@ -109,7 +109,7 @@ impl Content {
     }
 
     /// The messages of the request and of the response.
-    fn messages(&self, endpoint: Endpoint) -> [Vec<Message>; 2] {
+    fn messages(&self, endpoint: ApiOperation) -> [Vec<Message>; 2] {
         let mut both = [
             transcript::input(endpoint, &self.request),
             transcript::output(endpoint, &self.response),
@@ -130,11 +130,11 @@ impl Content {
     /// The texts as attributes of the conventions.
     pub(super) fn attributes(
         &self,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         finish_reason: Option<&str>,
         redaction: &Redaction,
     ) -> Vec<KeyValue> {
-        if endpoint == Endpoint::Mcp {
+        if endpoint == ApiOperation::Mcp {
             return self.tool_attributes(redaction);
         }
         let attribute = |name, messages: Vec<Message>, finish_reason: Option<&str>| {

@@ -20,7 +20,7 @@ use std::time::Duration;
 pub use content::{Content, Redaction};
 pub use context::{TRACEPARENT, TraceContext};
 use gateway_net::upstream::{ClientPool, UpstreamError};
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use instruments::Instruments;
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
@@ -103,7 +103,7 @@ pub struct FinishedRequest {
     /// Until its end.
     pub duration: Duration,
     /// The endpoint that the client called.
-    pub endpoint: Endpoint,
+    pub endpoint: ApiOperation,
     /// The HTTP method.
     pub method: http::Method,
     /// The id that the client sees.

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status};
 use opentelemetry::{InstrumentationScope, KeyValue, StringValue, Value};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
@@ -40,34 +40,34 @@ pub(super) fn of_request(request: &FinishedRequest, redaction: &Redaction) -> Ve
 }
 
 /// The value of `gen_ai.operation.name`.
-pub(super) fn operation(endpoint: Endpoint) -> &'static str {
+pub(super) fn operation(endpoint: ApiOperation) -> &'static str {
     match endpoint {
-        Endpoint::ChatCompletions
-        | Endpoint::Responses
-        | Endpoint::Compact
-        | Endpoint::Realtime
-        | Endpoint::Messages
-        | Endpoint::Converse => "chat",
-        Endpoint::GenerateContent => "generate_content",
-        Endpoint::Completions => "text_completion",
-        Endpoint::Embeddings | Endpoint::EmbedContent | Endpoint::BatchEmbedContents => {
-            "embeddings"
-        }
-        Endpoint::CountTokens | Endpoint::InputTokens | Endpoint::CountContentTokens => {
-            "count_tokens"
-        }
-        Endpoint::Moderations => "moderation",
-        Endpoint::Decisions => "decision",
-        Endpoint::ImageGenerations | Endpoint::ImageEdits | Endpoint::ImageVariations => {
-            "image_generation"
-        }
-        Endpoint::Speech => "speech",
-        Endpoint::Transcriptions | Endpoint::Translations => "transcription",
-        Endpoint::Rerank => "rerank",
-        Endpoint::StoredObjects => "stored_objects",
-        Endpoint::Files => "files",
-        Endpoint::Batches | Endpoint::MessageBatches => "batches",
-        Endpoint::Mcp => "execute_tool",
+        ApiOperation::ChatCompletions
+        | ApiOperation::Responses
+        | ApiOperation::Compact
+        | ApiOperation::Realtime
+        | ApiOperation::Messages
+        | ApiOperation::Converse => "chat",
+        ApiOperation::GenerateContent => "generate_content",
+        ApiOperation::Completions => "text_completion",
+        ApiOperation::Embeddings
+        | ApiOperation::EmbedContent
+        | ApiOperation::BatchEmbedContents => "embeddings",
+        ApiOperation::CountTokens
+        | ApiOperation::InputTokens
+        | ApiOperation::CountContentTokens => "count_tokens",
+        ApiOperation::Moderations => "moderation",
+        ApiOperation::Decisions => "decision",
+        ApiOperation::ImageGenerations
+        | ApiOperation::ImageEdits
+        | ApiOperation::ImageVariations => "image_generation",
+        ApiOperation::Speech => "speech",
+        ApiOperation::Transcriptions | ApiOperation::Translations => "transcription",
+        ApiOperation::Rerank => "rerank",
+        ApiOperation::StoredObjects => "stored_objects",
+        ApiOperation::Files => "files",
+        ApiOperation::Batches | ApiOperation::MessageBatches => "batches",
+        ApiOperation::Mcp => "execute_tool",
     }
 }
 
@@ -270,36 +270,36 @@ fn span(
 }
 
 /// The path that clients call.
-fn route(endpoint: Endpoint) -> &'static str {
+fn route(endpoint: ApiOperation) -> &'static str {
     match endpoint {
-        Endpoint::ChatCompletions => "/v1/chat/completions",
-        Endpoint::Completions => "/v1/completions",
-        Endpoint::Embeddings => "/v1/embeddings",
-        Endpoint::Responses => "/v1/responses",
-        Endpoint::Messages => "/v1/messages",
-        Endpoint::CountTokens => "/v1/messages/count_tokens",
-        Endpoint::GenerateContent => "/v1beta/models/{model}:generateContent",
-        Endpoint::CountContentTokens => "/v1beta/models/{model}:countTokens",
-        Endpoint::EmbedContent => "/v1beta/models/{model}:embedContent",
-        Endpoint::BatchEmbedContents => "/v1beta/models/{model}:batchEmbedContents",
-        Endpoint::Converse => "/model/{model}/converse",
-        Endpoint::Moderations => "/v1/moderations",
-        Endpoint::Decisions => "/v1/decisions",
-        Endpoint::ImageGenerations => "/v1/images/generations",
-        Endpoint::ImageEdits => "/v1/images/edits",
-        Endpoint::ImageVariations => "/v1/images/variations",
-        Endpoint::Speech => "/v1/audio/speech",
-        Endpoint::Transcriptions => "/v1/audio/transcriptions",
-        Endpoint::Translations => "/v1/audio/translations",
-        Endpoint::Rerank => "/v1/rerank",
-        Endpoint::InputTokens => "/v1/responses/input_tokens",
-        Endpoint::Compact => "/v1/responses/compact",
-        Endpoint::StoredObjects => "/v1/{objects}/{id}",
-        Endpoint::Files => "/v1/files",
-        Endpoint::Batches => "/v1/batches",
-        Endpoint::MessageBatches => "/v1/messages/batches",
-        Endpoint::Realtime => "/v1/realtime",
-        Endpoint::Mcp => "/mcp",
+        ApiOperation::ChatCompletions => "/v1/chat/completions",
+        ApiOperation::Completions => "/v1/completions",
+        ApiOperation::Embeddings => "/v1/embeddings",
+        ApiOperation::Responses => "/v1/responses",
+        ApiOperation::Messages => "/v1/messages",
+        ApiOperation::CountTokens => "/v1/messages/count_tokens",
+        ApiOperation::GenerateContent => "/v1beta/models/{model}:generateContent",
+        ApiOperation::CountContentTokens => "/v1beta/models/{model}:countTokens",
+        ApiOperation::EmbedContent => "/v1beta/models/{model}:embedContent",
+        ApiOperation::BatchEmbedContents => "/v1beta/models/{model}:batchEmbedContents",
+        ApiOperation::Converse => "/model/{model}/converse",
+        ApiOperation::Moderations => "/v1/moderations",
+        ApiOperation::Decisions => "/v1/decisions",
+        ApiOperation::ImageGenerations => "/v1/images/generations",
+        ApiOperation::ImageEdits => "/v1/images/edits",
+        ApiOperation::ImageVariations => "/v1/images/variations",
+        ApiOperation::Speech => "/v1/audio/speech",
+        ApiOperation::Transcriptions => "/v1/audio/transcriptions",
+        ApiOperation::Translations => "/v1/audio/translations",
+        ApiOperation::Rerank => "/v1/rerank",
+        ApiOperation::InputTokens => "/v1/responses/input_tokens",
+        ApiOperation::Compact => "/v1/responses/compact",
+        ApiOperation::StoredObjects => "/v1/{objects}/{id}",
+        ApiOperation::Files => "/v1/files",
+        ApiOperation::Batches => "/v1/batches",
+        ApiOperation::MessageBatches => "/v1/messages/batches",
+        ApiOperation::Realtime => "/v1/realtime",
+        ApiOperation::Mcp => "/mcp",
     }
 }
 

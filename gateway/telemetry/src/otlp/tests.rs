@@ -8,7 +8,7 @@ fn request(content: Option<Content>) -> FinishedRequest {
         trace: TraceContext::of_request(&HeaderMap::new(), 1.0),
         started_at: Timestamp(1_000),
         duration: Duration::from_millis(50),
-        endpoint: Endpoint::Messages,
+        endpoint: ApiOperation::Messages,
         request_id: "r".to_owned(),
         record_id: "r".to_owned(),
         status: 200,

@@ -193,7 +193,7 @@ fn results_of_searches_are_free_and_those_of_other_tools_are_input() {
         event.gemini(body.as_bytes());
         let mut json = crate::JsonScanner::new();
         json.push(body.as_bytes());
-        whole.document(&json, crate::Endpoint::GenerateContent);
+        whole.document(&json, crate::ApiOperation::GenerateContent);
         let found = [event, whole].map(|tally| tally.total().unwrap().input);
         assert_eq!(found, [input; 2], "{candidate}");
     }

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_stream_is_finished_when_every_choice_is() {
     let finished = |choices: &[(u64, bool)]| {
-        let mut meter = Meter::for_stream(Endpoint::ChatCompletions, false);
+        let mut meter = Meter::for_stream(ApiOperation::ChatCompletions, false);
         for (index, done) in choices {
             let reason = if *done { "\"stop\"" } else { "null" };
             let event = format!(
@@ -30,7 +30,7 @@ fn a_stream_is_finished_when_every_choice_is() {
 
 #[test]
 fn a_responses_stream_tells_where_it_is() {
-    let mut meter = Meter::for_stream(Endpoint::Responses, false);
+    let mut meter = Meter::for_stream(ApiOperation::Responses, false);
     assert_eq!(meter.responses_position(), None);
     let mut send = |data: &str| {
         meter.on_events(Bytes::from(format!("data: {data}\n\n")));
@@ -53,14 +53,14 @@ fn a_responses_stream_tells_where_it_is() {
     let last = r#"{"sequence_number":18446744073709551615}"#;
     assert_eq!(send(last), (u64::MAX, id));
 
-    let mut meter = Meter::for_stream(Endpoint::Responses, false);
+    let mut meter = Meter::for_stream(ApiOperation::Responses, false);
     meter.on_events(Bytes::from(golden("responses_stream.sse")));
     assert_eq!(meter.responses_position(), Some((10, Some("resp_67c9"))));
-    let mut long = Meter::for_stream(Endpoint::Responses, false);
+    let mut long = Meter::for_stream(ApiOperation::Responses, false);
     let id = format!("\"{}\"", "x".repeat(300));
     long.on_events(Bytes::from(format!("data: {}\n\n", created("", &id))));
     assert_eq!(long.responses_position(), Some((1, None)));
-    let mut chat = Meter::for_stream(Endpoint::ChatCompletions, false);
+    let mut chat = Meter::for_stream(ApiOperation::ChatCompletions, false);
     chat.on_events(Bytes::from(golden("chat_stream.sse")));
     assert_eq!(chat.responses_position(), None);
 }

@@ -46,15 +46,18 @@ fn a_large_event_leaves_in_parts_between_whole_ones() {
 #[test]
 fn recordings_tell_the_same_in_parts() {
     for (name, endpoint) in [
-        ("chat_stream_usage.sse", Endpoint::ChatCompletions),
-        ("chat_stream_tools.sse", Endpoint::ChatCompletions),
-        ("chat_stream_running_usage.sse", Endpoint::ChatCompletions),
-        ("chat_stream_error.sse", Endpoint::ChatCompletions),
-        ("completions_stream.sse", Endpoint::Completions),
-        ("responses_stream.sse", Endpoint::Responses),
-        ("responses_stream_failed.sse", Endpoint::Responses),
-        ("messages_stream.sse", Endpoint::Messages),
-        ("messages_stream_error.sse", Endpoint::Messages),
+        ("chat_stream_usage.sse", ApiOperation::ChatCompletions),
+        ("chat_stream_tools.sse", ApiOperation::ChatCompletions),
+        (
+            "chat_stream_running_usage.sse",
+            ApiOperation::ChatCompletions,
+        ),
+        ("chat_stream_error.sse", ApiOperation::ChatCompletions),
+        ("completions_stream.sse", ApiOperation::Completions),
+        ("responses_stream.sse", ApiOperation::Responses),
+        ("responses_stream_failed.sse", ApiOperation::Responses),
+        ("messages_stream.sse", ApiOperation::Messages),
+        ("messages_stream_error.sse", ApiOperation::Messages),
     ] {
         let recording = golden(name);
         let (_, told) = stream(endpoint, false, [recording.as_slice()]);
@@ -87,18 +90,25 @@ fn usage_behind_a_picture_is_read() {
             {"type": "output_text", "text": "x".repeat(100_000)}]}],
         "usage": usage_of(100, 4_000),
     }});
-    let (_, told) = stream(Endpoint::Responses, false, event(&completed).chunks(16_384));
+    let (_, told) = stream(
+        ApiOperation::Responses,
+        false,
+        event(&completed).chunks(16_384),
+    );
     assert_eq!(told.reported, Some(usage(100, 0, 0, 4_000, 0)));
     assert_eq!(told.model.as_deref(), Some("gpt-5"));
     assert!(told.terminal && told.finish && !told.error && !told.output_seen);
     // A decoded copy may come in one piece.
-    assert_eq!(copy(Endpoint::Responses, [&event(&completed)[..]]), told);
+    assert_eq!(
+        copy(ApiOperation::Responses, [&event(&completed)[..]]),
+        told
+    );
 
     let chunk = json!({"model": "m", "choices": [{"index": 0, "finish_reason": "stop",
         "delta": {"content": "Here: ", "images": [{"image_url": {"url": picture}}]}}],
         "usage": {"prompt_tokens": 7, "completion_tokens": 1_290}});
     let (_, told) = stream(
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         true,
         event(&chunk).chunks(16_384),
     );
@@ -112,7 +122,7 @@ fn usage_behind_a_picture_is_read() {
     let delta = json!({"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "context": picture,
         "usage": usage_of(0, 12)});
     let events = [event(&start), event(&block), event(&delta)].concat();
-    let (_, told) = stream(Endpoint::Messages, false, events.chunks(65_536));
+    let (_, told) = stream(ApiOperation::Messages, false, events.chunks(65_536));
     assert_eq!(told.reported, Some(usage(30, 0, 0, 12, 0)));
     assert!(told.finish && !told.output_seen);
 }
@@ -127,10 +137,10 @@ fn text_of_a_large_event_is_estimated_like_that_of_small_ones() {
     let block =
         json!({"type": "content_block_delta", "delta": {"type": "text_delta", "text": text}});
     for (endpoint, data, output) in [
-        (Endpoint::ChatCompletions, chat, 50_000),
-        (Endpoint::Responses, delta, 50_000),
-        (Endpoint::Responses, done, 0),
-        (Endpoint::Messages, block, 50_000),
+        (ApiOperation::ChatCompletions, chat, 50_000),
+        (ApiOperation::Responses, delta, 50_000),
+        (ApiOperation::Responses, done, 0),
+        (ApiOperation::Messages, block, 50_000),
     ] {
         let bytes = event(&data);
         let (_, told) = stream(endpoint, false, bytes.chunks(9_999));
@@ -151,7 +161,7 @@ fn half_a_last_event_does_not_end_a_stream() {
     let bytes = event(&completed);
     for max_held in [10, 10_000] {
         let mut splitter = EventSplitter::new(max_held);
-        let mut meter = Meter::for_stream(Endpoint::Responses, false);
+        let mut meter = Meter::for_stream(ApiOperation::Responses, false);
         splitter.push(Bytes::copy_from_slice(&bytes[..100]));
         while let Some(batch) = splitter.next_batch() {
             meter.on_batch(batch);

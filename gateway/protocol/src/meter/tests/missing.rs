@@ -16,9 +16,9 @@ fn an_answer_without_a_count_is_estimated_in_every_protocol() {
         meter
     };
     for (endpoint, body) in [
-        (Endpoint::GenerateContent, gemini),
-        (Endpoint::Messages, message),
-        (Endpoint::Converse, converse),
+        (ApiOperation::GenerateContent, gemini),
+        (ApiOperation::Messages, message),
+        (ApiOperation::Converse, converse),
     ] {
         let meter = read(endpoint, body);
         assert_eq!(meter.reported(), None, "{endpoint:?}");
@@ -26,7 +26,7 @@ fn an_answer_without_a_count_is_estimated_in_every_protocol() {
         assert!(usage.input == 7 && usage.output >= 100, "{usage:?}");
     }
     let blocked = converse.replace("end_turn", "guardrail_intervened");
-    assert!(read(Endpoint::Converse, &blocked).reported().is_some());
+    assert!(read(ApiOperation::Converse, &blocked).reported().is_some());
 }
 
 #[test]

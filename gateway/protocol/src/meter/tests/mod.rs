@@ -49,7 +49,7 @@ impl From<&Meter> for Told {
 
 /// Sends a stream through splitter and meter in the given pieces.
 fn stream<'a>(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     hide: bool,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<u8>, Told) {
@@ -59,7 +59,7 @@ fn stream<'a>(
 /// The same with another size from which on events pass in parts.
 fn stream_holding<'a>(
     max_held: usize,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     hide: bool,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<u8>, Told) {
@@ -80,13 +80,13 @@ fn stream_holding<'a>(
     (client, Told::from(&meter))
 }
 
-fn copy<'a>(endpoint: Endpoint, pieces: impl IntoIterator<Item = &'a [u8]>) -> Told {
+fn copy<'a>(endpoint: ApiOperation, pieces: impl IntoIterator<Item = &'a [u8]>) -> Told {
     let mut meter = Meter::for_stream(endpoint, false);
     pieces.into_iter().for_each(|piece| meter.on_chunk(piece));
     Told::from(&meter)
 }
 
-fn json<'a>(endpoint: Endpoint, pieces: impl IntoIterator<Item = &'a [u8]>) -> Told {
+fn json<'a>(endpoint: ApiOperation, pieces: impl IntoIterator<Item = &'a [u8]>) -> Told {
     let mut meter = Meter::for_json(endpoint);
     pieces.into_iter().for_each(|piece| meter.on_chunk(piece));
     Told::from(&meter)
@@ -103,7 +103,7 @@ fn with_line_ends(recording: &[u8]) -> [Vec<u8>; 3] {
 }
 
 /// Drives one recorded stream in every chunking, and answers what was told.
-fn every_chunking(name: &str, endpoint: Endpoint, hidden_event: Option<&str>) -> Told {
+fn every_chunking(name: &str, endpoint: ApiOperation, hidden_event: Option<&str>) -> Told {
     let recording = golden(name);
     let (_, told) = stream(endpoint, false, [recording.as_slice()]);
     for bytes in with_line_ends(&recording) {
@@ -155,7 +155,7 @@ fn assert_without(bytes: &[u8], mark: &str, client: &[u8]) {
     assert_eq!(client, kept.concat().as_bytes());
 }
 
-fn every_json_chunking(name: &str, endpoint: Endpoint) -> Told {
+fn every_json_chunking(name: &str, endpoint: ApiOperation) -> Told {
     let body = golden(name);
     let told = json(endpoint, [body.as_slice()]);
     for at in 0..=body.len() {
@@ -190,7 +190,7 @@ const USAGE_CHUNK: Option<&str> = Some(r#""choices":[],"usage":{"#);
 
 #[test]
 fn chat_streams() {
-    let chat = |name, hidden| every_chunking(name, Endpoint::ChatCompletions, hidden);
+    let chat = |name, hidden| every_chunking(name, ApiOperation::ChatCompletions, hidden);
 
     let told = chat("chat_stream.sse", None);
     assert_eq!(told.reported, None);
@@ -226,22 +226,22 @@ fn chat_streams() {
 fn other_streams() {
     let told = every_chunking(
         "completions_stream.sse",
-        Endpoint::Completions,
+        ApiOperation::Completions,
         Some(r#""choices":[],"model""#),
     );
     assert_eq!(told.reported, Some(usage(6, 0, 0, 4, 0)));
     assert!(told.terminal && told.finish && told.output_seen);
 
-    let told = every_chunking("responses_stream.sse", Endpoint::Responses, None);
+    let told = every_chunking("responses_stream.sse", ApiOperation::Responses, None);
     assert_eq!(told.reported, Some(usage(37, 0, 0, 7, 4)));
     assert!(told.terminal && told.finish && told.output_seen && !told.error);
     assert_eq!(told.model.as_deref(), Some("gpt-5-mini-2025-08-07"));
 
-    let told = every_chunking("responses_stream_failed.sse", Endpoint::Responses, None);
+    let told = every_chunking("responses_stream_failed.sse", ApiOperation::Responses, None);
     assert_eq!((told.reported, told.partial.output), (None, 0));
     assert!(told.terminal && told.error && !told.output_seen);
 
-    let told = every_chunking("messages_stream.sse", Endpoint::Messages, None);
+    let told = every_chunking("messages_stream.sse", ApiOperation::Messages, None);
     let expected = Usage {
         cache_write_1h: 100,
         ..usage(480, 2_048, 200, 89, 0)
@@ -250,7 +250,7 @@ fn other_streams() {
     assert!(told.terminal && told.finish && told.output_seen && !told.error);
     assert_eq!(told.model.as_deref(), Some("claude-sonnet-4-5-20250929"));
 
-    let told = every_chunking("messages_stream_error.sse", Endpoint::Messages, None);
+    let told = every_chunking("messages_stream_error.sse", ApiOperation::Messages, None);
     assert!(told.terminal && told.error && told.output_seen);
     assert_eq!(told.reported, None);
     // The prompt as the provider counted it, the output from its 40 bytes.
@@ -266,24 +266,24 @@ fn other_streams() {
 
 #[test]
 fn json_answers() {
-    let told = every_json_chunking("chat_unary.json", Endpoint::ChatCompletions);
+    let told = every_json_chunking("chat_unary.json", ApiOperation::ChatCompletions);
     assert_eq!(told.reported, Some(usage(46, 1_920, 40, 172, 128)));
     assert_eq!(told.model.as_deref(), Some("gpt-4o-mini-2024-07-18"));
     assert!(told.output_seen);
-    let told = every_json_chunking("completions_unary.json", Endpoint::Completions);
+    let told = every_json_chunking("completions_unary.json", ApiOperation::Completions);
     assert_eq!(told.reported, Some(usage(5, 0, 0, 7, 0)));
-    let told = every_json_chunking("embeddings.json", Endpoint::Embeddings);
+    let told = every_json_chunking("embeddings.json", ApiOperation::Embeddings);
     assert_eq!(told.reported, Some(usage(8, 0, 0, 0, 0)));
     assert!(!told.output_seen);
-    let told = every_json_chunking("responses_unary.json", Endpoint::Responses);
+    let told = every_json_chunking("responses_unary.json", ApiOperation::Responses);
     assert_eq!(told.reported, Some(usage(40, 320, 0, 87, 100)));
-    let told = every_json_chunking("messages_unary.json", Endpoint::Messages);
+    let told = every_json_chunking("messages_unary.json", ApiOperation::Messages);
     let expected = Usage {
         cache_write_1h: 500,
         ..usage(2_095, 10_000, 1_000, 503, 0)
     };
     assert_eq!(told.reported, Some(expected));
-    let told = every_json_chunking("count_tokens.json", Endpoint::CountTokens);
+    let told = every_json_chunking("count_tokens.json", ApiOperation::CountTokens);
     assert_eq!((told.reported, told.output_seen), (None, false));
 }
 
@@ -291,9 +291,12 @@ fn json_answers() {
 #[test]
 fn a_stream_cut_after_any_event_is_counted() {
     let cases = [
-        ("chat_stream_running_usage.sse", Endpoint::ChatCompletions),
-        ("messages_stream.sse", Endpoint::Messages),
-        ("responses_stream.sse", Endpoint::Responses),
+        (
+            "chat_stream_running_usage.sse",
+            ApiOperation::ChatCompletions,
+        ),
+        ("messages_stream.sse", ApiOperation::Messages),
+        ("responses_stream.sse", ApiOperation::Responses),
     ];
     for (name, endpoint) in cases {
         let recording = golden(name);
@@ -317,7 +320,7 @@ fn a_stream_cut_after_any_event_is_counted() {
         .position(|end| end == b"\n\n")
         .expect("events")
         + 2;
-    let (_, told) = stream(Endpoint::ChatCompletions, false, [&running[..cut]]);
+    let (_, told) = stream(ApiOperation::ChatCompletions, false, [&running[..cut]]);
     assert_eq!(told.reported, None, "a running count is not the final one");
     assert_eq!(told.partial, usage(14, 16, 0, 3, 0));
 }
@@ -332,13 +335,13 @@ fn roles_and_empty_deltas_are_no_output() {
     ];
     for chunk in chunks {
         let event = format!("data: {chunk}\n\n");
-        let (bytes, told) = stream(Endpoint::ChatCompletions, true, [event.as_bytes()]);
+        let (bytes, told) = stream(ApiOperation::ChatCompletions, true, [event.as_bytes()]);
         assert_eq!(bytes, event.as_bytes());
         assert!(!told.output_seen && !told.terminal, "{chunk}");
     }
     let start = "event: content_block_start\ndata: {\"type\":\"content_block_start\",\
         \"content_block\":{\"type\":\"text\",\"text\":\"\"}}\n\n";
-    let (_, told) = stream(Endpoint::Messages, false, [start.as_bytes()]);
+    let (_, told) = stream(ApiOperation::Messages, false, [start.as_bytes()]);
     assert!(!told.output_seen);
 }
 
@@ -347,11 +350,11 @@ fn zeros_in_a_late_delta_do_not_erase_the_prompt() {
     let events = "data: {\"type\":\"message_start\",\"message\":{\"usage\":{\"input_tokens\":50,\"output_tokens\":1}}}\n\n\
         data: {\"type\":\"message_delta\",\"delta\":{\"stop_reason\":\"end_turn\"},\
         \"usage\":{\"input_tokens\":0,\"cache_read_input_tokens\":null,\"output_tokens\":9}}\n\n";
-    let (_, told) = stream(Endpoint::Messages, false, [events.as_bytes()]);
+    let (_, told) = stream(ApiOperation::Messages, false, [events.as_bytes()]);
     assert_eq!(told.reported, Some(usage(50, 0, 0, 9, 0)));
     assert!(!told.terminal && told.finish);
     let cached = events.replace("null", "50");
-    let (_, metered) = stream(Endpoint::Messages, false, [cached.as_bytes()]);
+    let (_, metered) = stream(ApiOperation::Messages, false, [cached.as_bytes()]);
     assert_eq!(metered.reported, Some(usage(0, 50, 0, 9, 0)));
 }
 
@@ -359,7 +362,7 @@ fn zeros_in_a_late_delta_do_not_erase_the_prompt() {
 fn an_event_may_span_data_lines_and_lack_its_blank_line() {
     let events = ": hello\r\nevent: x\ndata: {\"choices\":\ndata:[],\ndata: \"usage\":{\"prompt_tokens\":3,\n\
         data: \"completion_tokens\":4}}\n\ndata: [DONE]";
-    let (bytes, told) = stream(Endpoint::ChatCompletions, false, [events.as_bytes()]);
+    let (bytes, told) = stream(ApiOperation::ChatCompletions, false, [events.as_bytes()]);
     assert_eq!(bytes, events.as_bytes());
     assert_eq!(told.reported, Some(usage(3, 0, 0, 4, 0)));
     assert!(told.terminal);
@@ -369,7 +372,7 @@ fn an_event_may_span_data_lines_and_lack_its_blank_line() {
 fn whole_chunks_are_not_copied() {
     let chunk = Bytes::from(golden("messages_stream.sse"));
     let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
-    let mut meter = Meter::for_stream(Endpoint::Messages, false);
+    let mut meter = Meter::for_stream(ApiOperation::Messages, false);
     splitter.push(chunk.clone());
     let Some(Batch::Events(batch)) = splitter.next_batch() else {
         panic!("whole events");
@@ -416,7 +419,7 @@ fn what_is_not_one_json_object_reports_nothing() {
         "{\"a\":{\"usage\":{\"prompt_tokens\":1}}}",
     ];
     for body in bodies {
-        let told = json(Endpoint::ChatCompletions, [body.as_bytes()]);
+        let told = json(ApiOperation::ChatCompletions, [body.as_bytes()]);
         assert_eq!(told.reported, None, "{body}");
     }
 }
@@ -428,7 +431,7 @@ fn what_follows_the_object_is_ignored_however_it_arrives() {
         "{\"usage\":{\"prompt_tokens\":9}}{}",
     ] {
         for size in [1, 7, body.len()] {
-            let told = json(Endpoint::ChatCompletions, body.as_bytes().chunks(size));
+            let told = json(ApiOperation::ChatCompletions, body.as_bytes().chunks(size));
             assert_eq!(
                 told.reported,
                 Some(usage(9, 0, 0, 0, 0)),
@@ -442,22 +445,22 @@ fn what_follows_the_object_is_ignored_however_it_arrives() {
 fn kept_values_are_bounded() {
     let long = "x".repeat(100_000);
     let body = format!(r#"{{"model":"{long}","usage":{{"prompt_tokens":1,"x":"{long}"}}}}"#);
-    let told = json(Endpoint::ChatCompletions, body.as_bytes().chunks(1_000));
+    let told = json(ApiOperation::ChatCompletions, body.as_bytes().chunks(1_000));
     assert_eq!(
         (told.reported, told.model, told.terminal),
         (None, None, true)
     );
     let deep = format!("{{\"a\":{}", "[".repeat(1_000_000));
-    assert!(!json(Endpoint::ChatCompletions, [deep.as_bytes()]).terminal);
+    assert!(!json(ApiOperation::ChatCompletions, [deep.as_bytes()]).terminal);
 }
 
-fn reported(endpoint: Endpoint, usage: &str) -> Option<Usage> {
+fn reported(endpoint: ApiOperation, usage: &str) -> Option<Usage> {
     json(endpoint, [format!("{{\"usage\":{usage}}}").as_bytes()]).reported
 }
 
 #[test]
 fn odd_usage_is_read_with_care() {
-    let chat = |text| reported(Endpoint::ChatCompletions, text);
+    let chat = |text| reported(ApiOperation::ChatCompletions, text);
     // Reasoning beside the completion tokens, told by the total.
     let beside = r#"{"prompt_tokens":10,"completion_tokens":5,"total_tokens":115,
         "completion_tokens_details":{"reasoning_tokens":100}}"#;
@@ -477,7 +480,7 @@ fn odd_usage_is_read_with_care() {
             r#"{{"prompt_tokens":{prompt},"completion_tokens":5,"total_tokens":{total},
             "cache_read_input_tokens":60,"cache_creation_input_tokens":30}}"#
         );
-        let found = reported(Endpoint::ChatCompletions, &anthropic_names);
+        let found = reported(ApiOperation::ChatCompletions, &anthropic_names);
         assert_eq!(found, Some(usage(10, 60, 30, 5, 0)), "{anthropic_names}");
     }
     let litellm = r#"{"prompt_tokens":10,"completion_tokens":0,"prompt_tokens_details":{"cache_creation_tokens":7,
@@ -496,11 +499,11 @@ fn odd_usage_is_read_with_care() {
     assert_eq!(chat(float), Some(usage(12, 0, 0, 100, 0)));
     let total_only = r#"{"total_tokens":7}"#;
     assert_eq!(
-        reported(Endpoint::Embeddings, total_only),
+        reported(ApiOperation::Embeddings, total_only),
         Some(usage(7, 0, 0, 0, 0))
     );
     assert_eq!(chat(total_only), None);
-    let embedded = |counts| reported(Endpoint::Embeddings, counts);
+    let embedded = |counts| reported(ApiOperation::Embeddings, counts);
     assert_eq!(embedded(zeros), None);
     let zero_prompt = r#"{"prompt_tokens":0,"total_tokens":7}"#;
     assert_eq!(embedded(zero_prompt), Some(usage(7, 0, 0, 0, 0)));
@@ -517,11 +520,11 @@ proptest! {
             "prompt_tokens_details":{{"cached_tokens":{cached},"cache_write_tokens":{written}}},
             "completion_tokens_details":{{"reasoning_tokens":{reasoning}}}}}"#);
         let responses = chat.replace("prompt", "input").replace("completion", "output");
-        let usage = reported(Endpoint::ChatCompletions, &chat).expect("reported");
+        let usage = reported(ApiOperation::ChatCompletions, &chat).expect("reported");
         prop_assert_eq!(usage.total(), total);
         prop_assert_eq!(usage.cache_read, cached.min(prompt));
         prop_assert_eq!(usage.reasoning, reasoning.min(completion));
-        prop_assert_eq!(reported(Endpoint::Responses, &responses), Some(usage));
+        prop_assert_eq!(reported(ApiOperation::Responses, &responses), Some(usage));
     }
 
     #[test]
@@ -533,7 +536,7 @@ proptest! {
         let text = format!(r#"{{"input_tokens":{input},"cache_read_input_tokens":{read},
             "cache_creation_input_tokens":{written},"output_tokens":{output},
             "cache_creation":{{"ephemeral_5m_input_tokens":{five},"ephemeral_1h_input_tokens":{hour}}}}}"#);
-        let usage = reported(Endpoint::Messages, &text).expect("reported");
+        let usage = reported(ApiOperation::Messages, &text).expect("reported");
         prop_assert_eq!(usage.total(), input + read + written + output);
         prop_assert_eq!((usage.cache_write, usage.cache_write_1h), (five, hour));
     }
@@ -550,7 +553,7 @@ proptest! {
         ),
     ) {
         let all = chunks.concat();
-        for endpoint in Endpoint::ALL {
+        for endpoint in ApiOperation::ALL {
             let whole = stream(endpoint, false, [all.as_slice()]);
             prop_assert_eq!(&whole.0, &all);
             let cut = stream(endpoint, false, chunks.iter().map(Vec::as_slice));
@@ -570,7 +573,7 @@ proptest! {
             "a": before, "choices": [{"x": after.clone()}], "model": before,
             "usage": {"prompt_tokens": tokens, "completion_tokens": 0}, "z": after,
         }).to_string();
-        let told = json(Endpoint::ChatCompletions, body.as_bytes().chunks(size));
+        let told = json(ApiOperation::ChatCompletions, body.as_bytes().chunks(size));
         prop_assert_eq!(told.reported, Some(usage(tokens.into(), 0, 0, 0, 0)));
         prop_assert_eq!(told.model.unwrap_or_default(), before);
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::super::{Meter, ServedBy};
-use crate::Endpoint;
+use crate::ApiOperation;
 use crate::openai::svg::SVG_CALLS_MAX;
 
 fn picture(model: &str, output: u64) -> Value {
@@ -20,7 +20,7 @@ fn calls(meter: &Meter) -> Vec<(&str, u64)> {
     named.collect()
 }
 
-fn whole(endpoint: Endpoint, body: &Value, piece: usize) -> Meter {
+fn whole(endpoint: ApiOperation, body: &Value, piece: usize) -> Meter {
     let mut meter = Meter::for_json(endpoint);
     for piece in body.to_string().as_bytes().chunks(piece) {
         meter.on_chunk(piece);
@@ -33,9 +33,9 @@ fn each_picture_of_a_document_counts_once() {
     let nested = json!({"type": "mcp_call", "output": picture("content", 9)});
     let output = json!([picture("a", 10), {"svg_usage": null}, nested, picture("b", 20)]);
     for piece in [1, 2, 7, usize::MAX] {
-        let meter = whole(Endpoint::Responses, &json!({"output": output}), piece);
+        let meter = whole(ApiOperation::Responses, &json!({"output": output}), piece);
         assert_eq!(calls(&meter), [("a", 10), ("b", 20)]);
-        let meter = whole(Endpoint::ImageGenerations, &picture("a", 10), piece);
+        let meter = whole(ApiOperation::ImageGenerations, &picture("a", 10), piece);
         assert_eq!(calls(&meter), [("a", 10)]);
     }
 }
@@ -51,7 +51,7 @@ fn a_stream_counts_its_items_or_its_end() {
         vec![item(&a), item(&b), end(json!([a]))],
         vec![item(&b), end(json!([a, b]))],
     ] {
-        let mut meter = Meter::for_stream(Endpoint::Responses, false);
+        let mut meter = Meter::for_stream(ApiOperation::Responses, false);
         for event in &events {
             meter.on_chunk(format!("data: {event}\n\n").as_bytes());
         }
@@ -62,6 +62,6 @@ fn a_stream_counts_its_items_or_its_end() {
 #[test]
 fn the_number_of_pictures_is_bounded() {
     let output = vec![picture("a", 10); SVG_CALLS_MAX + 1];
-    let meter = whole(Endpoint::Responses, &json!({"output": output}), 1_000);
+    let meter = whole(ApiOperation::Responses, &json!({"output": output}), 1_000);
     assert_eq!(calls(&meter).len(), SVG_CALLS_MAX);
 }

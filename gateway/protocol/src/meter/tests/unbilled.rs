@@ -4,16 +4,16 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::super::Meter;
-use crate::Endpoint;
+use crate::ApiOperation;
 
 /// The prompt tokens that are billed for a message. They are the same if it is streamed.
 fn billed(block: &Value, stop_details: &Value, usage: &Value) -> u64 {
-    let mut whole = Meter::for_json(Endpoint::Messages);
+    let mut whole = Meter::for_json(ApiOperation::Messages);
     let body = json!({"content": [block], "stop_reason": "refusal", "stop_details": stop_details, "usage": usage});
     for piece in body.to_string().as_bytes().chunks(3) {
         whole.on_chunk(piece);
     }
-    let mut stream = Meter::for_stream(Endpoint::Messages, false);
+    let mut stream = Meter::for_stream(ApiOperation::Messages, false);
     let delta = json!({"stop_reason": "refusal", "stop_details": stop_details});
     for event in [
         json!({"type": "content_block_start", "content_block": block}),
@@ -63,7 +63,7 @@ fn so_is_the_attempt_before_a_fallback() {
 
 #[test]
 fn the_results_of_a_search_are_in_no_billed_call() {
-    let mut meter = Meter::for_json(Endpoint::GenerateContent);
+    let mut meter = Meter::for_json(ApiOperation::GenerateContent);
     meter.on_chunk(
         br#"{"candidates":[{"groundingMetadata":{"webSearchQueries":["tides"]}}],
         "usageMetadata":{"promptTokenCount":100,"toolUsePromptTokenCount":18000}}"#,

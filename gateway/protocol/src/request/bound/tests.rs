@@ -1,9 +1,9 @@
 use super::min_output_tokens;
-use crate::Endpoint;
+use crate::ApiOperation;
 
 #[test]
 fn providers_have_a_smallest_bound() {
-    use Endpoint::{ChatCompletions, Messages, Responses};
+    use ApiOperation::{ChatCompletions, Messages, Responses};
     let adaptive = r#"{"thinking":{"type":"adaptive"}}"#;
     let thinking = r#"{"model":"m","thinking":{"type":"enabled","budget_tokens":1024}}"#;
     for (endpoint, body, bound, least) in [

@@ -10,10 +10,10 @@ mod spelling;
 const DEPTH: usize = 64;
 
 fn chat(body: &str) -> Result<RequestFacts, RequestBodyError> {
-    read_facts(body.as_bytes(), Endpoint::ChatCompletions, DEPTH)
+    read_facts(body.as_bytes(), ApiOperation::ChatCompletions, DEPTH)
 }
 
-fn sent(body: &str, endpoint: Endpoint, model: &str, ask_usage: bool) -> String {
+fn sent(body: &str, endpoint: ApiOperation, model: &str, ask_usage: bool) -> String {
     let body = Bytes::copy_from_slice(body.as_bytes());
     let facts = read_facts(&body, endpoint, DEPTH).expect("a good body");
     let out = upstream_body(&body, &facts, model, ask_usage);
@@ -45,7 +45,7 @@ fn each_prompt_of_a_completion_has_its_own_choices() {
         ("[[1, 2], [3]]", 4),
     ] {
         let body = format!(r#"{{"model":"m","n":2,"prompt":{prompt}}}"#);
-        let facts = read_facts(body.as_bytes(), Endpoint::Completions, DEPTH);
+        let facts = read_facts(body.as_bytes(), ApiOperation::Completions, DEPTH);
         assert_eq!(facts.expect("a good body").choices_n, expected, "{prompt}");
     }
 }
@@ -55,7 +55,7 @@ fn absent_null_and_negative_are_no_bound() {
     for value in ["null", "-1", "-99999999999999999999"] {
         let facts = read_facts(
             format!(r#"{{"model":"m","max_tokens":{value},"stream":null,"n":null}}"#).as_bytes(),
-            Endpoint::Messages,
+            ApiOperation::Messages,
             DEPTH,
         )
         .expect("a good body");
@@ -76,15 +76,15 @@ fn each_endpoint_reads_its_own_fields() {
         let facts = read_facts(body.as_bytes(), endpoint, DEPTH).expect("a good body");
         (facts.stream, facts.max_output_tokens, facts.choices_n)
     };
-    assert_eq!(read(Endpoint::ChatCompletions), (true, Some(2), 4));
-    assert_eq!(read(Endpoint::Completions), (true, Some(1), 5));
-    assert_eq!(read(Endpoint::Responses), (true, Some(3), 1));
-    assert_eq!(read(Endpoint::Messages), (true, Some(1), 1));
-    assert_eq!(read(Endpoint::Embeddings), (false, None, 1));
-    assert_eq!(read(Endpoint::CountTokens), (false, None, 1));
+    assert_eq!(read(ApiOperation::ChatCompletions), (true, Some(2), 4));
+    assert_eq!(read(ApiOperation::Completions), (true, Some(1), 5));
+    assert_eq!(read(ApiOperation::Responses), (true, Some(3), 1));
+    assert_eq!(read(ApiOperation::Messages), (true, Some(1), 1));
+    assert_eq!(read(ApiOperation::Embeddings), (false, None, 1));
+    assert_eq!(read(ApiOperation::CountTokens), (false, None, 1));
     // What means nothing to an endpoint is not judged.
     let odd = br#"{"model":"m","stream":"yes","max_tokens":"many","n":[],"stream_options":7}"#;
-    assert!(read_facts(odd, Endpoint::Embeddings, DEPTH).is_ok());
+    assert!(read_facts(odd, ApiOperation::Embeddings, DEPTH).is_ok());
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn the_whole_body_must_be_one_json_object() {
         assert_eq!(chat(body), Err(RequestBodyError::NotAnObject), "{body}");
     }
     let latin1 = b"{\"model\":\"m\",\"a\":\"\xe9\"}";
-    let refused = read_facts(latin1, Endpoint::ChatCompletions, DEPTH);
+    let refused = read_facts(latin1, ApiOperation::ChatCompletions, DEPTH);
     assert_eq!(refused, Err(RequestBodyError::NotUtf8));
 }
 
@@ -199,23 +199,23 @@ fn nesting_is_bounded_without_recursion() {
     };
     let limit = RequestBodyError::TooDeep { limit: 5 };
     let read = |body: &str| {
-        read_facts(body.as_bytes(), Endpoint::Messages, 5).map(|facts| facts.choices_n)
+        read_facts(body.as_bytes(), ApiOperation::Messages, 5).map(|facts| facts.choices_n)
     };
     assert_eq!(read(&nested(4)), Ok(1));
     assert_eq!(read(&nested(5)), Err(limit.clone()));
     assert_eq!(read(&nested(1_000_000)), Err(limit));
-    assert!(read_facts(nested(900).as_bytes(), Endpoint::Messages, 1_000).is_ok());
+    assert!(read_facts(nested(900).as_bytes(), ApiOperation::Messages, 1_000).is_ok());
 }
 
 #[test]
 fn nothing_to_change_is_no_copy() {
     let body = Bytes::from_static(br#"{"model":"a","stream":true}"#);
-    let facts = read_facts(&body, Endpoint::Messages, DEPTH).expect("a good body");
+    let facts = read_facts(&body, ApiOperation::Messages, DEPTH).expect("a good body");
     assert_eq!(
         upstream_body(&body, &facts, "a", true).as_ptr(),
         body.as_ptr()
     );
-    let facts = read_facts(&body, Endpoint::ChatCompletions, DEPTH).expect("a good body");
+    let facts = read_facts(&body, ApiOperation::ChatCompletions, DEPTH).expect("a good body");
     assert_eq!(
         upstream_body(&body, &facts, "a", false).as_ptr(),
         body.as_ptr()
@@ -225,11 +225,11 @@ fn nothing_to_change_is_no_copy() {
 #[test]
 fn only_the_model_value_is_spliced() {
     let body = r#"{ "a":{"model":"x"},  "model" :  "gpt\u002d4o" , "b":1.50e1 }"#;
-    let out = sent(body, Endpoint::Messages, "up/stream \"1\"\n", true);
+    let out = sent(body, ApiOperation::Messages, "up/stream \"1\"\n", true);
     let expected = r#"{ "a":{"model":"x"},  "model" :  "up/stream \"1\"\n" , "b":1.50e1 }"#;
     assert_eq!(out, expected);
     // Escapes in the client's spelling of the same name stay.
-    assert_eq!(sent(body, Endpoint::Messages, "gpt-4o", true), body);
+    assert_eq!(sent(body, ApiOperation::Messages, "gpt-4o", true), body);
     assert_eq!(chat(body).expect("a good body").model, "gpt-4o");
 }
 
@@ -266,7 +266,7 @@ fn usage_is_asked_for_in_every_shape_of_stream_options() {
         ),
     ];
     for (body, expected) in cases {
-        for endpoint in [Endpoint::ChatCompletions, Endpoint::Completions] {
+        for endpoint in [ApiOperation::ChatCompletions, ApiOperation::Completions] {
             assert_eq!(sent(body, endpoint, "M", true), expected);
             let facts = read_facts(body.as_bytes(), endpoint, DEPTH).expect("a good body");
             assert_eq!(facts.hides_usage(true), !facts.include_usage);
@@ -274,15 +274,18 @@ fn usage_is_asked_for_in_every_shape_of_stream_options() {
         }
         let model_only = body.replace("\"m\"", "\"M\"");
         assert_eq!(
-            sent(body, Endpoint::ChatCompletions, "M", false),
+            sent(body, ApiOperation::ChatCompletions, "M", false),
             model_only
         );
         if !body.contains("stream_options") {
-            assert_eq!(sent(body, Endpoint::Responses, "M", true), model_only);
+            assert_eq!(sent(body, ApiOperation::Responses, "M", true), model_only);
         }
         let unary = body.replace("\"stream\":true", "\"stream\":false");
         let expected = unary.replace("\"m\"", "\"M\"");
-        assert_eq!(sent(&unary, Endpoint::ChatCompletions, "M", true), expected);
+        assert_eq!(
+            sent(&unary, ApiOperation::ChatCompletions, "M", true),
+            expected
+        );
     }
 }
 
@@ -331,7 +334,7 @@ proptest! {
         let mut value = Value::Object(object);
         let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) };
         let body = Bytes::from(text.expect("serialises"));
-        let facts = read_facts(&body, Endpoint::ChatCompletions, DEPTH).expect("a good body");
+        let facts = read_facts(&body, ApiOperation::ChatCompletions, DEPTH).expect("a good body");
         prop_assert_eq!(&facts.model, &names.0);
         let out = upstream_body(&body, &facts, &names.1, true);
 
@@ -358,14 +361,14 @@ proptest! {
 
     #[test]
     fn any_bytes_are_judged_without_a_panic(body in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = read_facts(&body, Endpoint::ChatCompletions, DEPTH);
+        let _ = read_facts(&body, ApiOperation::ChatCompletions, DEPTH);
     }
 
     #[test]
     fn any_json_like_text_is_judged_without_a_panic(
         body in r#"([{}\[\],:"\\ ]|"model"|"stream_options"|null|true|1|é){0,40}"#,
     ) {
-        for endpoint in Endpoint::ALL {
+        for endpoint in ApiOperation::ALL {
             let facts = read_facts(body.as_bytes(), endpoint, DEPTH);
             if let Ok(facts) = facts {
                 let body = Bytes::copy_from_slice(body.as_bytes());
@@ -389,7 +392,7 @@ fn names_of_models_and_files_are_found_however_they_are_spelled() {
             format!(r#"{{"model":"a",{rest}}}"#),
             format!(r#"{{{rest},"model":"a"}}"#),
         ] {
-            let facts = read_facts(body.as_bytes(), Endpoint::ChatCompletions, 64).unwrap();
+            let facts = read_facts(body.as_bytes(), ApiOperation::ChatCompletions, 64).unwrap();
             let found = |names: &[Box<str>]| names.join(",");
             assert_eq!(found(&facts.named_models), models.join(","), "{body}");
             assert_eq!(found(&facts.stored.files), files.join(","), "{body}");
@@ -403,7 +406,7 @@ fn a_request_that_leaves_out_its_model_may_still_name_another() {
         (r#"{"input":"a model"}"#, ""),
         (r#"{"input":"x","tools":[{"model":"b"}]}"#, "b"),
     ] {
-        let facts = read_facts(body.as_bytes(), Endpoint::Moderations, 64).unwrap();
+        let facts = read_facts(body.as_bytes(), ApiOperation::Moderations, 64).unwrap();
         assert_eq!(facts.named_models.join(","), models, "{body}");
     }
 }
@@ -411,7 +414,7 @@ fn a_request_that_leaves_out_its_model_may_still_name_another() {
 #[test]
 fn edits_of_pictures_and_decisions_name_their_files() {
     let body = br#"{"model":"m","prompt":"x","images":[{"file_id":"a"}],"mask":{"file_id":"b"}}"#;
-    for endpoint in [Endpoint::ImageEdits, Endpoint::Decisions] {
+    for endpoint in [ApiOperation::ImageEdits, ApiOperation::Decisions] {
         let facts = read_facts(body, endpoint, 64).unwrap();
         assert_eq!(facts.stored.files.join(","), "a,b");
     }

@@ -6,7 +6,7 @@ use super::*;
 fn a_conversation_whose_id_cannot_be_read_is_refused() {
     let read = |value: &str| {
         let body = format!(r#"{{"model":"m","conversation":{value}}}"#);
-        let facts = read_facts(body.as_bytes(), Endpoint::Responses, DEPTH);
+        let facts = read_facts(body.as_bytes(), ApiOperation::Responses, DEPTH);
         facts.map(|facts| facts.stored.conversation).ok()
     };
     for value in [r#""c""#, r#"{"id":"c"}"#, r#"{"x":"\ud800","id":"c"}"#] {
@@ -18,7 +18,7 @@ fn a_conversation_whose_id_cannot_be_read_is_refused() {
     assert_eq!(read("null"), Some(None));
 }
 
-fn facts(endpoint: Endpoint, fields: &str) -> RequestFacts {
+fn facts(endpoint: ApiOperation, fields: &str) -> RequestFacts {
     let body = format!(r#"{{"model":"m",{fields}}}"#);
     let read = read_facts(body.as_bytes(), endpoint, DEPTH);
     read.expect("a good body")
@@ -32,7 +32,7 @@ fn all_that_may_be_spoken_is_counted() {
         (r#"["abc"]"#, 7),
         (r#""""#, 0),
     ] {
-        let read = facts(Endpoint::Speech, &format!(r#""input":{input}"#));
+        let read = facts(ApiOperation::Speech, &format!(r#""input":{input}"#));
         assert_eq!(read.units.characters, characters, "{input}");
     }
 }
@@ -40,7 +40,7 @@ fn all_that_may_be_spoken_is_counted() {
 #[test]
 fn sound_is_asked_for_with_escapes() {
     let read = facts(
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         r#""modalities":["text","\u0061udio"]"#,
     );
     assert_eq!(read.answer, OutputModality::Audio);
@@ -57,7 +57,7 @@ fn a_thread_is_found_in_any_spelling() {
             true,
         ),
     ] {
-        let read = facts(Endpoint::Messages, fields);
+        let read = facts(ApiOperation::Messages, fields);
         assert_eq!(read.stored.continues_thread, continues, "{fields}");
     }
 }
@@ -84,7 +84,7 @@ fn tools_that_messages_add_name_models() {
         ),
         (&format!(r#""models":["{long}"]"#), &long[..256]),
     ] {
-        let read = facts(Endpoint::Messages, fields);
+        let read = facts(ApiOperation::Messages, fields);
         assert_eq!(read.named_models.join(","), expected, "{fields}");
     }
 }
@@ -93,7 +93,7 @@ fn tools_that_messages_add_name_models() {
 fn only_the_beginning_of_a_long_id_is_kept() {
     let long = "x".repeat(5_000);
     let read = facts(
-        Endpoint::Responses,
+        ApiOperation::Responses,
         &format!(r#""conversation":"{long}","x":{{"file_id":"{long}"}}"#),
     );
     assert_eq!(read.stored.files.concat(), long[..4_096]);
@@ -126,7 +126,7 @@ fn an_image_tool_without_a_model_runs_its_default() {
         (r#""tool_choice":{"type":"image_generation"}"#, ""),
         (r#""input":[{"type":"image_generation_call"}]"#, ""),
     ] {
-        let read = facts(Endpoint::Responses, fields);
+        let read = facts(ApiOperation::Responses, fields);
         let models = read.named_terms.image_models.join(",");
         assert_eq!(models, expected, "{fields}");
     }
@@ -134,7 +134,7 @@ fn an_image_tool_without_a_model_runs_its_default() {
 
 #[test]
 fn the_author_of_svg_is_an_additional_model() {
-    let read = facts(Endpoint::ImageGenerations, r#""svg":{"model":"a"}"#);
+    let read = facts(ApiOperation::ImageGenerations, r#""svg":{"model":"a"}"#);
     assert_eq!(read.named_models.concat(), "a");
 
     let form = Separator::read(&http::HeaderMap::from_iter([(
@@ -151,7 +151,7 @@ fn the_author_of_svg_is_an_additional_model() {
         ("svg", r#"{"model":"a","model":"b"}"#, None),
     ] {
         let body = form.with_first_field(model.as_bytes(), field, value);
-        let read = units::form_facts(&body, &form, Endpoint::ImageEdits).ok();
+        let read = units::form_facts(&body, &form, ApiOperation::ImageEdits).ok();
         let models = read.map(|read| read.named_models.concat());
         assert_eq!(models.as_deref(), expected, "{field}={value}");
     }

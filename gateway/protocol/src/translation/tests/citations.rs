@@ -1,6 +1,6 @@
 //! Citations between every pair of protocols. The text is "Grüß. Süß.", and its second word is cited.
 
-use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
+use ApiOperation::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn gemini() -> Value {
     json!({"candidates": [{"content": content, "groundingMetadata": metadata, "finishReason": "STOP"}]})
 }
 
-fn samples() -> Vec<(Endpoint, Value)> {
+fn samples() -> Vec<(ApiOperation, Value)> {
     let chat = chat("Grüß. Süß.", 6, 10);
     let chunks =
         json!([{"choices": [{"delta": chat["choices"][0]["message"], "finish_reason": "stop"}]}]);

@@ -4,14 +4,14 @@ use serde_json::json;
 
 use super::*;
 
-fn chat(more: Value) -> (Endpoint, Value) {
+fn chat(more: Value) -> (ApiOperation, Value) {
     let mut body = json!({"messages": [{"role": "user", "content": "hi"}]});
     let fields = body.as_object_mut().unwrap();
     fields.extend(more.as_object().unwrap().clone());
-    (Endpoint::ChatCompletions, body)
+    (ApiOperation::ChatCompletions, body)
 }
 
-fn parsed((endpoint, body): (Endpoint, Value)) -> Result<Request, TranslationError> {
+fn parsed((endpoint, body): (ApiOperation, Value)) -> Result<Request, TranslationError> {
     read_request(endpoint, body.to_string().as_bytes(), &mut Notes::default())
 }
 
@@ -27,7 +27,7 @@ fn schema(bytes: usize) -> Value {
 #[test]
 fn each_limit_is_exact() {
     const MIB: usize = 1024 * 1024;
-    type Make = fn(usize) -> (Endpoint, Value);
+    type Make = fn(usize) -> (ApiOperation, Value);
     let cases: [(&str, usize, Make); 9] = [
         ("tools", 4_096, |count| {
             chat(json!({"tools": (0..count).map(|it| tool(it, &json!({}))).collect::<Value>()}))
@@ -36,7 +36,7 @@ fn each_limit_is_exact() {
             let names = vec![json!({"type": "function", "name": "f"}); count];
             let choice = json!({"type": "allowed_tools", "tools": names});
             let body = json!({"input": "hi", "tools": [names[0]], "tool_choice": choice});
-            (Endpoint::Responses, body)
+            (ApiOperation::Responses, body)
         }),
         ("tools", 3 * MIB, |bytes| {
             chat(json!({"tools": [tool(0, &schema(MIB)), tool(1, &schema(bytes))]}))
@@ -49,7 +49,7 @@ fn each_limit_is_exact() {
             let tools =
                 json!([{"functionDeclarations": [{"name": "f", "parameters": schema(bytes)}]}]);
             let body = json!({"contents": [{"parts": [{"text": "hi"}]}], "tools": tools});
-            (Endpoint::GenerateContent, body)
+            (ApiOperation::GenerateContent, body)
         }),
         ("messages[].tool_calls", 1_024, |count| {
             let calls = vec![json!({"id": "a", "function": {"name": "f"}}); count];
@@ -66,7 +66,7 @@ fn each_limit_is_exact() {
             let tools = json!([{"type": "function", "name": "f"}]);
             let namespace = json!({"type": "namespace", "name": "n".repeat(bytes), "tools": tools});
             (
-                Endpoint::Responses,
+                ApiOperation::Responses,
                 json!({"input": "hi", "tools": [namespace]}),
             )
         }),
@@ -94,9 +94,14 @@ fn references_add_one_mebibyte_to_all_tools_of_nova_together() {
         model: "amazon.nova-pro-v1:0",
         base_model: "amazon.nova-pro-v1:0",
         profile: crate::vendor::test_profile("aws", "amazon.nova-pro-v1:0"),
-        ..target(Endpoint::Converse)
+        ..target(ApiOperation::Converse)
     };
-    let written = write_request(Endpoint::Converse, &request, nova, &mut Notes::default());
+    let written = write_request(
+        ApiOperation::Converse,
+        &request,
+        nova,
+        &mut Notes::default(),
+    );
     assert_eq!(written.unwrap().matches("\"title\"").count(), 104);
 }
 

@@ -7,9 +7,9 @@ use crate::conversation::{Caller, Content, Event, Response, StopReason, ToolCall
 use crate::translation::{
     read_response, response_merger, stream_reader, stream_writer, write_response,
 };
-use crate::{Endpoint, JsonObject};
+use crate::{ApiOperation, JsonObject};
 
-fn merger(endpoint: Endpoint) -> Box<dyn ResponseMerger> {
+fn merger(endpoint: ApiOperation) -> Box<dyn ResponseMerger> {
     response_merger(endpoint, HiddenTools::new(["hidden".to_owned()].into()))
 }
 
@@ -51,7 +51,7 @@ fn round(content: &[Content]) -> Response {
 }
 
 /// What a client reads of the rounds.
-fn merged(endpoint: Endpoint, is_stream: bool, rounds: &[Vec<Content>]) -> Response {
+fn merged(endpoint: ApiOperation, is_stream: bool, rounds: &[Vec<Content>]) -> Response {
     let (mut merger, caller) = (merger(endpoint), Caller::default());
     let (mut out, mut document) = (String::new(), String::new());
     for (number, content) in rounds.iter().enumerate() {
@@ -89,9 +89,9 @@ fn the_client_gets_all_text_and_only_its_own_calls() {
         (vec![text("b"), hidden, own.clone()], Some(own)),
     ];
     let endpoints = [
-        Endpoint::ChatCompletions,
-        Endpoint::Responses,
-        Endpoint::Messages,
+        ApiOperation::ChatCompletions,
+        ApiOperation::Responses,
+        ApiOperation::Messages,
     ];
     for (endpoint, is_stream) in endpoints.iter().flat_map(|it| [(*it, false), (*it, true)]) {
         for (last, shown) in &cases {
@@ -137,7 +137,7 @@ fn messages_keep_searches_and_citations() {
         ),
         json!({"type": "message_delta", "usage": {"input_tokens": null, "output_tokens": 5}}),
     ];
-    let mut merger = merger(Endpoint::Messages);
+    let mut merger = merger(ApiOperation::Messages);
     assert_eq!(relayed(&mut *merger, &first), first[..6]);
     assert_eq!(
         merger.usage(),
@@ -172,7 +172,7 @@ fn responses_keep_hosted_items_and_the_first_id() {
         }
         events
     };
-    let mut merger = merger(Endpoint::Responses);
+    let mut merger = merger(ApiOperation::Responses);
     let first = stream("r1", &[&picture, &reasoning, &hidden]);
     assert_eq!(relayed(&mut *merger, &first), first[..3]);
     let result = json!({"type": "function_call_output"});
@@ -210,7 +210,7 @@ fn the_next_input_has_nothing_that_the_provider_has_or_cannot_find() {
     ] {
         let mut request = JsonObject::parse(request).unwrap();
         let mut history = vec![reasoning.clone(), call.clone(), result.clone()];
-        merger(Endpoint::Responses).next_round(&mut request, &mut history);
+        merger(ApiOperation::Responses).next_round(&mut request, &mut history);
         assert_eq!(
             (request.value("input").is_some(), json!(history)),
             (has_input, expected)
@@ -238,7 +238,7 @@ fn chunks_of_later_rounds_continue_the_first() {
             json!({"tool_calls": [{"index": 0, "function": {"name": "hidden"}}]}),
         ),
     ];
-    let mut merger = merger(Endpoint::ChatCompletions);
+    let mut merger = merger(ApiOperation::ChatCompletions);
     assert_eq!(relayed(&mut *merger, &first), first[..2]);
     let mut history = vec![json!({})];
     merger.next_round(&mut JsonObject::default(), &mut history);
@@ -275,7 +275,7 @@ fn thinking_stays_and_the_container_is_used_again() {
         ),
     ] {
         let (mut merger, mut request) = (
-            merger(Endpoint::Messages),
+            merger(ApiOperation::Messages),
             JsonObject::parse(request).unwrap(),
         );
         merger.read_document(&first.to_string());

@@ -1,6 +1,6 @@
 //! Tests of rules that only some models of a protocol have.
 
-use Endpoint::{ChatCompletions, Converse, Messages, Responses};
+use ApiOperation::{ChatCompletions, Converse, Messages, Responses};
 use serde_json::{Value, json};
 
 use super::provider_rules::{CLAUDE, CLAUDE_AT_AWS, say, sent};

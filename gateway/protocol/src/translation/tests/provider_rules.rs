@@ -1,6 +1,6 @@
 //! Tests of rules that a provider has and the client's protocol does not.
 
-use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
+use ApiOperation::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 use serde_json::{Value, json};
 
 use super::*;
@@ -9,7 +9,7 @@ pub(super) const CLAUDE: &str = "claude-haiku-4-5";
 pub(super) const CLAUDE_AT_AWS: &str = "us.anthropic.claude-haiku-4-5-20251001-v1:0";
 
 /// The request that a provider of open models, or one with another protocol, receives.
-pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -> Value {
+pub(super) fn sent(from: ApiOperation, mut body: Value, to: ApiOperation, model: &str) -> Value {
     if from == Messages {
         body["max_tokens"] = json!(8_000);
     }
@@ -20,7 +20,7 @@ pub(super) fn sent(from: Endpoint, mut body: Value, to: Endpoint, model: &str) -
         base_model: model,
         profile: crate::vendor::test_profile(
             match model {
-                _ if to == Endpoint::Converse => "aws",
+                _ if to == ApiOperation::Converse => "aws",
                 "kimi-k3" => "moonshot",
                 "mistral-large-4" => "mistral",
                 _ if model.starts_with("glm-") => "zai",
@@ -310,7 +310,7 @@ fn a_text_file_is_text_in_both_apis_of_openai() {
 }
 
 /// What a client gets for a message of a provider of chat completions.
-fn received(to: Endpoint, message: &Value, request_id: &str) -> Value {
+fn received(to: ApiOperation, message: &Value, request_id: &str) -> Value {
     let translation = ResponseTranslation {
         from: ChatCompletions,
         to,
@@ -471,11 +471,11 @@ fn foreign_reasoning_is_left_out_of_counts_and_compactions() {
     let item = |content: &str| json!({"type": "reasoning", "encrypted_content": content});
     let input = json!({"input": [hi, item("tyr.unsigned."), item("own")]});
     assert_eq!(
-        without(Endpoint::Compact, input),
+        without(ApiOperation::Compact, input),
         Some(json!({"input": [hi, item("own")]}))
     );
     assert_eq!(
-        without(Endpoint::Compact, json!({"input": [hi, item("own")]})),
+        without(ApiOperation::Compact, json!({"input": [hi, item("own")]})),
         None
     );
     let thought = json!({"type": "thinking", "thinking": "", "signature": "tyr.gemini.c2ln"});
@@ -486,7 +486,7 @@ fn foreign_reasoning_is_left_out_of_counts_and_compactions() {
     ];
     let kept = json!({"messages": [hi, say("assistant", json!([call("a")]))]});
     assert_eq!(
-        without(Endpoint::CountTokens, json!({"messages": messages})),
+        without(ApiOperation::CountTokens, json!({"messages": messages})),
         Some(kept)
     );
 }

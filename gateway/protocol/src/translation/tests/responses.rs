@@ -1,6 +1,6 @@
 //! Tests of what a translated response keeps.
 
-use Endpoint::{ChatCompletions, GenerateContent, Messages, Responses};
+use ApiOperation::{ChatCompletions, GenerateContent, Messages, Responses};
 use serde_json::json;
 
 use super::*;
@@ -83,11 +83,11 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
         (GenerateContent, "gemini-3.8-flash", 5),
         (Messages, "claude-haiku-4-5", 5),
         (
-            Endpoint::Converse,
+            ApiOperation::Converse,
             "anthropic.claude-haiku-4-5-20251001-v1:0",
             5,
         ),
-        (Endpoint::Converse, "openai.gpt-oss-120b-1:0", 0),
+        (ApiOperation::Converse, "openai.gpt-oss-120b-1:0", 0),
     ] {
         let mut request = Request {
             stop: stop.map(str::to_owned).into(),
@@ -96,7 +96,14 @@ fn a_stop_sequence_that_the_provider_would_refuse_ends_the_answer_too() {
         let mut filter = take_stop_sequences(
             to,
             &mut request,
-            crate::vendor::target(if to == Endpoint::Converse { "aws" } else { "p" }, model),
+            crate::vendor::target(
+                if to == ApiOperation::Converse {
+                    "aws"
+                } else {
+                    "p"
+                },
+                model,
+            ),
         );
         assert_eq!(request.stop, stop[..sent], "{model}");
         let answer = Response {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 /// Also checks that a second attempt is the last one.
-fn without(endpoint: Endpoint, body: &Value) -> Value {
+fn without(endpoint: ApiOperation, body: &Value) -> Value {
     let text = without_signed_reasoning(endpoint, body.to_string().as_bytes()).unwrap();
     assert_eq!(without_signed_reasoning(endpoint, text.as_bytes()), None);
     text.parse().unwrap()
@@ -19,16 +19,16 @@ fn items_lose_the_ids_that_require_their_reasoning() {
     let body = json!({"input": [signed, call, search], "own": 1});
     let call = json!({"type": "function_call", "call_id": "c"});
     let expected = json!({"input": [call, search], "own": 1});
-    assert_eq!(without(Endpoint::Responses, &body), expected);
+    assert_eq!(without(ApiOperation::Responses, &body), expected);
 }
 
 #[test]
 fn ids_of_other_servers_are_removed() {
     let input = json!([{"type": "reasoning", "id": "7c1e"}, {"type": "message", "id": "93bd"}]);
-    let sent = without(Endpoint::Responses, &json!({"input": input}));
+    let sent = without(ApiOperation::Responses, &json!({"input": input}));
     assert_eq!(sent, json!({"input": [{"type": "message"}]}));
     let own = br#"{"input":[{"type":"reasoning","id":"rs_1"},{"type":"message","id":"msg_1"}]}"#;
-    assert_eq!(without_signed_reasoning(Endpoint::Responses, own), None);
+    assert_eq!(without_signed_reasoning(ApiOperation::Responses, own), None);
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_turn_goes_on_without_a_budget_for_thinking() {
         let last = say("user", last);
         let messages = json!([say("assistant", json!([thought, call])), last]);
         let body = json!({"messages": messages, "thinking": {"type": thinking}});
-        let sent = without(Endpoint::Messages, &body);
+        let sent = without(ApiOperation::Messages, &body);
         assert_eq!(
             sent["messages"],
             json!([say("assistant", json!([call])), last])
@@ -58,6 +58,6 @@ fn gemini_gets_placeholders() {
         let parts = json!([{"text": "a"}, {"functionCall": {}, "thoughtSignature": signature}]);
         json!({"contents": [{"role": "model", "parts": parts}]})
     };
-    let sent = without(Endpoint::GenerateContent, &body("c2ln"));
+    let sent = without(ApiOperation::GenerateContent, &body("c2ln"));
     assert_eq!(sent, body("skip_thought_signature_validator"));
 }

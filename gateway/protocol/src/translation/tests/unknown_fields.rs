@@ -1,6 +1,6 @@
 //! Text and calls reach every client, whatever their type and the fields beside them are.
 
-use Endpoint::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
+use ApiOperation::{ChatCompletions, Converse, GenerateContent, Messages, Responses};
 use serde_json::json;
 
 use super::*;
@@ -9,7 +9,7 @@ const TEXT: &str = "a\u{2028}\u{fffd}";
 const ARGUMENTS: &str = "{\r\n\n  \"room\": 4\n}";
 
 #[track_caller]
-fn assert_kept(from: Endpoint, sent: &Value) {
+fn assert_kept(from: ApiOperation, sent: &Value) {
     for to in CALLERS {
         let translation = between(from, to);
         let found = calls_and_text(&received(&translation, sent));

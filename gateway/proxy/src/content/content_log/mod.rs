@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster_store::{ContentStore, UsageLog, UsageRecord};
 pub use format::{ContentError, LoggedContent, read};
 use gateway_config::content::ContentConfig;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_telemetry::Metrics;
 use gateway_telemetry::otlp::Content;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -45,7 +45,7 @@ enum Job {
 /// A request and its response.
 struct Exchange {
     record: UsageRecord,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     content: Content,
     config: Arc<ContentConfig>,
     _bytes: OwnedSemaphorePermit,
@@ -72,7 +72,7 @@ impl ContentLog {
         &self,
         services: &Services,
         record: UsageRecord,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         content: &Content,
     ) -> bool {
         let bytes = self

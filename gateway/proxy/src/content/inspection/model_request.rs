@@ -9,7 +9,7 @@ use gateway_content::body::Unchecked;
 use gateway_content::checker::Direction;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::request::{OutputModality, RequestFacts};
-use gateway_protocol::{Endpoint, translation};
+use gateway_protocol::{ApiOperation, translation};
 use http::HeaderMap;
 use policy::BillingUnit;
 
@@ -27,7 +27,7 @@ impl Guardrails {
         index: Option<&JsonIndex>,
     ) -> Result<Bytes, ErrorReply> {
         let endpoint = self.call.endpoint;
-        if endpoint == Endpoint::Realtime {
+        if endpoint == ApiOperation::Realtime {
             self.allow(Direction::Request, Unchecked::Realtime)?;
             self.allow(Direction::Response, Unchecked::Realtime)?;
             return Ok(body);

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use gateway_protocol::conversation::{
     Content, Media, MediaKind, MediaSource, Part, Tool, ToolCall, ToolKind, ToolResult,
 };
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use http::HeaderMap;
 use policy::ChatTools;
 use rmcp::model::{
@@ -52,7 +52,7 @@ impl KeyTools {
     pub(crate) async fn for_request(ctx: &RequestContext, headers: &HeaderMap) -> Option<Self> {
         let options = ctx.caller.as_ref()?.key.tools.as_ref()?.chat?;
         let call = CallContext {
-            endpoint: Endpoint::Mcp,
+            endpoint: ApiOperation::Mcp,
             protocol: ClientProtocol::OpenAi,
             ..ctx.call().ok()?
         };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use gateway_protocol::meter::Meter;
-use gateway_protocol::{Endpoint, event_stream};
+use gateway_protocol::{ApiOperation, event_stream};
 use http::Response;
 use pingora_core::protocols::http::ServerSession;
 
@@ -18,8 +18,8 @@ use crate::state::request_error::{RequestError, client_disconnected};
 /// A meter for a response object, which comes whole or as a stream of events.
 pub(super) fn meter(response: &Response<Body>) -> Meter {
     match event_stream::is_labelled(response.headers()) {
-        true => Meter::for_stream(Endpoint::Responses, false),
-        false => Meter::for_json(Endpoint::Responses),
+        true => Meter::for_stream(ApiOperation::Responses, false),
+        false => Meter::for_json(ApiOperation::Responses),
     }
 }
 

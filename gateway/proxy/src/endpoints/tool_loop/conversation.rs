@@ -11,7 +11,7 @@ use gateway_protocol::conversation::{
     TranslationError, schema,
 };
 use gateway_protocol::translation::{self, tool_choice};
-use gateway_protocol::{Endpoint, JsonObject, anthropic, openai};
+use gateway_protocol::{ApiOperation, JsonObject, anthropic, openai};
 use serde_json::Value;
 
 /// The model of the parts that are written here; they do not contain it.
@@ -25,7 +25,7 @@ const NO_TARGET: Target<'static> = Target {
 /// A request that goes on with the results of tools.
 #[derive(Debug)]
 pub(super) struct Conversation {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: String,
     /// The tools that were added.
     added: HiddenTools,
@@ -36,7 +36,7 @@ pub(super) struct Conversation {
 impl Conversation {
     /// Adds tools to a request. `None` if its response cannot be continued here: it is not for one
     /// answer that the client waits for, or not valid, which the provider's request reports.
-    pub(super) fn new(endpoint: Endpoint, body: &str, tools: &[Tool]) -> Option<Self> {
+    pub(super) fn new(endpoint: ApiOperation, body: &str, tools: &[Tool]) -> Option<Self> {
         let mut request = JsonObject::parse(body).ok()?;
         let is = |field: &str, value: &str| request.value(field).is_some_and(|it| it == value);
         if is("background", "true") || request.value("n").is_some_and(|n| n != "1") {
@@ -117,7 +117,7 @@ impl Conversation {
             ..Request::default()
         };
         let field = match self.endpoint {
-            Endpoint::Responses => "input",
+            ApiOperation::Responses => "input",
             _ => "messages",
         };
         let mut history = write_list(self.endpoint, &turns, field)?;
@@ -138,7 +138,7 @@ impl Conversation {
 
     fn change(
         &mut self,
-        change: impl FnOnce(Endpoint, &mut JsonObject<'_>),
+        change: impl FnOnce(ApiOperation, &mut JsonObject<'_>),
     ) -> Result<(), TranslationError> {
         let mut request = JsonObject::parse(&self.body).map_err(|_| invalid("body"))?;
         change(self.endpoint, &mut request);
@@ -150,7 +150,7 @@ impl Conversation {
 
 /// Returns a request with these tools. A provider with the client's protocol gets them without a
 /// translation, and refuses the whole request for one schema that it does not accept.
-fn offer(endpoint: Endpoint, tools: Vec<Tool>) -> Request {
+fn offer(endpoint: ApiOperation, tools: Vec<Tool>) -> Request {
     let mut request = Request {
         tools,
         ..Request::default()
@@ -161,7 +161,7 @@ fn offer(endpoint: Endpoint, tools: Vec<Tool>) -> Request {
             *parameters = parameters.as_deref().map(schema::portable);
         }
     }
-    if endpoint != Endpoint::Messages {
+    if endpoint != ApiOperation::Messages {
         openai::remove_foreign_patterns(&mut request, &mut Notes::default());
     }
     request
@@ -175,7 +175,7 @@ fn name(tool: &Value) -> Option<&str> {
 
 /// Writes `parts` in the protocol of `endpoint`, and returns one of its lists.
 fn write_list(
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     parts: &Request,
     field: &'static str,
 ) -> Result<Vec<Value>, TranslationError> {

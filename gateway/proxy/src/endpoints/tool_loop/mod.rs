@@ -10,7 +10,7 @@ mod round;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::{Content, Response, ToolCall, ToolResult};
 use pingora_core::protocols::http::ServerSession;
 
@@ -26,10 +26,10 @@ use reply::Reply;
 const CALLS_MAX: usize = 32;
 
 /// Returns true if the gateway can add tools to requests to this endpoint.
-pub(crate) fn supports(endpoint: Endpoint) -> bool {
+pub(crate) fn supports(endpoint: ApiOperation) -> bool {
     matches!(
         endpoint,
-        Endpoint::ChatCompletions | Endpoint::Responses | Endpoint::Messages
+        ApiOperation::ChatCompletions | ApiOperation::Responses | ApiOperation::Messages
     )
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn supports(endpoint: Endpoint) -> bool {
 pub(crate) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     body: Bytes,
     runner: &dyn ToolRunner,
 ) -> Result<(), RequestError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway_protocol::conversation::merge::{HiddenTools, ResponseMerger, add_usage};
 use gateway_protocol::conversation::{Event, Notes, OutputFormat};
-use gateway_protocol::{Endpoint, JsonObject, event_stream, translation};
+use gateway_protocol::{ApiOperation, JsonObject, event_stream, translation};
 use http::header::{self, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora_core::protocols::http::ServerSession;
@@ -21,7 +21,7 @@ use crate::state::request_error::{RequestError, until_disconnect};
 
 /// The response to the client.
 pub(super) struct Reply {
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     request_id: String,
     hidden: HiddenTools,
     merger: Box<dyn ResponseMerger>,
@@ -51,7 +51,7 @@ pub(super) struct Reply {
 
 impl Reply {
     pub(super) fn new(
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         body: &[u8],
         hidden: HiddenTools,
         ctx: &RequestContext,
@@ -80,7 +80,7 @@ impl Reply {
         }
     }
 
-    pub(super) fn endpoint(&self) -> Endpoint {
+    pub(super) fn endpoint(&self) -> ApiOperation {
         self.endpoint
     }
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use gateway_protocol::conversation::{Response, StreamEvent, StreamReader};
 use gateway_protocol::meter::{EventTooLarge, Events, WholeEvents};
 use gateway_protocol::provider_error::ProviderErrorBody;
-use gateway_protocol::{Endpoint, translation};
+use gateway_protocol::{ApiOperation, translation};
 use http::StatusCode;
 use http::header::{self, HeaderValue};
 use pingora::http::ResponseHeader;
@@ -246,7 +246,7 @@ enum StreamTooLarge {
 }
 
 impl EventReader {
-    fn new(endpoint: Endpoint) -> Self {
+    fn new(endpoint: ApiOperation) -> Self {
         EventReader {
             reader: translation::stream_reader(endpoint),
             whole: WholeEvents::new(RESPONSE_MAX),

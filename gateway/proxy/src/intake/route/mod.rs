@@ -1,7 +1,7 @@
 //! Maps a request line to an endpoint, and to the protocol of its errors.
 
 use gateway_protocol::request::PathModel;
-use gateway_protocol::{ClientProtocol, Endpoint, anthropic, strip_base_path};
+use gateway_protocol::{ApiOperation, ClientProtocol, anthropic, strip_base_path};
 use http::{HeaderMap, Method};
 use policy::Dialect;
 
@@ -17,7 +17,7 @@ pub(crate) use object::{ObjectEffect, ObjectKind, ObjectRequest};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RequestTarget {
     /// A request that goes to a provider.
-    Upstream(Endpoint),
+    Upstream(ApiOperation),
     /// A request about an object that a provider keeps.
     Object(ObjectRequest),
     /// `GET /v1/models`
@@ -96,7 +96,7 @@ pub(crate) fn route(method: &Method, path: &str, headers: &HeaderMap) -> RouteMa
             None => ClientProtocol::OpenAi,
         },
     };
-    if meant == Some(Endpoint::Responses) && is_handshake(method, headers) {
+    if meant == Some(ApiOperation::Responses) && is_handshake(method, headers) {
         target = RequestTarget::WebSocket;
     }
     RouteMatch {
@@ -146,12 +146,12 @@ fn route_google(path: &str) -> RouteMatch {
 }
 
 /// The endpoint that a path names, with or without a base path and the version.
-pub(crate) fn endpoint_at_path(path: &str) -> Option<Endpoint> {
+pub(crate) fn endpoint_at_path(path: &str) -> Option<ApiOperation> {
     let (_, rest) = strip_base_path(path);
     endpoint(rest).or_else(|| endpoint(&format!("/v1{rest}")))
 }
 
-pub(crate) fn client_protocol(endpoint: Endpoint) -> ClientProtocol {
+pub(crate) fn client_protocol(endpoint: ApiOperation) -> ClientProtocol {
     match endpoint.dialect() {
         Dialect::Anthropic => ClientProtocol::Anthropic,
         Dialect::Gemini => ClientProtocol::Gemini,
@@ -179,25 +179,25 @@ fn mcp(method: &Method, server: Option<&str>) -> RequestTarget {
     }
 }
 
-fn endpoint(path: &str) -> Option<Endpoint> {
+fn endpoint(path: &str) -> Option<ApiOperation> {
     Some(match path {
-        "/v1/chat/completions" => Endpoint::ChatCompletions,
-        "/v1/completions" => Endpoint::Completions,
-        "/v1/embeddings" => Endpoint::Embeddings,
-        "/v1/responses" => Endpoint::Responses,
-        "/v1/messages" => Endpoint::Messages,
-        "/v1/messages/count_tokens" => Endpoint::CountTokens,
-        "/v1/moderations" => Endpoint::Moderations,
-        "/v1/decisions" => Endpoint::Decisions,
-        "/v1/images/generations" => Endpoint::ImageGenerations,
-        "/v1/images/edits" => Endpoint::ImageEdits,
-        "/v1/images/variations" => Endpoint::ImageVariations,
-        "/v1/audio/speech" => Endpoint::Speech,
-        "/v1/audio/transcriptions" => Endpoint::Transcriptions,
-        "/v1/audio/translations" => Endpoint::Translations,
-        "/v1/rerank" | "/v2/rerank" => Endpoint::Rerank,
-        "/v1/responses/input_tokens" => Endpoint::InputTokens,
-        "/v1/responses/compact" => Endpoint::Compact,
+        "/v1/chat/completions" => ApiOperation::ChatCompletions,
+        "/v1/completions" => ApiOperation::Completions,
+        "/v1/embeddings" => ApiOperation::Embeddings,
+        "/v1/responses" => ApiOperation::Responses,
+        "/v1/messages" => ApiOperation::Messages,
+        "/v1/messages/count_tokens" => ApiOperation::CountTokens,
+        "/v1/moderations" => ApiOperation::Moderations,
+        "/v1/decisions" => ApiOperation::Decisions,
+        "/v1/images/generations" => ApiOperation::ImageGenerations,
+        "/v1/images/edits" => ApiOperation::ImageEdits,
+        "/v1/images/variations" => ApiOperation::ImageVariations,
+        "/v1/audio/speech" => ApiOperation::Speech,
+        "/v1/audio/transcriptions" => ApiOperation::Transcriptions,
+        "/v1/audio/translations" => ApiOperation::Translations,
+        "/v1/rerank" | "/v2/rerank" => ApiOperation::Rerank,
+        "/v1/responses/input_tokens" => ApiOperation::InputTokens,
+        "/v1/responses/compact" => ApiOperation::Compact,
         _ => return None,
     })
 }
@@ -221,7 +221,7 @@ fn target(method: &Method, path: &str) -> RequestTarget {
         "" | "/" => RequestTarget::Root,
         "/v1/models" => RequestTarget::Models,
         "/v1/usage" => RequestTarget::Usage,
-        "/v1/realtime" => RequestTarget::Upstream(Endpoint::Realtime),
+        "/v1/realtime" => RequestTarget::Upstream(ApiOperation::Realtime),
         _ => match path.strip_prefix("/v1/models/").and_then(percent_decoded) {
             Some(id) => RequestTarget::Model(id),
             None => {

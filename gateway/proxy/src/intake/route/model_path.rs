@@ -1,29 +1,29 @@
 //! Paths that name the model: those of Azure's and Google's SDKs.
 
 use gateway_protocol::request::PathModel;
-use gateway_protocol::{Endpoint, gemini};
+use gateway_protocol::{ApiOperation, gemini};
 
 use super::percent_decoded;
 
 /// What may follow the name of a deployment. The first match counts.
-const OPERATIONS: [(&str, Endpoint); 12] = [
-    ("/chat/completions", Endpoint::ChatCompletions),
-    ("/completions", Endpoint::Completions),
-    ("/embeddings", Endpoint::Embeddings),
-    ("/images/generations", Endpoint::ImageGenerations),
-    ("/images/edits", Endpoint::ImageEdits),
-    ("/images/variations", Endpoint::ImageVariations),
-    ("/audio/speech", Endpoint::Speech),
-    ("/audio/transcriptions", Endpoint::Transcriptions),
-    ("/audio/translations", Endpoint::Translations),
-    ("/moderations", Endpoint::Moderations),
-    ("/rerank", Endpoint::Rerank),
-    ("/responses", Endpoint::Responses),
+const OPERATIONS: [(&str, ApiOperation); 12] = [
+    ("/chat/completions", ApiOperation::ChatCompletions),
+    ("/completions", ApiOperation::Completions),
+    ("/embeddings", ApiOperation::Embeddings),
+    ("/images/generations", ApiOperation::ImageGenerations),
+    ("/images/edits", ApiOperation::ImageEdits),
+    ("/images/variations", ApiOperation::ImageVariations),
+    ("/audio/speech", ApiOperation::Speech),
+    ("/audio/transcriptions", ApiOperation::Transcriptions),
+    ("/audio/translations", ApiOperation::Translations),
+    ("/moderations", ApiOperation::Moderations),
+    ("/rerank", ApiOperation::Rerank),
+    ("/responses", ApiOperation::Responses),
 ];
 
 /// `/deployments/{model}/chat/completions` and the like, as Azure's SDKs append them to `/openai`,
 /// and the older `/engines/{model}/…`. The name may contain slashes.
-pub(super) fn deployment(path: &str) -> Option<(Endpoint, PathModel)> {
+pub(super) fn deployment(path: &str) -> Option<(ApiOperation, PathModel)> {
     let rest = path
         .strip_prefix("/deployments/")
         .or_else(|| path.strip_prefix("/engines/"))?;
@@ -41,7 +41,7 @@ pub(super) fn deployment(path: &str) -> Option<(Endpoint, PathModel)> {
 }
 
 /// `/v1beta/models/{model}:generateContent` and Google's other methods.
-pub(super) fn google_method(path: &str) -> Option<(Endpoint, PathModel)> {
+pub(super) fn google_method(path: &str) -> Option<(ApiOperation, PathModel)> {
     let (name, method) = below_version(path)?.strip_prefix('/')?.rsplit_once(':')?;
     let (endpoint, stream) = gemini::endpoint_of_method(method)?;
     let name = percent_decoded(name)?;

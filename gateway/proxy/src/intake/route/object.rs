@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_store::StoredObject;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use http::Method;
 use policy::Timestamp;
 
@@ -79,12 +79,12 @@ impl ObjectKind {
     }
 
     /// The endpoint in metrics, logs and usage records.
-    pub(crate) fn endpoint(self) -> Endpoint {
+    pub(crate) fn endpoint(self) -> ApiOperation {
         match self {
-            ObjectKind::Response | ObjectKind::Conversation => Endpoint::StoredObjects,
-            ObjectKind::File => Endpoint::Files,
-            ObjectKind::Batch => Endpoint::Batches,
-            ObjectKind::MessageBatch => Endpoint::MessageBatches,
+            ObjectKind::Response | ObjectKind::Conversation => ApiOperation::StoredObjects,
+            ObjectKind::File => ApiOperation::Files,
+            ObjectKind::Batch => ApiOperation::Batches,
+            ObjectKind::MessageBatch => ApiOperation::MessageBatches,
         }
     }
 

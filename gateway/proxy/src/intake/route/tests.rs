@@ -28,7 +28,7 @@ fn check(
 #[test]
 #[rustfmt::skip]
 fn paths() {
-    use Endpoint::{ChatCompletions, CountTokens, Messages};
+    use ApiOperation::{ChatCompletions, CountTokens, Messages};
     use ClientProtocol::{Anthropic, OpenAi};
     let post = || Method::POST;
     let get = || Method::GET;
@@ -38,15 +38,15 @@ fn paths() {
     check(post(), "/v1/messages", false, RequestTarget::Upstream(Messages), Anthropic);
     check(post(), "/anthropic/v1/messages/count_tokens", false, RequestTarget::Upstream(CountTokens), Anthropic);
     for (path, endpoint) in [
-        ("/v1/moderations", Endpoint::Moderations),
-        ("/v1/images/generations", Endpoint::ImageGenerations),
-        ("/openai/v1/images/edits", Endpoint::ImageEdits),
-        ("/v1/images/variations", Endpoint::ImageVariations),
-        ("/v1/audio/speech", Endpoint::Speech),
-        ("/v1/audio/transcriptions", Endpoint::Transcriptions),
-        ("/openai/v1/audio/translations", Endpoint::Translations),
-        ("/v1/rerank", Endpoint::Rerank),
-        ("/v2/rerank", Endpoint::Rerank),
+        ("/v1/moderations", ApiOperation::Moderations),
+        ("/v1/images/generations", ApiOperation::ImageGenerations),
+        ("/openai/v1/images/edits", ApiOperation::ImageEdits),
+        ("/v1/images/variations", ApiOperation::ImageVariations),
+        ("/v1/audio/speech", ApiOperation::Speech),
+        ("/v1/audio/transcriptions", ApiOperation::Transcriptions),
+        ("/openai/v1/audio/translations", ApiOperation::Translations),
+        ("/v1/rerank", ApiOperation::Rerank),
+        ("/v2/rerank", ApiOperation::Rerank),
     ] {
         check(post(), path, false, RequestTarget::Upstream(endpoint), OpenAi);
     }
@@ -146,21 +146,21 @@ fn azure_and_google_name_the_model_in_the_path() {
     for (path, endpoint, protocol, model, stream) in [
         (
             chat,
-            Endpoint::ChatCompletions,
+            ApiOperation::ChatCompletions,
             ClientProtocol::OpenAi,
             "gpt/5",
             false,
         ),
         (
             google,
-            Endpoint::GenerateContent,
+            ApiOperation::GenerateContent,
             ClientProtocol::Gemini,
             "gemini-3",
             true,
         ),
         (
             "/genai/v1/models/team/fast:generateContent",
-            Endpoint::GenerateContent,
+            ApiOperation::GenerateContent,
             ClientProtocol::Gemini,
             "team/fast",
             false,

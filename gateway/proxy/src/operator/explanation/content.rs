@@ -3,7 +3,7 @@
 use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
 use gateway_content::parameters::Stage;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::request::read_facts;
 use policy::{Choice, ModelId, VirtualKey};
 use serde_json::json;
@@ -62,7 +62,7 @@ pub(crate) fn exemptions(live: &LiveConfig, key: &VirtualKey, model: ModelId) ->
         .collect()
 }
 
-pub(crate) fn changes(live: &LiveConfig, model: ModelId, endpoint: Endpoint) -> Vec<String> {
+pub(crate) fn changes(live: &LiveConfig, model: ModelId, endpoint: ApiOperation) -> Vec<String> {
     let changes = live.content.changes(model);
     let rules = changes
         .and_then(|it| it.rules(endpoint))
@@ -96,14 +96,14 @@ pub(crate) fn changed_profiles(
         let changed = rules
             .apply(
                 Stage::All,
-                Endpoint::ChatCompletions,
+                ApiOperation::ChatCompletions,
                 &body,
                 live.policy.model(model).max_output_tokens,
             )
             .ok()?;
         let facts = read_facts(
             changed.body.as_bytes(),
-            Endpoint::ChatCompletions,
+            ApiOperation::ChatCompletions,
             live.bounds.max_json_depth,
         )
         .ok()?;

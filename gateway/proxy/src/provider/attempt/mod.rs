@@ -31,7 +31,7 @@ use gateway_net::clock;
 use gateway_net::upstream::{
     ActiveRequest, ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
 };
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::Parameter;
 use gateway_telemetry::otlp::TRACEPARENT;
 use http::header::CONTENT_LENGTH;
@@ -501,8 +501,8 @@ fn sent_attempt<'a>(
 }
 
 /// Returns true for a response without an error, or the upgrade that a session asked for.
-fn is_response(status: StatusCode, endpoint: Endpoint) -> bool {
-    let upgrades = endpoint == Endpoint::Realtime && status == StatusCode::SWITCHING_PROTOCOLS;
+fn is_response(status: StatusCode, endpoint: ApiOperation) -> bool {
+    let upgrades = endpoint == ApiOperation::Realtime && status == StatusCode::SWITCHING_PROTOCOLS;
     upgrades || status.is_success()
 }
 
@@ -512,14 +512,14 @@ async fn open(
     account: &RequestAccount,
     choice: &ChoiceTarget<'_>,
     response: Response<ResponseBody>,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     has_own_credential: bool,
 ) -> Result<(Parts, Body), AttemptError> {
     let upstream = choice.upstream;
     let (parts, body) = response.into_parts();
     let is_stream = account.request.stream;
     // Audio is played while it arrives.
-    let is_stream = is_stream || endpoint == Endpoint::Speech;
+    let is_stream = is_stream || endpoint == ApiOperation::Speech;
     let is_text = endpoint.unit() == BillingUnit::Token;
     let has_events = opening::is_readable(&parts);
     let (begins, body) = match has_events {
@@ -634,7 +634,7 @@ fn prepare(
         let number = account.next_attempt();
         headers.insert(TRACEPARENT, trace.header_of_attempt(number)?);
     }
-    if written.endpoint == Endpoint::Realtime {
+    if written.endpoint == ApiOperation::Realtime {
         headers::make_handshake(&mut request);
     }
     Some(request)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use gateway_net::upstream::{ResponseBody, ResponseError};
 use gateway_protocol::meter::{EVENT_HELD_MAX, EventSplitter, Meter};
 use gateway_protocol::openai::responses;
-use gateway_protocol::{Endpoint, event_stream};
+use gateway_protocol::{ApiOperation, event_stream};
 use http::response::Parts;
 use http::{StatusCode, header};
 use http_body::Body as _;
@@ -58,7 +58,7 @@ pub(crate) fn is_readable(parts: &Parts) -> bool {
 pub(crate) async fn read_whole(
     parts: &Parts,
     mut body: ResponseBody,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
 ) -> (Opening, Body) {
     let until = Instant::now() + TIME_MAX;
     let mut ahead = VecDeque::new();
@@ -105,8 +105,8 @@ pub(crate) fn is_html(parts: &Parts) -> bool {
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"))
 }
 
-fn is_always_json(endpoint: Endpoint) -> bool {
-    use Endpoint::{
+fn is_always_json(endpoint: ApiOperation) -> bool {
+    use ApiOperation::{
         ChatCompletions, Completions, Converse, Embeddings, GenerateContent, Messages, Responses,
     };
     matches!(
@@ -146,8 +146,8 @@ fn is_cut_short(parts: &Parts, read: &VecDeque<Result<Bytes, ResponseError>>) ->
 }
 
 /// Returns true if a body is an error. Some servers send the status 200 before they know.
-fn is_error(read: &VecDeque<Result<Bytes, ResponseError>>, endpoint: Endpoint) -> bool {
-    if endpoint == Endpoint::Responses && responses::has_failed_unbilled(&joined(read)) {
+fn is_error(read: &VecDeque<Result<Bytes, ResponseError>>, endpoint: ApiOperation) -> bool {
+    if endpoint == ApiOperation::Responses && responses::has_failed_unbilled(&joined(read)) {
         return true;
     }
     [&br#"{"error":{"#[..], br#"{"type":"error""#]
@@ -173,7 +173,7 @@ fn joined(read: &VecDeque<Result<Bytes, ResponseError>>) -> Bytes {
 /// second.
 pub(crate) async fn read(
     mut body: ResponseBody,
-    endpoint: Endpoint,
+    endpoint: ApiOperation,
     min_rate: Option<NonZeroU32>,
 ) -> (Opening, Body) {
     let mut until = Instant::now() + TIME_MAX;

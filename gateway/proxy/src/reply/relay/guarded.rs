@@ -9,7 +9,7 @@ use cluster_store::EndReason;
 use gateway_content::body::Format;
 use gateway_content::checker::Direction;
 use gateway_protocol::meter::Meter;
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use http::header;
 use http::response::Parts;
 
@@ -46,8 +46,9 @@ impl ResponseRelay<'_> {
         translated: Option<Bytes>,
     ) -> Result<Option<Bytes>, RequestError> {
         let endpoint = self.account.request.profile.endpoint;
-        let has_text =
-            parts.status.is_success() && !endpoint.is_input_only() && endpoint != Endpoint::Speech;
+        let has_text = parts.status.is_success()
+            && !endpoint.is_input_only()
+            && endpoint != ApiOperation::Speech;
         if !has_text || !(guardrails.checks(Direction::Response) || guardrails.restores()) {
             return Ok(translated);
         }

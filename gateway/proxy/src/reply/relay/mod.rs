@@ -23,7 +23,7 @@ use bytes::Bytes;
 use cluster_store::EndReason;
 use gateway_net::clock;
 use gateway_net::upstream::Upstream;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::event_stream::{self, BYTE_ORDER_MARK as MARK};
 use gateway_protocol::meter::{self, Batch, EVENT_HELD_MAX, EventSplitter, Meter};
 use http::{Version, header};
@@ -156,7 +156,7 @@ pub(crate) async fn relay(
         ours_since = clock::monotonic();
     }
     if let Some(guardrails) = &ctx.guardrails {
-        if !from.endpoint.is_input_only() && from.endpoint != Endpoint::Speech {
+        if !from.endpoint.is_input_only() && from.endpoint != ApiOperation::Speech {
             relay.observation = Observation::of_response(ctx, parts.status, events);
         }
         document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
@@ -281,7 +281,7 @@ impl ResponseRelay<'_> {
         &mut self,
         parts: &http::response::Parts,
         events: bool,
-        endpoint: Endpoint,
+        endpoint: ApiOperation,
         hide_usage: bool,
     ) {
         let account = &mut self.account;
@@ -462,7 +462,7 @@ impl ResponseRelay<'_> {
     /// Returns true if the output has the event at which the client stops reading. Gemini and the
     /// media endpoints have no such event: more may follow until the body ends.
     fn has_closing_event(&self) -> bool {
-        use Endpoint::{ChatCompletions, Completions, Messages, Responses};
+        use ApiOperation::{ChatCompletions, Completions, Messages, Responses};
         let Some(meter) = &self.account.meter else {
             return false;
         };

@@ -5,7 +5,7 @@ use gateway_config::prices::is_same_model;
 use gateway_protocol::meter::{Meter, ServedBy};
 use gateway_protocol::request::DEFAULT_IMAGE_MODEL;
 use gateway_protocol::request::batch::TIER as BATCH_TIER;
-use gateway_protocol::{Endpoint, PriceTerms, gemini};
+use gateway_protocol::{ApiOperation, PriceTerms, gemini};
 use policy::{NanoUsd, Price, PriceTermsRef, Usage, is_completion_window};
 
 use super::{AttemptTarget, RequestAccount};
@@ -118,12 +118,12 @@ impl RequestAccount {
         let named = &self.request.named_models;
         let name = meter.served_model()?;
         match self.request.profile.endpoint {
-            Endpoint::ChatCompletions => named
+            ApiOperation::ChatCompletions => named
                 .iter()
                 .chain(&self.request.named_terms.mentioned)
                 .any(|it| is_same_model(it, name))
                 .then_some(name),
-            Endpoint::GenerateContent if !named.is_empty() => {
+            ApiOperation::GenerateContent if !named.is_empty() => {
                 let served = self.served.as_ref()?;
                 let price = served.live.price_of(served.model().provider, name);
                 Some(price.map_or_else(|| gemini::without_version(name), |_| name))
@@ -206,7 +206,7 @@ fn billed_terms<'a>(
     request: &'a RequestProfile,
 ) -> &'a PriceTerms {
     let is_implied = |tier| {
-        request.endpoint == Endpoint::Compact
+        request.endpoint == ApiOperation::Compact
             || served.live.destination(served.model).profile.implied_tier == Some(tier)
     };
     match request.terms.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {

@@ -10,7 +10,7 @@ use gateway_net::clock::{self, SystemClock};
 use gateway_net::edge::{EdgeBounds, TrustedProxies};
 use gateway_net::upstream::ClientPool;
 use gateway_protocol::request::NamedTerms;
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use gateway_telemetry::Metrics;
 use gateway_telemetry::readiness::Readiness;
 use gateway_telemetry::tool_audit::ToolCallAudit;
@@ -43,7 +43,7 @@ virtual_keys:
 "#;
 
 fn profile() -> RequestProfile {
-    RequestProfile::for_text(Endpoint::ChatCompletions, 0)
+    RequestProfile::for_text(ApiOperation::ChatCompletions, 0)
 }
 
 struct World {
@@ -300,7 +300,7 @@ fn streaming(world: &World) -> RequestAccount {
         credential: "main".into(),
         endpoint: 0,
     });
-    account.meter = Some(Meter::for_stream(Endpoint::ChatCompletions, false));
+    account.meter = Some(Meter::for_stream(ApiOperation::ChatCompletions, false));
     account
 }
 

@@ -105,7 +105,7 @@ pub(super) fn lost(estimate: &BatchEstimate) -> JobResult {
 
 /// The sums of a batch lack the fees of tools, and do not say which tokens are images or audio.
 fn may_cost_more_than_sums(state: &BatchState) -> bool {
-    use gateway_protocol::Endpoint::{Completions, Embeddings};
+    use gateway_protocol::ApiOperation::{Completions, Embeddings};
     !matches!(state.endpoint, Some(Completions | Embeddings))
 }
 
@@ -249,7 +249,7 @@ impl<'a> BatchBill<'a> {
         // The reader for chat accepts both spellings of token counts.
         let endpoint = state
             .endpoint
-            .unwrap_or(gateway_protocol::Endpoint::ChatCompletions);
+            .unwrap_or(gateway_protocol::ApiOperation::ChatCompletions);
         let mut meter = Meter::for_json(endpoint);
         meter.on_chunk(response);
         if meter.reported().is_some() {

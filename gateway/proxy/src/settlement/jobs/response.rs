@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster_store::{Basis, EndReason, StoredObject};
 use gateway_protocol::meter::{Meter, ServedBy};
-use gateway_protocol::{Endpoint, PriceTerms};
+use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{NanoUsd, Tokens, Usage};
 
 use super::settle::{JobResult, settle};
@@ -24,7 +24,7 @@ pub(crate) fn on_response(services: &Services, object: &Arc<StoredObject>, meter
 
 /// Reads the provider's response to a poll. `None`: the response is not complete.
 pub(super) fn read(services: &Services, job: &Job, body: &Bytes) -> Option<JobResult> {
-    let mut meter = Meter::for_json(Endpoint::Responses);
+    let mut meter = Meter::for_json(ApiOperation::Responses);
     meter.on_chunk(body);
     result(services, job, &meter)
 }

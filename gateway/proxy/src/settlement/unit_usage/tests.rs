@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use policy::{NanoUsd, PerMillion, Price, ProviderId, Rates, TokenRatio};
 
 use super::*;
@@ -35,7 +35,7 @@ fn model(change: impl Fn(&mut Rates)) -> Model {
     }
 }
 
-fn profile(endpoint: Endpoint, units: Usage) -> RequestProfile {
+fn profile(endpoint: ApiOperation, units: Usage) -> RequestProfile {
     RequestProfile {
         units,
         ..RequestProfile::for_text(endpoint, 40)
@@ -81,7 +81,8 @@ fn tokens_count_if_they_are_reported_and_priced() {
             Basis::PartialEstimate,
         ),
     ] {
-        let found = profile(Endpoint::Transcriptions, asked).billed_usage(model, reported, 1_400);
+        let found =
+            profile(ApiOperation::Transcriptions, asked).billed_usage(model, reported, 1_400);
         assert_eq!(found, (expected, basis), "{:?} {reported:?}", model.price);
     }
 }
@@ -92,7 +93,7 @@ fn limits_reserve_what_is_asked_for() {
     let demand = |endpoint, units, model: &Model| profile(endpoint, units).unit_demand(model);
     let pictures = usage(|it| it.images = 3);
     let by_image = model(|rates| rates.images = dollar);
-    let found = demand(Endpoint::ImageEdits, pictures, &by_image);
+    let found = demand(ApiOperation::ImageEdits, pictures, &by_image);
     assert_eq!(
         (found.cost, found.strict_cost),
         (NanoUsd(3_000_000_000), NanoUsd(3_000_000_000))
@@ -100,7 +101,7 @@ fn limits_reserve_what_is_asked_for() {
     assert_eq!(found.tokens.0, 0);
     let spoken = usage(|it| it.characters = 140);
     let by_token = model(|rates| rates.audio_output = PerMillion(1_000_000));
-    let found = demand(Endpoint::Speech, spoken, &by_token);
+    let found = demand(ApiOperation::Speech, spoken, &by_token);
     assert_eq!((found.cost, found.tokens.0), (NanoUsd(210), 220));
 }
 
@@ -123,7 +124,7 @@ fn pictures_need_tokens_by_quality_and_size() {
 #[test]
 fn sound_at_an_address_is_as_long_as_its_transcript() {
     let by_second = model(|rates| rates.audio_seconds = PerMillion(1_000_000));
-    let request = profile(Endpoint::Transcriptions, Usage::default());
+    let request = profile(ApiOperation::Transcriptions, Usage::default());
     let seconds = |bytes| {
         request
             .billed_usage(&by_second, None, bytes)
@@ -138,10 +139,10 @@ fn sound_at_an_address_is_as_long_as_its_transcript() {
 fn only_free_requests_reserve_nothing_of_a_budget() {
     let priced = model(|rates| (rates.input, rates.characters) = (PerMillion(9), PerMillion(9)));
     for (endpoint, model, least) in [
-        (Endpoint::Speech, &priced, 1),
-        (Endpoint::Embeddings, &priced, 1),
-        (Endpoint::CountTokens, &priced, 0),
-        (Endpoint::Speech, &model(|_| ()), 0),
+        (ApiOperation::Speech, &priced, 1),
+        (ApiOperation::Embeddings, &priced, 1),
+        (ApiOperation::CountTokens, &priced, 0),
+        (ApiOperation::Speech, &model(|_| ()), 0),
     ] {
         let empty = RequestProfile::for_text(endpoint, 0);
         let demand = empty.demand(model, policy::Dialect::OpenAi, None);

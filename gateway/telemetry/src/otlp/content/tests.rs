@@ -1,6 +1,6 @@
 use super::*;
 
-fn texts(endpoint: Endpoint, request: &str, response: &str) -> Vec<(String, String)> {
+fn texts(endpoint: ApiOperation, request: &str, response: &str) -> Vec<(String, String)> {
     let content = Content {
         request: Bytes::copy_from_slice(request.as_bytes()),
         request_index: None,
@@ -34,7 +34,7 @@ fn secrets_are_removed() {
         "hunter2 sk-proj-0123456789abcdefgh a.b@example.com 4111 1111 1111 1111, call 112"}]}"#;
     let response = r#"{"choices": [{"message": {"content": "me@example.com"}}]}"#;
     assert_eq!(
-        texts(Endpoint::ChatCompletions, request, response),
+        texts(ApiOperation::ChatCompletions, request, response),
         [
             input(
                 "user",
@@ -48,7 +48,7 @@ fn secrets_are_removed() {
 #[test]
 fn tools_have_arguments_and_a_result() {
     let found = texts(
-        Endpoint::Mcp,
+        ApiOperation::Mcp,
         r#"{"to":"a@example.com"}"#,
         r#"{"content":[]}"#,
     );
@@ -83,14 +83,14 @@ fn streams_are_put_together() {
         data: {\"choices\":[{\"delta\":{\"content\":\"b\"}}]}\n\ndata: [DONE]\n\n";
     let parts = r#"{"messages": [{"role": "user", "content": [{"type": "text", "text": "hi"}]}]}"#;
     let whole = [input("user", "hi"), output("ab")];
-    assert_eq!(texts(Endpoint::ChatCompletions, parts, chat), whole);
+    assert_eq!(texts(ApiOperation::ChatCompletions, parts, chat), whole);
     let messages = "event: content_block_delta\ndata: {\"type\":\"content_block_delta\",\
         \"delta\":{\"type\":\"text_delta\",\"text\":\"ab\"}}\n\n";
-    assert_eq!(texts(Endpoint::Messages, parts, messages), whole);
+    assert_eq!(texts(ApiOperation::Messages, parts, messages), whole);
     let responses = "data: {\"type\":\"response.output_text.delta\",\"delta\":\"ab\"}\n\n\
         data: {\"type\":\"response.completed\",\"response\":{}}\n\n";
     assert_eq!(
-        texts(Endpoint::Responses, r#"{"input": "hi"}"#, responses),
+        texts(ApiOperation::Responses, r#"{"input": "hi"}"#, responses),
         whole
     );
 }
@@ -100,13 +100,16 @@ fn documents_are_read_and_other_bodies_have_no_text() {
     let message = r#"{"type": "message", "content": [{"type": "text", "text": "ab"}]}"#;
     let request = r#"{"system": "be brief", "messages": []}"#;
     assert_eq!(
-        texts(Endpoint::Messages, request, message),
+        texts(ApiOperation::Messages, request, message),
         [input("system", "be brief"), output("ab")]
     );
     let response =
         r#"{"output": [{"type": "message", "content": [{"type": "output_text", "text": "ab"}]}]}"#;
-    assert_eq!(texts(Endpoint::Responses, "{}", response), [output("ab")]);
-    assert!(texts(Endpoint::Messages, "\u{0}", "<html>").is_empty());
+    assert_eq!(
+        texts(ApiOperation::Responses, "{}", response),
+        [output("ab")]
+    );
+    assert!(texts(ApiOperation::Messages, "\u{0}", "<html>").is_empty());
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn half_a_surrogate_pair_loses_no_text() {
     let request = r#"{"messages": [{"role": "user", "content": "a\ud83d"}]}"#;
     let response = r#"{"choices": [{"message": {"content": "b\ud83d"}}]}"#;
     assert_eq!(
-        texts(Endpoint::ChatCompletions, request, response),
+        texts(ApiOperation::ChatCompletions, request, response),
         [input("user", "a\u{fffd}"), output("b\u{fffd}")]
     );
 }
@@ -138,7 +141,7 @@ fn results_of_tools_in_a_prompt_are_redacted() {
         json!({"type": "tool_call_response", "id": null, "response": r#"{"pin":"[redacted]"}"#});
     let request = r#"{"messages": [{"role": "tool", "content": "{\"pin\": 1234}"}]}"#;
     assert_eq!(
-        texts(Endpoint::ChatCompletions, request, ""),
+        texts(ApiOperation::ChatCompletions, request, ""),
         [(
             "gen_ai.input.messages".into(),
             json!([{"role": "tool", "parts": [part]}]).to_string()

@@ -33,19 +33,19 @@ fn result() -> ToolResult {
     }
 }
 
-const CASES: [(Endpoint, &str, &str); 3] = [
+const CASES: [(ApiOperation, &str, &str); 3] = [
     (
-        Endpoint::ChatCompletions,
+        ApiOperation::ChatCompletions,
         r#"{"model":"m","messages":[{"role":"user","content":"hi"}],"x":1.50}"#,
         "messages",
     ),
     (
-        Endpoint::Messages,
+        ApiOperation::Messages,
         r#"{"model":"m","max_tokens":9,"messages":[{"role":"user","content":"hi"}],"x":1.50}"#,
         "messages",
     ),
     (
-        Endpoint::Responses,
+        ApiOperation::Responses,
         r#"{"model":"m","input":"hi","x":1.50}"#,
         "input",
     ),
@@ -91,10 +91,10 @@ fn calls_and_results_follow_the_messages() {
 fn tools_of_the_client_stay_its_own() {
     let body = r#"{"tools":[{"type":"function","function":{"name":"a"}},{"type":"function","name":"b"}],"n":1}"#;
     let tools = [tool("a"), tool("b"), tool("c")];
-    let made = Conversation::new(Endpoint::ChatCompletions, body, &tools).unwrap();
+    let made = Conversation::new(ApiOperation::ChatCompletions, body, &tools).unwrap();
     let added = ["a", "b", "c"].map(|name| made.is_added(&call(name)));
     assert_eq!(added, [false, false, true]);
-    assert!(Conversation::new(Endpoint::ChatCompletions, body, &tools[..2]).is_none());
+    assert!(Conversation::new(ApiOperation::ChatCompletions, body, &tools[..2]).is_none());
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn some_requests_are_not_continued() {
         r#"{"background":true}"#,
         r#"{"tools":1}"#,
     ] {
-        let made = Conversation::new(Endpoint::Responses, body, &[tool("a")]);
+        let made = Conversation::new(ApiOperation::Responses, body, &[tool("a")]);
         assert!(made.is_none(), "{body}");
     }
 }
@@ -114,7 +114,7 @@ fn some_requests_are_not_continued() {
 #[test]
 fn a_call_is_forced_only_in_the_first_round() {
     let body = r#"{"messages":[{"role":"user","content":"hi"}],"tool_choice":"required"}"#;
-    let made = Conversation::new(Endpoint::ChatCompletions, body, &[tool("web__search")]);
+    let made = Conversation::new(ApiOperation::ChatCompletions, body, &[tool("web__search")]);
     let mut conversation = made.expect("it is valid");
     assert!(conversation.body().contains(r#""tool_choice":"required""#));
     let answer = vec![Content::ToolCall(call("web__search")).into()];
@@ -140,8 +140,11 @@ fn added_schemas_have_nothing_that_openai_refuses() {
         "pair": {"type": "array", "prefixItems": [{}, {}], "items": {}},
         "tags": {"type": ["array", "null"], "items": {}}});
     for (endpoint, path) in [
-        (Endpoint::ChatCompletions, "/tools/0/function/parameters"),
-        (Endpoint::Responses, "/tools/0/parameters"),
+        (
+            ApiOperation::ChatCompletions,
+            "/tools/0/function/parameters",
+        ),
+        (ApiOperation::Responses, "/tools/0/parameters"),
     ] {
         let made = Conversation::new(endpoint, "{}", std::slice::from_ref(&added)).unwrap();
         let body: Value = made.body().parse().unwrap();

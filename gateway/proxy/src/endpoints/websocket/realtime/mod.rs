@@ -9,7 +9,7 @@ mod responses;
 mod transcripts;
 
 use bytes::Bytes;
-use gateway_protocol::Endpoint;
+use gateway_protocol::ApiOperation;
 use gateway_protocol::request::{OutputModality, read_facts};
 use http::header::{self, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -126,7 +126,7 @@ pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, Error
         headers.insert(SEC_WEBSOCKET_PROTOCOL, passed);
     }
     let body = Bytes::from(serde_json::json!({"model": model, "stream": true}).to_string());
-    let mut facts = read_facts(&body, Endpoint::Realtime, usize::MAX).map_err(invalid_body)?;
+    let mut facts = read_facts(&body, ApiOperation::Realtime, usize::MAX).map_err(invalid_body)?;
     // Sessions produce audio by default.
     facts.answer = OutputModality::Audio;
     facts.has_media = true;

@@ -15,7 +15,7 @@ use gateway_protocol::openai::realtime::{
     ResponseStage, cancel_event, may_request_response, response_of_event, transcript_event,
 };
 use gateway_protocol::request::{NamedTerms, StoredState};
-use gateway_protocol::{ClientProtocol, Endpoint};
+use gateway_protocol::{ApiOperation, ClientProtocol};
 use http::{HeaderMap, StatusCode};
 use policy::{Candidate, Demand, Model, ModelId, Reservation, Usage};
 use tokio::sync::watch;
@@ -238,15 +238,16 @@ impl Responses {
         let price = self.served.live.price_of(session.provider, &name);
         let price = price.as_deref().unwrap_or(&session.price).clone();
         // The price may be for another unit than the reported one.
-        let (usage, basis) = RequestProfile::for_text(Endpoint::Transcriptions, 0).billed_usage(
-            &Model::new(session.provider, name.as_str(), price),
-            transcript.reported,
-            transcript.bytes.max(1),
-        );
+        let (usage, basis) = RequestProfile::for_text(ApiOperation::Transcriptions, 0)
+            .billed_usage(
+                &Model::new(session.provider, name.as_str(), price),
+                transcript.reported,
+                transcript.bytes.max(1),
+            );
         // The work is done, so the least reservation is enough to find a limit without room.
         let (mut account, verdict) = self.open_account(RequestProfile {
             max_output_tokens: Some(0),
-            ..RequestProfile::for_text(Endpoint::Realtime, BYTES_PER_TOKEN)
+            ..RequestProfile::for_text(ApiOperation::Realtime, BYTES_PER_TOKEN)
         });
         let refusal = verdict.refusal();
         account.meter = Some(Meter::for_transcript(name, usage, basis == Basis::Reported));
@@ -304,7 +305,7 @@ impl Responses {
         let mut account = RequestAccount::open(call, request, reservation, 0);
         account.begin_attempt(self.served.clone());
         account.end_attempt("answered", None);
-        account.meter = Some(Meter::for_stream(Endpoint::Realtime, false));
+        account.meter = Some(Meter::for_stream(ApiOperation::Realtime, false));
         account.guard.status = StatusCode::OK.as_u16();
         if let Verdict::Refused(refusal) = &verdict {
             note_refusal(&mut account, refusal);
