@@ -265,7 +265,6 @@ fn policy_reads_no_clock_and_does_no_io() {
             ("cluster/", ""),
             ("gateway/", ""),
             ("loadtest/", ""),
-            ("outbound/", ""),
             ("proto/", ""),
         ],
     );
