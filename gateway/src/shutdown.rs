@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use cluster::ClusterHandle;
 use gateway_net::clock;
 use gateway_net::edge::{ConnectionLimiter, ListeningSockets, Liveness, PortError};
+use gateway_proxy::Services;
 use gateway_telemetry::Metrics;
 use gateway_telemetry::readiness::Readiness;
 use pingora_core::server::{ShutdownSignal, ShutdownSignalWatch};
@@ -90,6 +91,8 @@ pub struct GracefulShutdown {
     pub readiness: Arc<Readiness>,
     /// Knows how many requests are in flight.
     pub metrics: Arc<Metrics>,
+    /// Has the pending jobs, which a new process takes over.
+    pub services: Arc<Services>,
     /// The data port's connections.
     pub connections: Arc<ConnectionLimiter>,
     /// Ends with the last of them, once the data port is closed.
@@ -205,6 +208,7 @@ impl GracefulShutdown {
                 self.finished(clock::monotonic()).await;
             }
             ShutdownKind::HandedOver => {
+                self.services.jobs.hand_over();
                 // The new process takes the place of this one in the cluster.
                 if let Some(cluster) = &self.cluster {
                     cluster.leave();

@@ -286,6 +286,7 @@ fn drain(
         starting,
         readiness: parts.readiness.clone(),
         metrics: parts.metrics.clone(),
+        services: parts.services.clone(),
         connections: data.connections,
         data_port: data.liveness,
         sockets: data.sockets,

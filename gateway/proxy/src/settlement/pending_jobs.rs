@@ -58,6 +58,7 @@ type JobKey = (String, String);
 struct JobTable {
     watched: HashMap<JobKey, WatchedJob>,
     settled: HashMap<JobKey, Instant>,
+    is_handed_over: bool,
 }
 
 #[derive(Debug)]
@@ -174,9 +175,18 @@ impl PendingJobs {
         watched.map(|it| it.next_poll = Instant::now()).is_some()
     }
 
+    /// Leaves all jobs to the process that replaces this one. It has the same node key, so it claims
+    /// them at once, and a job that both settled would count twice in its limits.
+    pub fn hand_over(&self) {
+        self.lock().is_handed_over = true;
+    }
+
     /// Ends the watch of a job, to settle it. Returns its reservation once.
     pub(crate) fn take(&self, job: &Job) -> Option<Reservation> {
         let mut table = self.lock();
+        if table.is_handed_over {
+            return None;
+        }
         let watched = table.watched.remove(&job.key())?;
         let now = Instant::now();
         if table.settled.len() >= WATCHED_MAX {
@@ -191,7 +201,9 @@ impl PendingJobs {
     pub(crate) fn compare(&self, claimed: Vec<StoredObject>) -> Vec<Job> {
         let now = Instant::now();
         let mut table = self.lock();
-        let JobTable { watched, settled } = &mut *table;
+        let JobTable {
+            watched, settled, ..
+        } = &mut *table;
         let mut claimed: HashMap<JobKey, StoredObject> = claimed
             .into_iter()
             .map(|object| ((object.id.clone(), object.owner.clone()), object))
@@ -278,6 +290,15 @@ mod tests {
             jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
         }
         assert!(jobs.take(&job).is_some());
+    }
+
+    #[test]
+    fn a_process_settles_nothing_after_its_handover() {
+        let jobs = PendingJobs::default();
+        let job = job();
+        jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
+        jobs.hand_over();
+        assert!(jobs.take(&job).is_none());
     }
 
     #[test]
