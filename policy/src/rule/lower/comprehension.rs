@@ -7,7 +7,7 @@
 use cel::common::ast::{ComprehensionExpr, Expr, LiteralValue, operators};
 use cel::parser::Expression;
 
-use super::{Lowering, Typed, mismatch};
+use super::{Lowering, MAX_COPIES, Typed, mismatch};
 use crate::rule::error::RuleError;
 use crate::rule::names;
 use crate::rule::typed_expr::{Over, Quantifier, TypedExpr};
@@ -31,6 +31,8 @@ impl<'s> Lowering<'s> {
             });
         }
         let form = form(parsed).ok_or(RuleError::Unsupported("this loop"))?;
+        // Only the loops that produce the elements of this one multiply with it.
+        let copies_elsewhere = std::mem::replace(&mut self.copies, 1);
         let (over, kind) = match self.part(&parsed.iter_range)? {
             (_, ValueType::Table(table)) => (Over::Names(table), ValueType::Text),
             (node, ValueType::List(of)) => (Over::Elements(Box::new(node)), *of),
@@ -44,6 +46,7 @@ impl<'s> Lowering<'s> {
         self.item = Some((&parsed.iter_var, kind));
         let made = self.looped(form, over);
         self.item = None;
+        self.copies = self.copies.max(copies_elsewhere);
         made
     }
 
@@ -58,7 +61,15 @@ impl<'s> Lowering<'s> {
             }
             Loop::Collect { kept, made } => {
                 let kept = kept.map(|kept| self.test(kept)).transpose()?;
+                self.item_reads = 0;
                 let (made, kind) = self.part(made)?;
+                self.copies *= self.item_reads.max(1);
+                if self.copies > MAX_COPIES {
+                    return Err(RuleError::TooComplex {
+                        what: "copies of a loop variable",
+                        most: MAX_COPIES,
+                    });
+                }
                 if let ValueType::Table(_) = kind {
                     return Err(mismatch("map", &[&kind]));
                 }

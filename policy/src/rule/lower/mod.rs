@@ -21,6 +21,9 @@ const MAX_BRACKETS: u16 = 24;
 const MAX_DEPTH: usize = 40;
 /// The maximum number of joined strings. Each can be as long as a header.
 const MAX_JOINS: usize = 16;
+/// The maximum number of copies that a chain of `map` calls makes of one element. Each call can multiply
+/// them, as in `.map(x, [x, x])`.
+const MAX_COPIES: usize = 64;
 
 /// What an expression needs of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +47,10 @@ struct Lowering<'s> {
     needs: Needs,
     /// The variable of the loop around.
     item: Option<(&'s str, ValueType)>,
+    /// How often the current loop has read its variable.
+    item_reads: usize,
+    /// The most copies of one element that the loops so far make.
+    copies: usize,
     joins: usize,
     depth: usize,
 }
@@ -59,6 +66,8 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
         text,
         needs: Needs::default(),
         item: None,
+        item_reads: 0,
+        copies: 1,
         joins: 0,
         depth: 0,
     };
@@ -126,6 +135,7 @@ impl<'s> Lowering<'s> {
         if let Some((item, kind)) = &self.item
             && *item == name
         {
+            self.item_reads += 1;
             return Ok((TypedExpr::Item, kind.clone()));
         }
         if name == "complexity_tier" {

@@ -208,6 +208,18 @@ fn bounds_hold() {
     );
 }
 
+/// Each `map` multiplies the work of the next one.
+#[test]
+fn chained_loops_cannot_grow_exponentially() {
+    let message = "the expression has too many copies of a loop variable (at most 64)";
+    let doubled = |count| format!("size([1]{}) == 1", ".map(x, [x, x])".repeat(count));
+    holds(&doubled(6));
+    holds(&format!("{0} && {0}", doubled(6)));
+    refused(&doubled(7), message);
+    let joined = format!("size(headers{}) > 0", ".map(x, x + x)".repeat(7));
+    refused(&joined, message);
+}
+
 /// Expressions that deepen the parser's tree without exceeding the limit on
 /// brackets.
 #[test]
