@@ -24,6 +24,11 @@ class Kill(NamedTuple):
     signalled: float
     dead: float
 
+    def may_lose(self, node: int, begun: float, ended: float) -> bool:
+        """Returns true if a request was in flight at this kill, or had only just ended."""
+        recent = ended > self.signalled - LOSS_WINDOW
+        return node == self.node and begun < self.dead and recent
+
 
 @dataclass
 class Request:
@@ -50,7 +55,6 @@ class Request:
         if self.stored or not self.billed:
             return None
         for kill in kills:
-            recent = self.ended > kill.signalled - LOSS_WINDOW
-            if kill.node == self.node and self.begun < kill.dead and recent:
+            if kill.may_lose(self.node, self.begun, self.ended):
                 return kill
         return None
