@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Hub, await_state};
+use super::{Hub, status};
 use crate::apply_watch::{APPLY, Clients, apply, request, value_of, write_file};
 use crate::harness::command::assert_contains;
 use crate::harness::conf::ADMIN;
@@ -239,7 +239,9 @@ fn a_site_that_rejects_an_apply_is_listed_with_its_reason() {
     let mut conf = hub.site_conf(&hub.create("--provider late"));
     conf.models += "  - {name: flawed, provider: late}\n";
     let _site = Node::start(&conf);
-    await_state(hub.node(), "rejected");
+    eventually("the site rejects its bundle", || {
+        (status(hub.node())["health"] == "rejected").then_some(())
+    });
 
     file["providers"][0]["timeouts"] = json!({"first_byte": "10s"});
     let output = apply(hub.node(), &file, "", 1);
