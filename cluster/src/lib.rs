@@ -40,6 +40,10 @@ mod driver;
 mod entity_log;
 mod error;
 mod frame;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../fuzz/private/local_logs.rs"]
+pub mod fuzzing;
 mod handover_log;
 pub mod hub;
 mod journal;

@@ -1,8 +1,6 @@
-//! Masked JSON stays JSON. The first line of an input cuts the rest into events and spans.
+//! Masked JSON stays JSON; see `src/rewriting.rs`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    if let Some((lengths, text)) = String::from_utf8_lossy(bytes).split_once('\n') {
-        gateway_content::body::fuzzing::check_masking(text, lengths.as_bytes());
-    }
-});
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| tyr_fuzz::rewriting::check(bytes));

@@ -19,6 +19,10 @@ mod counter;
 mod decision;
 mod demand;
 mod fair;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../fuzz/private/rule.rs"]
+pub mod fuzzing;
 mod health;
 mod identity;
 mod limit;

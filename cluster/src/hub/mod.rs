@@ -13,6 +13,10 @@
 //! and records. Sites share a few connections to the store, so that they cannot starve the node.
 
 mod bundles;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../../fuzz/private/hub.rs"]
+pub mod fuzzing;
 mod leases;
 mod listener;
 mod overview;

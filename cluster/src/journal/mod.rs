@@ -19,6 +19,9 @@
 
 mod backlog;
 mod committer;
+#[cfg(fuzzing)]
+#[path = "../../../fuzz/private/journal.rs"]
+pub(crate) mod fuzzing;
 mod line;
 mod recorder;
 mod recovery;

@@ -19,6 +19,10 @@ mod connector;
 mod entities;
 mod erasures;
 mod fleet_usage;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+#[path = "../../../fuzz/private/site.rs"]
+pub mod fuzzing;
 mod hub_calls;
 mod lease_driver;
 mod link;
