@@ -251,7 +251,7 @@ impl SiteLease {
         self.admit_up_to(self.admitted, now);
         let held = self.total(now).saturating_sub(settled);
         // The time keeps versions growing if a lease is dropped and later taken again.
-        self.saved.version = now.wall.0.max(self.saved.version + 1);
+        self.saved.version = now.wall.0.max(self.saved.version.saturating_add(1));
         self.is_stale = false;
         wire::Claim {
             counter: self.counter.text().to_string(),
