@@ -73,7 +73,7 @@ pub(super) fn column_of(text: &str, word: &str) -> usize {
 }
 
 /// The column of the byte `at`, in characters from 1.
-fn column(text: &str, at: usize) -> usize {
+pub(super) fn column(text: &str, at: usize) -> usize {
     text.char_indices()
         .take_while(|(start, _)| *start < at)
         .count()

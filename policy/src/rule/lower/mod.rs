@@ -61,7 +61,7 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
     let parsed = cel::parser::PrattParser::new()
         .max_recursion_depth(MAX_BRACKETS)
         .parse(text)
-        .map_err(|errors| syntax(&errors))?;
+        .map_err(|errors| syntax(text, &errors))?;
     let mut lowering = Lowering {
         text,
         needs: Needs::default(),
@@ -83,7 +83,7 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
 }
 
 /// The first error of the parser.
-fn syntax(errors: &cel::ParseErrors) -> RuleError {
+fn syntax(text: &str, errors: &cel::ParseErrors) -> RuleError {
     let Some(first) = errors.errors.first() else {
         return RuleError::Syntax {
             column: 0,
@@ -98,9 +98,9 @@ fn syntax(errors: &cel::ParseErrors) -> RuleError {
     }
     let message = first.msg.trim_start_matches("Syntax error: ");
     RuleError::Syntax {
-        // A column means little in a text of several lines.
+        // A column means little in a text of several lines. The parser counts bytes from 1.
         column: match first.pos {
-            (1, column) => usize::try_from(column).unwrap_or(0),
+            (1, byte) => usize::try_from(byte - 1).map_or(0, |at| lexer::column(text, at)),
             _ => 0,
         },
         message: message.replace("<EOF>", "end of text"),

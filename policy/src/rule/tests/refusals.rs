@@ -153,6 +153,10 @@ fn texts_that_cannot_be_parsed() {
         "syntax error at column 10: mismatched input 'end of text' expecting expression",
     );
     refused(
+        "'été' == ",
+        "syntax error at column 10: mismatched input 'end of text' expecting expression",
+    );
+    refused(
         "model ==\n(",
         "syntax error: mismatched input 'end of text' expecting expression",
     );
