@@ -237,9 +237,8 @@ impl PolicySandbox {
             policy, entries, ..
         } = &mut self.resolved;
         if policy.key_named(name).is_none() {
-            let key =
-                serde_json::from_str(&entries.stored(EntityKind::VirtualKey, name)?.body).ok()?;
-            let plan = resolve::plan_stored_key(&key, entries.names(), Tolerate::All).ok()?;
+            let body = &entries.stored(EntityKind::VirtualKey, name)?.body;
+            let plan = resolve::plan_stored_key(name, body, entries.names(), Tolerate::All).ok()?;
             policy.put_key(
                 0,
                 resolve::build_key(plan, &context(&self.running, &self.counters), entries),

@@ -17,7 +17,7 @@ use super::kind::RecordKind;
 use super::{EntityIndex, EntityKind};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::live::LiveConfig;
-use crate::{file, resolve};
+use crate::resolve;
 
 /// Fewer keys are not worth the threads.
 const FEWEST: usize = 200;
@@ -130,8 +130,9 @@ fn resolve_one(
         let like = Arc::clone(like);
         return Some(ResolvedKey { hash, like });
     }
-    let key: file::VirtualKey = serde_json::from_str(&stored.body).ok()?;
-    let plan = resolve::plan_stored_key(&key, entries.names(), resolve::Tolerate::NONE).ok()?;
+    let plan =
+        resolve::plan_stored_key(name, &stored.body, entries.names(), resolve::Tolerate::NONE)
+            .ok()?;
     if !plan.dangling.is_empty() {
         return None;
     }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::entity_index::{EntityIndex, StoredEntity};
 use super::kind::{EntityKind, RebuildScope, RecordKind, SideEffect};
 use super::many_keys::add_many_keys;
-use super::write::{duplicate_key, key_problem, with_key_tolerating};
+use super::write::{duplicate_key, with_key_tolerating};
 use super::{
     Actor, ClusterNotifier, EntityService, EntityStore, EntityTombstones, EntityWriteError, limits,
 };
@@ -359,7 +359,7 @@ fn applied_keys(entities: &[Entity]) -> BTreeSet<Arc<str>> {
 
 fn also_in_file(name: &str, place: &str) -> Problem {
     let message = format!("virtual key '{name}' is already defined at {place}");
-    key_problem(name, "/name", &message)
+    resolve::key_problem(name, "/name", &message)
 }
 
 /// Writes the entities into the index and returns what must be resolved again.

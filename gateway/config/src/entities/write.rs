@@ -18,10 +18,10 @@ use super::new_fields::RELEASES;
 use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
-use crate::file::{RoutingRule, RuleScope, VirtualKey};
+use crate::file::{RoutingRule, RuleScope};
 use crate::live::LiveConfig;
-use crate::problem::{Problem, api_place};
-use crate::resolve::{self, Tolerate};
+use crate::problem::Problem;
+use crate::resolve::{self, Tolerate, key_problem};
 
 /// A change that is not stored yet.
 pub(super) struct PendingChange<'a> {
@@ -419,9 +419,7 @@ pub(super) fn resolve_key(
         next.policy = next.policy.without_key(into.revision, name);
         return Ok(());
     };
-    let key: VirtualKey = serde_json::from_str(&stored.body)
-        .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
-    let plan = resolve::plan_stored_key(&key, next.entries.names(), tolerate)?;
+    let plan = resolve::plan_stored_key(name, &stored.body, next.entries.names(), tolerate)?;
     if let Some(duplicate_key) = duplicate_key(next, name, plan.hashes()) {
         let message = format!("has the same value as virtual key '{duplicate_key}'");
         return Err(vec![key_problem(name, "/value", &message)]);
@@ -442,15 +440,6 @@ pub(super) fn duplicate_key(
         let other = live.policy.key(&hash)?;
         (&*other.name != name).then(|| Arc::clone(&other.name))
     })
-}
-
-pub(super) fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
-    Problem {
-        file: api_place(EntityKind::VirtualKey.path(), name),
-        line: 0,
-        path: pointer.to_owned(),
-        message: message.to_owned(),
-    }
 }
 
 /// Rules of the API that look at the requests of this key.

@@ -80,7 +80,7 @@ pub(crate) use served::price_vendors;
 pub use site::HubSettings;
 pub use store::{PostgresSettings, StoreSettings};
 pub(crate) use whole::{
-    DryRun, base, base_tolerating, build_key, dry_run, plan_file_key, plan_stored_key,
+    DryRun, base, base_tolerating, build_key, dry_run, key_problem, plan_file_key, plan_stored_key,
     withdraw_stored_key,
 };
 pub use whole::{Resolved, resolve};

@@ -323,21 +323,39 @@ fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
     }
 }
 
-/// Validates one key of the API.
+/// Parses and validates the key of the API that is stored under `name`.
 pub(crate) fn plan_stored_key(
-    key: &file::VirtualKey,
+    name: &str,
+    body: &str,
     names: &EntityNames,
     tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
-    let place = api_place(EntityKind::VirtualKey.path(), &key.name);
+    let key: file::VirtualKey = serde_json::from_str(body)
+        .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
+    // The snapshot knows a key by the name in its body, so a deletion would miss this one.
+    if key.name != name {
+        let message = "differs from the name under which the key is stored";
+        return Err(vec![key_problem(name, "/name", message)]);
+    }
+    let place = api_place(EntityKind::VirtualKey.path(), name);
     check_key(
         CheckSubject::Api(&place),
         References::Skip,
         &FieldPath::root(),
-        key,
+        &key,
         names,
         tolerate,
     )
+}
+
+/// Returns a problem of a key of the API.
+pub(crate) fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
+    Problem {
+        file: api_place(EntityKind::VirtualKey.path(), name),
+        line: 0,
+        path: pointer.to_owned(),
+        message: message.to_owned(),
+    }
 }
 
 /// Validates one key of the file again, to rebuild it with changed limits.
@@ -528,10 +546,8 @@ fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &Resol
             live.unresolved.remove_mut(&name);
             continue;
         };
-        let Ok(key) = serde_json::from_str::<file::VirtualKey>(&stored.body) else {
-            continue;
-        };
-        if let Ok(plan) = plan_stored_key(&key, live.entries.names(), Tolerate::All) {
+        if let Ok(plan) = plan_stored_key(&name, &stored.body, live.entries.names(), Tolerate::All)
+        {
             live.dangling.set_key(&name, &plan.dangling);
             let key = build::key(plan, into, &live.entries);
             live.policy.put_key(into.revision, key);

@@ -156,6 +156,23 @@ fn every_class_is_in_the_table() {
 }
 
 #[test]
+fn a_key_whose_body_has_another_name_is_refused_and_can_be_deleted() {
+    let world = World::new();
+    let write = |body: Option<&str>| {
+        world.shelf.elsewhere("virtual_key", "k", body);
+        world.entity_service().poll();
+        world.started.live.load_full()
+    };
+    let hash = KeyHash([0x11; 32]);
+    let live = write(Some(&format!(r#"{{"name":"other","sha256":"{HASH}"}}"#)));
+    assert!(live.policy.authenticate(&hash, NOW).is_err());
+    assert!(live.unresolved.contains_key("k"));
+    let live = write(Some(&format!(r#"{{"name":"k","sha256":"{HASH}"}}"#)));
+    assert!(live.policy.authenticate(&hash, NOW).is_ok());
+    assert!(write(None).policy.key(&hash).is_none());
+}
+
+#[test]
 fn every_kind_comes_from_a_peer_once_and_in_any_order() {
     for case in cases() {
         let world = World::new();
