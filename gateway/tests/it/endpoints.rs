@@ -262,6 +262,33 @@ fn a_retry_at_another_endpoint_takes_a_key_that_has_not_failed() {
 }
 
 #[test]
+fn the_reserve_key_comes_before_a_key_that_cools_down_at_another_endpoint() {
+    let spare_only = Upstream::start(|exchange| match exchange.seen.header("authorization") {
+        Some("Bearer spare") => exchange.json(200, &chat_completion("pong", 1, 1)),
+        _ => exchange.fail(500, &[]),
+    });
+    let limited = Upstream::start(|exchange| match exchange.seen.header("authorization") {
+        Some("Bearer spare") => exchange.json(200, &chat_completion("pong", 1, 1)),
+        Some("Bearer more") => exchange.fail(500, &[]),
+        _ => exchange.fail(429, &[("retry-after", "60")]),
+    });
+    let node = Node::start(&conf(&[(&limited, "")], ""));
+    assert_eq!(node.post(CHAT, &turn(0, 0)).status(), 429);
+
+    // `other` fails at both endpoints, which leaves one attempt for `main` or the reserve.
+    let mut conf = conf(&[(&spare_only, ""), (&limited, ", priority: 2")], "");
+    let keys = format!("keys: [{{name: other, value: more, weight: 1000000}}, {RESERVE}, ");
+    conf.providers = conf
+        .providers
+        .replace("max: 3", "max: 2")
+        .replace("keys: [", &keys);
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    assert_eq!(node.post(CHAT, &turn(1, 0)).status(), 200);
+    assert_eq!((spare_only.count(), limited.count()), (2, 2));
+}
+
+#[test]
 fn a_failing_endpoint_is_no_reason_to_use_the_reserve_key() {
     let servers = [500, 200].map(|status| with_status(&Arc::new(AtomicU16::new(status))));
     let node = with_keys(&servers, RESERVE);

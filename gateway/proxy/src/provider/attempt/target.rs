@@ -230,7 +230,8 @@ impl<'a> TargetSelector<'a> {
             .any(|endpoint| !endpoint.state.circuits.is_empty())
     }
 
-    /// Prefers a credential that has failed at no endpoint, then one that is not in `tried`.
+    /// Prefers a credential that is in no cooldown where this request has failed, then one that has
+    /// failed at no endpoint, then one that is not in `tried`.
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
         let health = self.credentials(place).health;
         let pick = |tried: &[usize]| self.query.credential(tried, &health, rand::rng().random());
@@ -240,8 +241,23 @@ impl<'a> TargetSelector<'a> {
             self.query.provider.credentials[credential].weight > 0
                 || self.failed_credentials.len() > 1
         };
-        let unused = pick(&used).filter(|found| !used.contains(found) && is_due(*found));
-        unused.or_else(|| pick(tried))
+        let pick_outside = |excluded: &[usize]| {
+            pick(excluded).filter(|found| !excluded.contains(found) && is_due(*found))
+        };
+        let suspects: Vec<usize> = self.skipped_credentials().chain(used.clone()).collect();
+        pick_outside(&suspects)
+            .or_else(|| pick_outside(&used))
+            .or_else(|| pick(tried))
+    }
+
+    /// The credentials that earlier attempts could not use at their endpoints.
+    fn skipped_credentials(&self) -> impl Iterator<Item = usize> {
+        self.tried.iter().flat_map(|tried| {
+            let health = self.credentials(tried.endpoint).health.into_iter();
+            (0..)
+                .zip(health)
+                .filter_map(|(credential, health)| (health == 0).then_some(credential))
+        })
     }
 
     /// The provider's pause is over.
