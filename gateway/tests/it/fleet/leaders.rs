@@ -108,6 +108,11 @@ fn one_node_fetches_prices_for_all_and_another_takes_over() {
     assert!(went_on.is_some(), "nobody fetches after the leader's end");
     let taken = term(&fleet.nodes[1]);
     assert!(taken > terms[0], "the term grows: {terms:?}, {taken}");
+    // Each node reads the heartbeats at its own time. Until then, the dead node may be cut off, and counts.
+    eventually("n3 has declared n1 dead", || {
+        let degraded = fleet.nodes[2].shown("/api/cluster")["degraded"].to_string();
+        (!degraded.contains("partition")).then_some(())
+    });
     assert_eq!(
         fleet.nodes[2]
             .call("POST", "/api/customers", &json!({"name": "c"}))
