@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use crate::harness::source::{Source, functions};
 
@@ -57,8 +58,13 @@ fn crates() -> Vec<String> {
         .collect()
 }
 
-/// Every Rust file of our crates, product and tests.
-fn rust_files() -> Vec<Source> {
+/// Every Rust file of our crates, product and tests. Reading them takes a second, so the rules share them.
+fn rust_files() -> Vec<&'static Source> {
+    static FILES: LazyLock<Vec<Source>> = LazyLock::new(read_rust_files);
+    FILES.iter().collect()
+}
+
+fn read_rust_files() -> Vec<Source> {
     let mut files = Vec::new();
     for krate in &crates() {
         collect(&root().join(krate), &mut files);
@@ -78,7 +84,7 @@ fn rust_files() -> Vec<Source> {
 }
 
 /// Rust files of the product: no tests of any kind.
-pub fn product_files() -> Vec<Source> {
+pub fn product_files() -> Vec<&'static Source> {
     rust_files()
         .into_iter()
         .filter(|source| !source.is_test())
@@ -332,7 +338,7 @@ fn nothing_is_left_for_later() {
 #[test]
 fn every_file_is_a_part_of_its_crate() {
     let sources = rust_files();
-    let all: BTreeMap<&str, &Source> = sources.iter().map(|it| (&*it.path, it)).collect();
+    let all: BTreeMap<&str, &Source> = sources.iter().map(|it| (&*it.path, *it)).collect();
     let mut findings = Vec::new();
     for path in all.keys().filter(|path| path.contains("/src/")) {
         let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
