@@ -36,7 +36,6 @@ mod world;
 
 mod tests;
 
-/// The allocator of `tyr`. Without optimization it is slower than that of the system.
-#[cfg(not(debug_assertions))]
+/// The allocator of `tyr`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

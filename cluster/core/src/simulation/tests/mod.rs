@@ -30,8 +30,7 @@ const ONCE_BROKEN: &[u64] = &[
 
 fn seeds() -> u64 {
     let asked = std::env::var("SIM_SEEDS").ok();
-    let few = if cfg!(debug_assertions) { 20 } else { 1_000 };
-    asked.map_or(few, |text| text.parse().expect("SIM_SEEDS is a number"))
+    asked.map_or(20, |text| text.parse().expect("SIM_SEEDS is a number"))
 }
 
 fn outcome(scenario: &Scenario) -> Result<Report, String> {

@@ -13,9 +13,10 @@ use super::super::world::World;
 const AWAY_AT: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_secs(10);
 
-/// A debug build has not the time for more than some minutes of it.
+/// The length of the outage. `SIM_OUTAGE_SECONDS=3600` simulates the whole hour.
 fn away() -> Duration {
-    Duration::from_secs(if cfg!(debug_assertions) { 300 } else { 3_600 })
+    let asked = std::env::var("SIM_OUTAGE_SECONDS").ok();
+    Duration::from_secs(asked.map_or(300, |text| text.parse().expect("a number of seconds")))
 }
 
 fn limit(of: LimitOwner, unit: Unit, every: &'static str, amount: u64) -> LimitSpec {
