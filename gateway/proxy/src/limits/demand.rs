@@ -13,7 +13,7 @@ use policy::{
 };
 
 use crate::limits::clamp::Clamp;
-use crate::limits::tokenizer::PromptCount;
+use crate::limits::tokenizer::{self, PromptCount};
 
 /// Predicted output of a response, in tokens, while none has been seen.
 pub(crate) const COLD_OUTPUT: u64 = 1024;
@@ -142,12 +142,17 @@ impl RequestProfile {
 
     /// An upper estimate of the prompt's tokens.
     fn strict_prompt(&self, model: &Model, dialect: Dialect) -> Tokens {
-        match self.counted {
-            Some(count) if dialect == Dialect::OpenAi => {
-                let rest = model.estimate.estimate_strict(count.rest_bytes);
-                Tokens(count.tokens).saturating_add(rest)
-            }
-            _ => model.estimate.estimate_strict(self.prompt_bytes),
+        let by_size = model.estimate.estimate_strict(self.prompt_bytes);
+        let Some(count) = self.counted.filter(|_| dialect == Dialect::OpenAi) else {
+            return by_size;
+        };
+        let rest = model.estimate.estimate_strict(count.rest_bytes);
+        let counted = Tokens(count.tokens).saturating_add(rest);
+        if tokenizer::is_exact_for(&model.base_model) {
+            counted
+        } else {
+            // Many vendors share OpenAI's protocol, but their vocabularies may need more tokens.
+            counted.max(by_size)
         }
     }
 
@@ -322,16 +327,21 @@ mod tests {
 
     #[test]
     fn a_count_replaces_the_strict_estimate_of_its_own_vocabulary() {
-        let counted = RequestProfile {
-            counted: Some(PromptCount {
-                tokens: 60,
-                rest_bytes: 40,
-            }),
-            ..text()
-        };
-        let prompt = |dialect| counted.demand(&model(), dialect, None).prompt_tokens;
-        assert_eq!(prompt(Dialect::OpenAi), Tokens(70));
-        assert_eq!(prompt(Dialect::Anthropic), Tokens(100));
+        // The estimate by size is 100.
+        for (name, dialect, tokens, expected) in [
+            ("gpt-4o-mini", Dialect::OpenAi, 60, 70),
+            ("openai/gpt-5", Dialect::OpenAi, 60, 70),
+            ("mistral-large", Dialect::OpenAi, 60, 100),
+            ("mistral-large", Dialect::OpenAi, 150, 160),
+            ("claude-haiku-4-5", Dialect::Anthropic, 60, 100),
+        ] {
+            let (mut profile, mut model) = (text(), model());
+            let rest_bytes = 40;
+            profile.counted = Some(PromptCount { tokens, rest_bytes });
+            model.base_model = name.into();
+            let demand = profile.demand(&model, dialect, None);
+            assert_eq!(demand.prompt_tokens, Tokens(expected), "{name}");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use bytes::Bytes;
+use tiktoken_rs::tokenizer::{Tokenizer, get_tokenizer};
 use tokio::sync::oneshot;
 
 /// Threads that count.
@@ -104,6 +105,15 @@ impl TokenCounter {
             Ok(Err(_)) | Err(_) => Err(CountError::Late),
         }
     }
+}
+
+/// Returns true if the model is known to use the vocabulary in which prompts are counted.
+pub(crate) fn is_exact_for(model: &str) -> bool {
+    let name = model.rsplit('/').next().unwrap_or(model);
+    matches!(
+        get_tokenizer(name),
+        Some(Tokenizer::O200kBase | Tokenizer::O200kHarmony)
+    )
 }
 
 fn work(queue: &Mutex<Receiver<Job>>) {
