@@ -11,7 +11,7 @@ SITE_TOKEN = "token-of-the-site-under-test-0001"
 # Nano-dollars per token of input and output, by the name that the provider sees.
 PRICES = {"small": (150, 600), "large": (3000, 15000), "vectors": (20, 0)}
 TOOL_FEE = 1_000_000
-# A strict budget for about a third of its requests.
+# A strict budget for a small part of its requests.
 STRICT_PERIOD, STRICT_BUDGET = 120, 5_000_000
 # Never reached: it only makes every request carry a charge.
 AMPLE = {"limit_usd": 1_000_000, "every": "1M"}
