@@ -1,6 +1,6 @@
 //! Every interleaving of the writers and the reader of a counter, including
 //! relaxed memory ordering:
-//! `RUSTFLAGS="--cfg loom" cargo test -p policy --lib loom_`.
+//! `RUSTFLAGS="--cfg loom" cargo test -p policy --profile loom --lib loom_`.
 
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering};

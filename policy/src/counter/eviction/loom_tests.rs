@@ -1,5 +1,5 @@
 //! Every interleaving of a thread that fetches a counter and the table that drops
-//! it: `RUSTFLAGS="--cfg loom" cargo test -p policy --lib loom_`.
+//! it: `RUSTFLAGS="--cfg loom" cargo test -p policy --profile loom --lib loom_`.
 
 use loom::sync::Arc;
 use loom::sync::atomic::AtomicUsize;

@@ -1,5 +1,5 @@
 //! Every interleaving of a few threads on one sliding count, relaxed memory
-//! included: `RUSTFLAGS="--cfg loom" cargo test -p policy --lib loom_`.
+//! included: `RUSTFLAGS="--cfg loom" cargo test -p policy --profile loom --lib loom_`.
 //!
 //! Sub-windows last one millisecond, so times are indexes.
 
