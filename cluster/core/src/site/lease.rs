@@ -298,3 +298,30 @@ impl SiteLease {
         self.granted_at = now.mono;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use policy::CounterTable;
+
+    use super::*;
+
+    #[test]
+    fn the_version_of_a_claim_never_falls_below_that_of_a_grant() {
+        let id = "virtual_key/a/requests/1m/sliding".parse().unwrap();
+        let now = Now {
+            mono: Duration::ZERO,
+            wall: Timestamp(1_000),
+        };
+        for (granted, next) in [(0, 1_001), (5_000, 5_001), (u64::MAX, u64::MAX)] {
+            let counter = CounterTable::for_site().counter(&id);
+            let mut lease = SiteLease::new(counter, 0, SavedLease::default());
+            let claim = lease.claim(Waiting::default(), 100, now);
+            let grant = wire::Grant {
+                version: granted,
+                ..Default::default()
+            };
+            lease.accept(&claim, &grant, now);
+            assert_eq!(lease.claim(Waiting::default(), 100, now).version, next);
+        }
+    }
+}
