@@ -354,6 +354,7 @@ class Feature(NamedTuple):
 
 BOTH = ("served", "refused")
 STORE = ("postgres_crash",)
+# Streams of the alias `chat` have the excuse `CUTS`, because one that has begun cannot fail over.
 FEATURES = {
     "unary": Feature(unary, weight=3),
     "stream": Feature(stream, weight=3, excuses=CUTS),
@@ -365,7 +366,7 @@ FEATURES = {
     "Anthropic provider": Feature(partial(stream, model="claude/small")),
     "Gemini client": Feature(from_gemini),
     "embeddings": Feature(embeddings),
-    "failover": Feature(failover, weight=0.5),
+    "failover": Feature(failover, weight=0.5, excuses=CUTS),
     "broken stream": Feature(broken_stream, weight=0.5, outcomes=("broken",)),
     "disconnect, cancel": Feature(
         partial(disconnect, model="steady/small"), weight=0.5, outcomes=("left",)
