@@ -16,6 +16,8 @@ from scenarios import ErrorResponse, NetworkFault, Scenario, Scope
 OUTPUT = "from-the-first-choice"
 OVERSIZED_BYTES = 400_000
 CREDENTIALS = ["upstream-secret-first", "upstream-secret-second"]
+# With equal weights, the few requests of the low rate can all miss the refused key, so that nothing fails.
+WEIGHTS = [9, 1]
 MODELS = ["main", "sibling"]
 # Long enough that a fault catches requests in flight.
 GENERATION_SECONDS = 0.1
@@ -59,7 +61,8 @@ class FaultyProvider:
             "kind": "openai",
             "allow_private_addresses": True,
             "keys": [
-                {"name": f"key{index}", "value": key} for index, key in enumerate(keys)
+                {"name": f"key{index}", "value": key, "weight": WEIGHTS[index]}
+                for index, key in enumerate(keys)
             ],
             "endpoints": [
                 {"base_url": f"http://127.0.0.1:{port}/v1", "priority": priority}
