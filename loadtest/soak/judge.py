@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from conservation.ledger import Usage, total
 
-from soak.evidence import NAMES, SITE, STEADY, Evidence, Sample, Visit
+from soak.evidence import NAMES, SITE, STEADY, Event, Evidence, Sample, Visit
 
 # By how much the median of the last third may exceed that of the middle third: a part, and an amount.
 GROWTH = {
@@ -23,6 +23,8 @@ GROWTH = {
 POOL = 4
 # In these faults, the provider can complete a response that never reaches Tyr.
 CUTS = ("provider_resets", "provider_silent")
+# The time in which iptables applies a cut.
+CUT_DELAY_SECONDS = 1
 
 
 class Trend(NamedTuple):
@@ -138,12 +140,18 @@ def counters(evidence: Evidence) -> Iterator[str]:
             yield f"{limit} has counted ${counted}, but its records have ${recorded}"
 
 
+def may_fail(visit: Visit, fault: Event) -> bool:
+    """A cut may break a stream that has begun. Later requests must fail over."""
+    is_later = fault.kind in CUTS and visit.begun > fault.begun + CUT_DELAY_SECONDS
+    return fault.overlaps(visit) and not is_later
+
+
 def failures(evidence: Evidence, excuses: Mapping[str, Iterable[str]]) -> Iterator[str]:
     """`excuses` has the faults that may fail each feature, besides a kill of its node."""
     for number, visit in enumerate(evidence.visits):
+        faults = (one for one in evidence.events if one.kind in excuses[visit.feature])
         if visit.error and not (
-            evidence.was_killed(visit)
-            or evidence.during(visit, *excuses[visit.feature])
+            evidence.was_killed(visit) or any(may_fail(visit, one) for one in faults)
         ):
             yield f"visit {number} ({visit.feature} at {NAMES[visit.node]}) failed: {visit.error}"
 

@@ -124,6 +124,8 @@ def test_a_failure_needs_a_fault_that_excuses_it() -> None:
     evidence = Evidence(visits=[replace(VISIT, error="502")], events=[CUT])
     assert not any(judge.failures(evidence, {"chat": [CUT.kind]}))
     assert any(judge.failures(evidence, {"chat": []}))
+    evidence.visits[0].begun = 1.5
+    assert any(judge.failures(evidence, {"chat": [CUT.kind]}))
 
 
 def test_a_feature_must_work_in_both_halves() -> None:
