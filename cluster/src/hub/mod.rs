@@ -31,7 +31,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub use cluster_core::site::{SiteScope, Sites};
 use cluster_store::site_contact::Report;
@@ -103,12 +103,18 @@ pub struct Hub {
 
 #[derive(Debug, Default)]
 struct Callers {
-    /// Bounds the concurrent calls of each token.
-    calls: HashMap<KeyHash, Arc<Semaphore>>,
+    calls: HashMap<KeyHash, TokenCalls>,
     /// The installations that the store has accepted.
     registered: HashSet<Origin>,
     /// The latest reports, which the store has yet to get.
     reports: BTreeMap<Origin, Report>,
+}
+
+#[derive(Debug)]
+struct TokenCalls {
+    /// Bounds the concurrent calls.
+    slots: Arc<Semaphore>,
+    last_began: Instant,
 }
 
 impl Hub {

@@ -6,7 +6,7 @@
 //!
 //! The leases of one site or of one budget are read on demand.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use cluster_core::origin::NodeKey;
 use cluster_store::StoreError;
-use cluster_store::site_contact::{InstallationRow, TokenId, installation_of};
+use cluster_store::site_contact::{CONNECTED_FOR, InstallationRow, TokenId, installation_of};
 use cluster_store::site_overview::{
     BudgetLeases, Installation, LeaseSum, SiteOverview, TokenState,
 };
@@ -94,6 +94,18 @@ impl Hub {
             });
         }
         overviews.into_values().collect()
+    }
+
+    /// Returns the names of the sites that have recently called this node.
+    ///
+    /// The overview lists a site as offline until its first report has gone through the store.
+    pub fn recent_callers(&self) -> HashSet<String> {
+        self.callers()
+            .calls
+            .iter()
+            .filter(|(_, calls)| calls.last_began.elapsed() < CONNECTED_FOR)
+            .filter_map(|(token, _)| Some(self.site(token).ok()?.terms.name.clone()))
+            .collect()
     }
 
     /// Returns what sites hold of each budget in its present period. Blocks on the store.

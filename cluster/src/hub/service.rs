@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use cluster_core::site::CLAIMS_MAX;
 use cluster_store::{StoreError, UsageRecord, traffic};
@@ -12,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::listener::Peer;
-use super::{Hub, Report, SiteScope, records, session};
+use super::{Hub, Report, SiteScope, TokenCalls, records, session};
 use crate::Origin;
 use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
 
@@ -76,11 +77,18 @@ impl Hub {
         if let Some(peer) = request.extensions().get::<Arc<Peer>>() {
             peer.authenticated.notify_one();
         }
+        let now = Instant::now();
         let slots = Arc::clone(
-            self.callers()
+            &self
+                .callers()
                 .calls
                 .entry(token)
-                .or_insert_with(|| Arc::new(Semaphore::new(CALLS_MAX))),
+                .and_modify(|calls| calls.last_began = now)
+                .or_insert_with(|| TokenCalls {
+                    slots: Arc::new(Semaphore::new(CALLS_MAX)),
+                    last_began: now,
+                })
+                .slots,
         );
         let slot = slots
             .try_acquire_owned()

@@ -4,6 +4,7 @@
 //! are cut to a bounded length and lose their control characters here, where they enter the hub.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
@@ -12,6 +13,8 @@ use policy::{KeyHash, Timestamp};
 use proto::site as wire;
 use serde::{Deserialize, Serialize};
 
+/// How long after a contact a site counts as connected. It reports at least every 10 seconds.
+pub const CONNECTED_FOR: Duration = Duration::from_secs(25);
 const MESSAGE_BYTES: usize = 500;
 const WORD_BYTES: usize = 32;
 /// The most warnings, and the most degraded parts, that are kept of one report.

@@ -12,11 +12,12 @@ use tokio_postgres::Row;
 use super::PostgresStore;
 use super::query::{QueryError, QueryResult, clean, signed, unsigned};
 use crate::StoreError;
-use crate::site_contact::{Findings, InstallationRow, Report, ReportedHealth, SiteStatus, TokenId};
+use crate::site_contact::{
+    CONNECTED_FOR, Findings, InstallationRow, Report, ReportedHealth, SiteStatus, TokenId,
+};
 use crate::site_overview::is_low;
 
-/// A site reports at least every 10 seconds.
-pub(super) const CONNECTED_SECONDS: f64 = 25.0;
+pub(super) const CONNECTED_SECONDS: f64 = CONNECTED_FOR.as_secs_f64();
 
 // Each installation has cells and leases of its own, so a token must not create any number of them.
 const REGISTER: &str = "

@@ -127,6 +127,7 @@ fn nodes(shared: &AdminContext, revision: u64) -> Vec<RolloutMember> {
 fn sites(hub: &Hub, is_applied_here: bool) -> Vec<RolloutMember> {
     // Read before the overview, whose bundles are then at least as new.
     let is_exported = is_applied_here && hub.has_current_bundles();
+    let recent_callers = hub.recent_callers();
     let mut members = Vec::new();
     for site in hub.overview() {
         let name = &site.terms.name;
@@ -136,7 +137,12 @@ fn sites(hub: &Hub, is_applied_here: bool) -> Vec<RolloutMember> {
             .filter(|installation| installation.status.is_connected)
             .peekable();
         if connected.peek().is_none() {
-            members.push(RolloutMember::new(name, (RolloutState::Offline, "")));
+            let state = if recent_callers.contains(name) {
+                RolloutState::Pending
+            } else {
+                RolloutState::Offline
+            };
+            members.push(RolloutMember::new(name, (state, "")));
         }
         for installation in connected {
             let state = if !hub.has_port() {

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::guards::Caller;
 use super::{Hub, status};
 use crate::apply_watch::{APPLY, Clients, apply, request, value_of, write_file};
 use crate::harness::command::assert_contains;
@@ -72,6 +73,16 @@ fn an_apply_reaches_the_fleet_and_has_a_way_back() {
         &["is undone", "key k0"],
     );
     await_status(&site, "k0", "gift", 200);
+}
+
+#[test]
+fn a_rollout_waits_for_a_site_that_has_yet_to_report() {
+    let hub = Hub::start(1);
+    let mut caller = Caller::new(&hub, &hub.create("--offline-allowance 5"));
+    let state = || hub.node().shown("/api/rollouts/1")["sites"][0]["state"].clone();
+    assert_eq!(state(), "offline");
+    let _updates = caller.watch();
+    assert_eq!(state(), "pending");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use cluster::site::{BearerToken, HubAccess, HubClient, wire};
 use tokio::runtime::Runtime;
-use tonic::Code;
+use tonic::{Code, Streaming};
 
 use super::*;
 use crate::harness::client::find;
@@ -14,10 +14,10 @@ const OFFICE: &str = "team/office/usd/never/fixed";
 const USD: u64 = 1_000_000_000;
 
 /// A client with a token that does not follow the rules of a site.
-struct Caller(HubClient, Runtime);
+pub(super) struct Caller(HubClient, Runtime);
 
 impl Caller {
-    fn new(hub: &Hub, token: &str) -> Self {
+    pub(super) fn new(hub: &Hub, token: &str) -> Self {
         let access = HubAccess {
             url: format!("https://{}", hub.cable.address).parse().unwrap(),
             token: BearerToken::new(token).unwrap(),
@@ -25,6 +25,11 @@ impl Caller {
         };
         let runtime = tls::runtime();
         Self(runtime.block_on(access.connect()).unwrap(), runtime)
+    }
+
+    pub(super) fn watch(&mut self) -> Streaming<wire::Update> {
+        let call = self.0.watch(wire::WatchRequest::default());
+        self.1.block_on(call).unwrap().into_inner()
     }
 
     fn lease(
@@ -88,11 +93,7 @@ fn a_site_learns_only_its_scope_and_loses_it_when_it_is_deleted() {
         Caller::new(&hub, &token),
     );
     hub.await_allowance(5);
-    let mut updates = caller
-        .1
-        .block_on(caller.0.watch(wire::WatchRequest::default()))
-        .unwrap()
-        .into_inner();
+    let mut updates = caller.watch();
     let (sent, disk) = (
         format!("{:?}", caller.1.block_on(updates.message())),
         read_all(site.folder()),
