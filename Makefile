@@ -22,10 +22,8 @@ cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm;
 test: ## installs what is missing and runs the tests
 	@exec scripts/test
 
-test-fast: setup ## the unit tests that need neither root nor Postgres
-	@# Many of them wait more than they compute.
-	PROPTEST_CASES=16 cargo test --workspace --lib --locked --quiet -- --test-threads $$((4 * $$(nproc))) \
-		--skip postgres --skip node::tests::cluster --skip node::tests::degraded --skip simulation_
+test-fast: ## the unit tests that need neither root nor Postgres
+	@exec scripts/test-fast
 
 test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers and coding agents (needs root)
 	@exec scripts/test-system
