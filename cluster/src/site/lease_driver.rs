@@ -11,7 +11,7 @@ use cluster_core::site::{LeaseKey, SavedLease, SiteLeases};
 use policy::{CounterTable, Timestamp};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
 use super::fleet_usage::FleetUsage;
 use super::{Context, wire};
@@ -98,12 +98,16 @@ impl LeaseDriver {
         loop {
             self.step(&mut batch);
             let has_time = self.has_hub_time || self.started.elapsed() >= HUB_TIME_WAIT;
+            let deadline = self.leases.next_deadline();
+            let wake_at = self.started + deadline.unwrap_or_default();
             tokio::select! {
                 // In a batch, so that requests share a write to the disk.
                 _ = requests.recv_many(&mut batch, REQUEST_QUEUE), if has_time => {}
                 Some(event) = events.recv() => self.on_event(event),
                 Some(response) = self.call.join_next() => self.on_response(response.ok().flatten()),
                 _ = ticks.tick() => self.publish_state(),
+                // By the next tick, the request may have given up without learning the cause.
+                () = sleep_until(wake_at.into()), if deadline.is_some() => {}
             }
         }
     }

@@ -46,6 +46,12 @@ impl SiteLeases {
         self.waiters.remove(&id);
     }
 
+    /// When [`Self::step`] must run next, so that no request waits longer than its timeout.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.waiters.values().map(|waiter| waiter.deadline).min()
+    }
+
     pub(super) fn waiting(&self) -> BTreeMap<LeaseKey, Waiting> {
         let mut all = BTreeMap::<_, Waiting>::new();
         for waiter in self.waiters.values() {
@@ -122,5 +128,50 @@ impl SiteLeases {
             }
         }
         woken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use policy::{CounterTable, Snapshot, Timestamp};
+    use proto::site as wire;
+
+    use super::*;
+    use crate::site::{SiteLimits, allowance_id};
+
+    #[test]
+    fn a_step_at_each_deadline_refuses_a_request_that_the_hub_has_not_answered() {
+        let at = |mono| Now {
+            mono,
+            wall: Timestamp(1_000).plus(mono),
+        };
+        let start = at(Duration::ZERO);
+        let limits = SiteLimits {
+            policy: Snapshot::default(),
+            local: Default::default(),
+        };
+        let table = Arc::new(CounterTable::for_site());
+        let mut leases = SiteLeases::new(table, limits, wire::Terms::default(), Vec::new(), start);
+        let needs = [LeaseNeed {
+            counter: allowance_id(),
+            amount: 1,
+        }];
+        let [short, long] = [130, 1_010].map(Duration::from_millis);
+        leases.wait(1, &needs, long, start);
+        leases.wait(2, &needs, short, start);
+        assert_eq!(leases.step(true, start, |_| true).wakes, []);
+
+        for (id, deadline) in [(2, short), (1, long)] {
+            assert_eq!(leases.next_deadline(), Some(deadline));
+            let denial = LeaseDenial {
+                left: 0,
+                cause: Some(NodeRefusal::SiteOffline),
+            };
+            let step = leases.step(true, at(deadline), |_| true);
+            assert_eq!(step.wakes, [(id, Err(denial))]);
+        }
+        assert_eq!(leases.next_deadline(), None);
     }
 }
