@@ -1,7 +1,5 @@
 //! A node as a member of a cluster, with and without its store.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use cluster_core::ClusterEvent;
@@ -13,21 +11,8 @@ use super::*;
 use crate::driver::RecvError;
 use crate::node::startup::LocalCells;
 use crate::testing::cluster_config;
+use crate::testing::postgres::ports::free;
 use crate::testing::postgres::{self, Postgres};
-
-/// An address below the ephemeral port range, so that no other test uses it while a node is
-/// stopped.
-fn free() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = std::process::id() as u16 % 100 * 100;
-    loop {
-        let port = 12_000 + start + NEXT.fetch_add(1, Ordering::Relaxed) % 100;
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        if std::net::TcpListener::bind(address).is_ok() {
-            return address;
-        }
-    }
-}
 
 fn member(dir: &Path, server: &Postgres, database: &str) -> NodeConfig {
     let postgres = PostgresConfig::from_url(&server.url(database)).unwrap();

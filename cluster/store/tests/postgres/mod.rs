@@ -5,8 +5,10 @@
 //! waits for the other end of a pipe does both. Missing binaries are an error, never a skip.
 //! Nothing here sleeps: a start waits for the line in which the server says that it is ready.
 
+#[path = "../ports/mod.rs"]
+pub mod ports;
+
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -67,7 +69,7 @@ impl Postgres {
         give(&folder);
         Self {
             folder,
-            port: free_port(),
+            port: ports::free().port(),
             running: None,
         }
     }
@@ -338,23 +340,6 @@ fn as_user() -> Vec<String> {
 fn give(path: &Path) {
     if let Some((user, group)) = server_user() {
         chown(path, Some(user), Some(group)).expect("root gives files away");
-    }
-}
-
-/// A port below the ephemeral range, so that no other test takes it while the server is stopped, and
-/// above the ports of nodes.
-fn free_port() -> u16 {
-    const FIRST: u32 = 30_000;
-    const COUNT: u32 = 2_700;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let start = std::process::id().wrapping_mul(97);
-    loop {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST + start.wrapping_add(step) % COUNT;
-        let port = u16::try_from(port).expect("FIRST + COUNT is a port");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
     }
 }
 

@@ -21,7 +21,6 @@ pub mod mcp;
 pub mod mock;
 pub mod network;
 pub mod node;
-pub mod ports;
 pub mod postgres;
 pub mod pressure;
 pub mod process;
@@ -42,6 +41,7 @@ pub use conf::Conf;
 pub use fleet::Fleet;
 pub use mock::Mock;
 pub use node::Node;
+pub use postgres::ports;
 pub use upstream::{Exchange, Upstream};
 pub use wait::eventually;
 

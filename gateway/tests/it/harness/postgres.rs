@@ -8,4 +8,4 @@
 #[path = "../../../../cluster/store/tests/postgres/mod.rs"]
 mod server;
 
-pub use server::{Identity, PASSWORD, Postgres, USER, shared};
+pub use server::{Identity, PASSWORD, Postgres, USER, ports, shared};
