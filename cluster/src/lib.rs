@@ -51,6 +51,7 @@ mod log_throttle;
 mod node;
 mod restore;
 mod retention;
+mod runtime;
 pub mod site;
 mod status;
 #[cfg(test)]
@@ -86,5 +87,6 @@ pub use node::{
     Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
 };
 pub use restore::Restore;
+pub use runtime::control_plane_runtime;
 pub use status::{NodeStatus, StatusSnapshot};
 pub use worker::Worker;

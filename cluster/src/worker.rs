@@ -4,7 +4,7 @@ use std::thread::{self, JoinHandle};
 
 use tokio::sync::oneshot;
 
-use crate::StartError;
+use crate::{StartError, control_plane_runtime};
 
 /// A running thread. Dropping it asks the thread to stop.
 #[derive(Debug)]
@@ -20,9 +20,8 @@ impl Worker {
         work: impl AsyncFnOnce(oneshot::Receiver<()>) + Send + 'static,
     ) -> Result<Self, StartError> {
         let failed = |source| StartError::Thread { name, source };
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        let runtime = control_plane_runtime()
             .thread_name(name)
-            .enable_all()
             .build()
             .map_err(failed)?;
         let (stop, stopped) = oneshot::channel();

@@ -65,9 +65,7 @@ impl ConfigWatcher {
         background_tasks: impl Future<Output = ()> + Send + 'static,
         stopped: watch::Receiver<bool>,
     ) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = cluster::control_plane_runtime().build()?;
         // Registered here, so that no SIGHUP after the start ends the process.
         let hangup = {
             let _inside = runtime.enter();

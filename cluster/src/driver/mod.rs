@@ -85,11 +85,7 @@ impl Driver {
             name: THREAD,
             source,
         };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .enable_io()
-            .build()
-            .map_err(failed)?;
+        let runtime = crate::control_plane_runtime().build().map_err(failed)?;
         let (stop, stopped) = oneshot::channel();
         let (ends, ended) = sync_channel(0);
         let thread = thread::Builder::new()

@@ -85,9 +85,7 @@ pub fn serve(
     tls: Option<Arc<ServerConfig>>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<AdminServer, ServeError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_io()
-        .enable_time()
+    let runtime = cluster::control_plane_runtime()
         // One change, one reload, two reads of the store, three waits for other
         // nodes, one diagnosis and one plan. The rest is for calls that do not wait.
         .max_blocking_threads(13)
