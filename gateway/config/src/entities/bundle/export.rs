@@ -6,7 +6,8 @@
 //! End users belong to no team, so their rules and overrides go to all sites, under hashes of their names.
 //!
 //! A bundle has one part that all sites share, one for each of its teams, and one for its combination
-//! of teams and providers. Each part is built once, however many sites have it.
+//! of teams and providers. Each part is built once, however many sites have it. The prices are a part of
+//! their own: they are large and rarely change, and the earlier revisions that the hub keeps share them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -145,7 +146,12 @@ impl LastExport {
                     .filter_map(|team| teams.get(team))
                     .collect();
                 let own = select_for_site(catalog, site, &teams, &adjustments);
-                let mut current = vec![Arc::clone(&shared_current), parts.intern(own.current)];
+                let prices = Vec::from_iter(catalog.prices.get(&site.providers).cloned());
+                let mut current = vec![
+                    Arc::clone(&shared_current),
+                    parts.intern(own.current),
+                    parts.intern(prices),
+                ];
                 let mut legacy = vec![Arc::clone(&shared_legacy), parts.intern(own.legacy)];
                 for team in teams {
                     current.push(Arc::clone(&team.part));
@@ -338,9 +344,6 @@ fn select_for_site(
         GENERAL_SETTINGS,
         &settings,
     ));
-    selection
-        .current
-        .extend(catalog.prices.get(&site.providers).cloned());
     selection
 }
 
