@@ -1,6 +1,6 @@
 //! Prompts and responses in traces, without what looks like a secret.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use gateway_content::transcript::{self, Message};
@@ -13,8 +13,12 @@ use serde_json::{Value, json};
 use crate::secret_detector::{self, REDACTED};
 use crate::tool_redaction::ToolRedaction;
 
-/// Always removed, besides secrets: e-mail addresses and card numbers.
-const ALWAYS: [&str; 2] = [r"[\w.+-]+@[\w-]+\.[\w.-]+", r"\b\d(?:[ -]?\d){12,18}\b"];
+/// Always removed, besides secrets: e-mail addresses and card numbers. Compiling their Unicode classes
+/// takes megabytes, so all configurations share the result.
+static ALWAYS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+    [r"[\w.+-]+@[\w-]+\.[\w.-]+", r"\b\d(?:[ -]?\d){12,18}\b"]
+        .map(|expression| Regex::new(expression).expect("a constant that the tests compile"))
+});
 
 /// Maximum length of one text, in bytes.
 const TEXT_MAX: usize = 16 * 1024;
@@ -29,8 +33,11 @@ pub struct Redaction(Vec<Regex>);
 impl Redaction {
     /// `more`: regular expressions besides those that always apply.
     pub fn new(more: &[String]) -> Result<Self, regex::Error> {
-        let all = ALWAYS.into_iter().chain(more.iter().map(String::as_str));
-        Ok(Redaction(all.map(Regex::new).collect::<Result<_, _>>()?))
+        let mut all = ALWAYS.to_vec();
+        for expression in more {
+            all.push(Regex::new(expression)?);
+        }
+        Ok(Redaction(all))
     }
 
     fn apply(&self, text: &str) -> String {
