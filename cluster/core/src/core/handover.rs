@@ -33,10 +33,15 @@ impl HandoverState {
 }
 
 impl Core {
+    /// Continues in the old process after its links are closed. It cannot learn that a request has ended
+    /// on another node, so counting that request would keep a `concurrent` limit full until the exit.
+    pub fn begin_handover(&mut self, now: Now) {
+        self.local.peers.clear();
+        self.counter_sync.forget_remote_requests(now.wall);
+    }
+
     /// Returns the cells of this process that have changed after a version.
     pub fn cells_for_successor(&mut self, after: u64, now: Now) -> HandoverBatch {
-        // The links are closed by now.
-        self.local.peers.clear();
         self.publish_all(now);
         let origin = self.local.config.me;
         let own = self.counter_sync.cells().origin(origin).into_iter();

@@ -80,11 +80,12 @@ pub(super) async fn finish_leases(core: &mut Core, clock: &ClusterClock, leases:
 
 impl HandoverWriter {
     pub(super) fn new(
-        core: Core,
+        mut core: Core,
         clock: Arc<ClusterClock>,
         log: HandoverLog,
         leases: LeaseDriver,
     ) -> Self {
+        core.begin_handover(clock.read());
         Self {
             core,
             leases,

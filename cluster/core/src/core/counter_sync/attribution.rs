@@ -56,6 +56,21 @@ impl CounterSync {
         })
     }
 
+    /// Stops counting the requests that other processes have in flight on `concurrent` limits.
+    pub(in crate::core) fn forget_remote_requests(&mut self, now: Timestamp) {
+        let origins = self.store.origins().map(|(origin, _)| origin);
+        let requests: Vec<(Slot, u64)> = origins
+            .filter(|origin| *origin != self.me && self.holds_count(*origin))
+            .flat_map(|origin| self.requests_in_flight(origin))
+            .map(|(slot, (_, held))| (slot, held))
+            .collect();
+        for (slot, held) in requests {
+            if let Some(tracked) = self.counters.at_mut(slot) {
+                tracked.replace_remote(0, Amounts { used: 0, held }, Amounts::default(), now);
+            }
+        }
+    }
+
     pub(in crate::core) fn holds_count(&self, origin: Origin) -> bool {
         self.holds && !self.gone.contains(&origin)
     }

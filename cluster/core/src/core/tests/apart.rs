@@ -317,6 +317,39 @@ fn cells_of_requests_in_flight_end_some_time_and_are_not_stored() {
 }
 
 #[test]
+fn after_a_handover_requests_on_other_nodes_no_longer_fill_a_concurrent_limit() {
+    for (text, after) in [
+        ("virtual_key/f/concurrent/-/fixed", 0),
+        ("virtual_key/f/usd/never/fixed", 7),
+    ] {
+        let mut bench = Bench::serving();
+        let counter = bench.table.counter(&text.parse().expect("a counter"));
+        let peer = origin(2, 20);
+        bench.link(5, peer);
+        let cell = WireCell {
+            counter: text.into(),
+            epoch: 0,
+            ver: 1,
+            used: 0,
+            held: 7,
+            expires_at: Timestamp::NEVER,
+        };
+        let batch = bench.cells(peer, 1, vec![cell]);
+        bench.frame(5, batch);
+        bench.pass(100);
+        bench.order(Command::Leave);
+        let now = bench.now();
+        assert_eq!(counter.total(now.wall), 7, "{text}");
+
+        bench.core.begin_handover(now);
+        assert_eq!(counter.total(now.wall), after, "{text}");
+        // The process may still notice the end of that node, and must not subtract them again.
+        bench.core.counter_sync.set_gone([peer].into(), now.wall);
+        assert_eq!(counter.total(now.wall), 0, "{text}");
+    }
+}
+
+#[test]
 fn what_a_gone_process_held_is_no_part_of_what_is_in_flight_elsewhere() {
     let text = "virtual_key/f/concurrent/-/fixed";
     let mut bench = Bench::serving();
