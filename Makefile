@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test test-fast test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
+.PHONY: fuzz list run package cluster test test-cluster test-clients test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
 
 list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -19,13 +19,16 @@ package: ## builds a release: a tarball, a Debian package, an SBOM and checksums
 cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm; prints how to see one limit shared by them
 	@exec scripts/cluster
 
-test: ## installs what is missing and runs the tests
+test: ## unit tests, the binary on SQLite and some simulated clusters; needs only the build tools
 	@exec scripts/test
 
-test-fast: ## the unit tests that need neither root nor Postgres
-	@exec scripts/test-fast
+test-cluster: ## tests Postgres, fleets, edge sites, combinations of features and the whole simulation
+	@exec scripts/test-cluster
 
-test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers and coding agents (needs root)
+test-clients: ## tests the official SDKs and the commands of the manual
+	@exec scripts/test-clients
+
+test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers, coding agents and timing (needs root)
 	@exec scripts/test-system
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning

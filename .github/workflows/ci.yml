@@ -11,8 +11,16 @@ on:
 permissions:
   contents: read
 
+env:
+  PROPTEST_RNG_SEED: ${{ github.event_name == 'schedule' && github.run_id || 1 }}
+
 jobs:
-  test:
+  check:
+    name: ${{ matrix.steps }}
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [lint instructions, test, test-cluster, test-clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -27,6 +35,19 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2
-      - run: .ci/run
-        env:
-          PROPTEST_RNG_SEED: ${{ github.event_name == 'schedule' && github.run_id || 1 }}
+        with:
+          # All jobs build the same dependencies.
+          shared-key: ci
+      - run: .ci/run ${{ matrix.steps }}
+
+  # As the README has it: an ordinary user, with only the build tools.
+  test-arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+      - run: make test

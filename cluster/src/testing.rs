@@ -1,5 +1,9 @@
 //! Test values and fakes for this crate.
 
+#[path = "../store/tests/ports/mod.rs"]
+#[allow(unreachable_pub, reason = "the gateway's tests use it too")]
+pub(crate) mod ports;
+
 #[path = "../store/tests/postgres/mod.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the gateway's tests use it too")]
 pub(crate) mod postgres;

@@ -174,6 +174,7 @@ def add_teams(config: str) -> str:
     return config
 
 
+@pytest.mark.system_tier
 def test_fair_shares_of_many_teams_cost_little(tmp_path: pathlib.Path) -> None:
     os.environ.setdefault("MOCK_LLM_BIN", os.environ.get("MOCK_BIN", ""))
     with harness.Processes(tmp_path) as processes:
@@ -196,6 +197,7 @@ def add_workload(config: str) -> str:
     return f"{config}\ngovernance: {json.dumps({'issuers': [token_issuer.entry()]})}\n"
 
 
+@pytest.mark.system_tier
 def test_a_repeated_token_costs_little_more_than_a_key(tmp_path: pathlib.Path) -> None:
     os.environ.setdefault("MOCK_LLM_BIN", os.environ.get("MOCK_BIN", ""))
     with harness.Processes(tmp_path) as processes:

@@ -25,6 +25,8 @@ from network import run
 from nodes import JSON, KEY, PATH
 from scenarios import NetworkFault
 
+pytestmark = pytest.mark.system_tier
+
 DETECTION_SECONDS = 5
 # Too short for the default of `dead_connection`, so the setting must have taken effect.
 PATIENCE_SECONDS = 22

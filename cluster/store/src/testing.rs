@@ -1,6 +1,11 @@
 //! Test values for this crate and, with the feature `testing`, for `cluster`.
 
 #[cfg(test)]
+#[path = "../tests/ports/mod.rs"]
+#[allow(unreachable_pub, reason = "the gateway's tests use it too")]
+mod ports;
+
+#[cfg(test)]
 #[path = "../tests/postgres/mod.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the gateway's tests use it too")]
 pub(crate) mod postgres;

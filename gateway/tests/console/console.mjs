@@ -1,4 +1,4 @@
-// Uses the console as a person does, in Chromium. gateway/tests/it/fleet/console.rs starts the nodes
+// Uses the console as a person does, in Chromium. gateway/tests/it/isolated/cluster_tier/system_tier/console.rs starts the nodes
 // and this script, and kills and starts a node when a line on standard output asks for it.
 
 import assert from "node:assert/strict";

@@ -132,8 +132,9 @@ start_postgres() {
     local bin data=/var/lib/postgresql/page user=(setpriv --reuid=postgres --regid=postgres --init-groups)
     bin=$(compgen -G '/usr/lib/postgresql/*/bin' | sort -V | tail -n 1)
     mount -t tmpfs none /var/lib/postgresql # seen by this page only
-    install -d -o postgres "$data"
-    (cd "$data" && "${user[@]}" "$bin/initdb" -D "$data" --auth=trust --no-sync --encoding=UTF8 --locale=C.UTF-8) >/dev/null
+    [ "$(id -u)" -eq 0 ] || user=() # only root must become another user
+    "${user[@]}" mkdir "$data"
+    (cd "$data" && "${user[@]}" "$bin/initdb" -D "$data" -U postgres --auth=trust --no-sync --encoding=UTF8 --locale=C.UTF-8) >/dev/null
     start postgres 'ready to accept connections' "${user[@]}" "$bin/postgres" -D "$data" -h 127.0.0.1 -k ''
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat, now_ms};
+use crate::harness::api::{chat, now_ms};
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 use crate::names::encoded;
 use crate::scopes::Gate;
@@ -36,66 +37,63 @@ fn set(node: &Node, fields: Value) -> Value {
     answer.json()
 }
 
-#[test]
-fn a_reset_counts_from_zero_and_leaves_what_is_in_flight() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let gate = Gate::default();
-        let upstream = gate.upstream(1000, 1000);
-        let lines =
-            "rate_limits: [{requests: 1, every: 1h}]\nbudgets: [{limit_usd: 0.00075, every: 1M}]";
-        let conf = store.under(Conf::for_upstream(upstream.address).limited(lines));
-        let mut node = Arc::new(Node::start(&conf));
-        let held = Arc::clone(&node);
-        let thread = std::thread::spawn(move || status(&held));
-        eventually("it is in flight", || (upstream.count() == 1).then_some(()));
-        assert_eq!(status(&node), 429);
-        let budget = "virtual_key/demo/usd/1M/calendar";
-        for id in [REQUESTS, budget] {
-            let done = reset(&node, id);
-            assert_eq!(
-                done["standing"][0]["id"], id,
-                "a reset renames nothing: {done}"
-            );
-            let zero = done["standing"][0]["used"] == 0 || done["standing"][0]["used"] == "0";
-            assert!(zero, "{done}");
-        }
-        gate.open();
-        assert_eq!(thread.join().expect("an answer"), 200);
-        eventually("the first is settled", || {
-            (node.metric("tyr_requests_total", "") >= 1.0).then_some(())
-        });
-        for id in [REQUESTS, budget] {
-            let limit = node.limit(id);
-            let used = limit["used"] == 0 || limit["used"] == "0";
-            assert!(
-                used,
-                "{store:?}: it settles on the count it was taken from: {limit}"
-            );
-        }
-        assert_eq!(status(&node), 200, "the new count admits one");
+pub fn a_reset_counts_from_zero_and_leaves_what_is_in_flight(store: &dyn Store) {
+    let gate = Gate::default();
+    let upstream = gate.upstream(1000, 1000);
+    let lines =
+        "rate_limits: [{requests: 1, every: 1h}]\nbudgets: [{limit_usd: 0.00075, every: 1M}]";
+    let conf = store.under(Conf::for_upstream(upstream.address).limited(lines));
+    let mut node = Arc::new(Node::start(&conf));
+    let held = Arc::clone(&node);
+    let thread = std::thread::spawn(move || status(&held));
+    eventually("it is in flight", || (upstream.count() == 1).then_some(()));
+    assert_eq!(status(&node), 429);
+    let budget = "virtual_key/demo/usd/1M/calendar";
+    for id in [REQUESTS, budget] {
+        let done = reset(&node, id);
         assert_eq!(
-            node.settled("demo", "usd")["used_nano_usd"],
-            750_000,
-            "{store:?}"
+            done["standing"][0]["id"], id,
+            "a reset renames nothing: {done}"
         );
-        assert_eq!(status(&node), 429);
-        let running = Arc::get_mut(&mut node).expect("nobody else has it");
-        running.process.signal("TERM");
-        running
-            .process
-            .wait(std::time::Duration::from_secs(30))
-            .expect("it ends");
-        running.start_again();
-        assert_eq!(
-            node.limit(REQUESTS)["used"],
-            1,
-            "{store:?}: the new count, not the old one"
-        );
-        assert_eq!(status(&node), 429, "{store:?}");
-        reset(&node, REQUESTS);
-        reset(&node, budget);
-        assert_eq!(status(&node), 200, "{store:?}: again");
+        let zero = done["standing"][0]["used"] == 0 || done["standing"][0]["used"] == "0";
+        assert!(zero, "{done}");
     }
+    gate.open();
+    assert_eq!(thread.join().expect("an answer"), 200);
+    eventually("the first is settled", || {
+        (node.metric("tyr_requests_total", "") >= 1.0).then_some(())
+    });
+    for id in [REQUESTS, budget] {
+        let limit = node.limit(id);
+        let used = limit["used"] == 0 || limit["used"] == "0";
+        assert!(
+            used,
+            "{store:?}: it settles on the count it was taken from: {limit}"
+        );
+    }
+    assert_eq!(status(&node), 200, "the new count admits one");
+    assert_eq!(
+        node.settled("demo", "usd")["used_nano_usd"],
+        750_000,
+        "{store:?}"
+    );
+    assert_eq!(status(&node), 429);
+    let running = Arc::get_mut(&mut node).expect("nobody else has it");
+    running.process.signal("TERM");
+    running
+        .process
+        .wait(std::time::Duration::from_secs(30))
+        .expect("it ends");
+    running.start_again();
+    assert_eq!(
+        node.limit(REQUESTS)["used"],
+        1,
+        "{store:?}: the new count, not the old one"
+    );
+    assert_eq!(status(&node), 429, "{store:?}");
+    reset(&node, REQUESTS);
+    reset(&node, budget);
+    assert_eq!(status(&node), 200, "{store:?}: again");
 }
 
 #[test]
@@ -119,51 +117,48 @@ fn only_limits_over_time_can_be_reset() {
     assert_eq!(call(json!({})), 400);
 }
 
-#[test]
-fn an_override_replaces_the_amount_and_goes() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let conf =
-            Conf::for_upstream(upstream.address).limited("rate_limits: [{requests: 2, every: 1h}]");
-        let node = Node::start(&store.under(conf));
-        assert_eq!(
-            [status(&node), status(&node), status(&node)],
-            [200, 200, 429]
-        );
-        set(&node, json!({"limit": REQUESTS, "amount": 4}));
-        assert_eq!(
-            [status(&node), status(&node), status(&node)],
-            [200, 200, 429],
-            "{store:?}: up"
-        );
-        let shown = node.standing_of("demo", "requests");
-        assert_eq!(
-            (&shown["limit"], &shown["overridden"]),
-            (&json!(4), &json!(true))
-        );
-        let entity = node.shown("/api/virtual-keys/demo");
-        assert_eq!(
-            entity["rate_limits"][0]["requests"], 2,
-            "the entity stays as it is"
-        );
-        set(&node, json!({"limit": REQUESTS, "amount": 1}));
-        assert_eq!(status(&node), 429, "{store:?}: down");
-        let shown = node.standing_of("demo", "requests");
-        assert_eq!(
-            (&shown["used"], &shown["remaining"]),
-            (&json!(4), &json!(0))
-        );
-        set(&node, json!({"limit": REQUESTS, "amount": 6}));
-        assert_eq!(status(&node), 200);
-        let gone = node.call(
-            "DELETE",
-            &format!("/api/limit-overrides/{REQUESTS}"),
-            &Value::Null,
-        );
-        assert_eq!(gone.status(), 204, "{}", gone.text());
-        assert_eq!(status(&node), 429, "{store:?}: its own amount again");
-        assert_eq!(node.standing_of("demo", "requests")["overridden"], false);
-    }
+pub fn an_override_replaces_the_amount_and_goes(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let conf =
+        Conf::for_upstream(upstream.address).limited("rate_limits: [{requests: 2, every: 1h}]");
+    let node = Node::start(&store.under(conf));
+    assert_eq!(
+        [status(&node), status(&node), status(&node)],
+        [200, 200, 429]
+    );
+    set(&node, json!({"limit": REQUESTS, "amount": 4}));
+    assert_eq!(
+        [status(&node), status(&node), status(&node)],
+        [200, 200, 429],
+        "{store:?}: up"
+    );
+    let shown = node.standing_of("demo", "requests");
+    assert_eq!(
+        (&shown["limit"], &shown["overridden"]),
+        (&json!(4), &json!(true))
+    );
+    let entity = node.shown("/api/virtual-keys/demo");
+    assert_eq!(
+        entity["rate_limits"][0]["requests"], 2,
+        "the entity stays as it is"
+    );
+    set(&node, json!({"limit": REQUESTS, "amount": 1}));
+    assert_eq!(status(&node), 429, "{store:?}: down");
+    let shown = node.standing_of("demo", "requests");
+    assert_eq!(
+        (&shown["used"], &shown["remaining"]),
+        (&json!(4), &json!(0))
+    );
+    set(&node, json!({"limit": REQUESTS, "amount": 6}));
+    assert_eq!(status(&node), 200);
+    let gone = node.call(
+        "DELETE",
+        &format!("/api/limit-overrides/{REQUESTS}"),
+        &Value::Null,
+    );
+    assert_eq!(gone.status(), 204, "{}", gone.text());
+    assert_eq!(status(&node), 429, "{store:?}: its own amount again");
+    assert_eq!(node.standing_of("demo", "requests")["overridden"], false);
 }
 
 #[test]

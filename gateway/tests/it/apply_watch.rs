@@ -171,26 +171,31 @@ fn announced_refusals_undo_nothing() {
     assert_eq!(node.ask(&request("removed", "gpt-4o-mini")).status(), 401);
 }
 
-#[test]
-fn rollback_in_a_browser() {
-    let mock = Mock::start();
-    let node = Node::start(&Conf::for_upstream(mock.address));
-    apply(&node, &keys(&["cart", "search"]), "", 0);
-    let mut file = keys(&["cart"]);
-    file["virtual_keys"][0]["tags"] = json!({"note": "<b>new"});
-    assert_contains(
-        &apply(&node, &file, "--watch 5s", 0),
-        &["too little traffic to tell"],
-    );
-    let browser = Command::new("node")
-        .arg(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/console/history.mjs"
-        ))
-        .env("ADMIN_URL", format!("http://{}", node.admin))
-        .env("DATA_URL", format!("http://{}", node.data))
-        .env("ADMIN_TOKEN", ADMIN)
-        .env("REMOVED_KEY", value_of("search"))
-        .status();
-    assert!(browser.expect("node starts").success());
+/// These tests need a browser.
+mod system_tier {
+    use super::*;
+
+    #[test]
+    fn rollback_in_a_browser() {
+        let mock = Mock::start();
+        let node = Node::start(&Conf::for_upstream(mock.address));
+        apply(&node, &keys(&["cart", "search"]), "", 0);
+        let mut file = keys(&["cart"]);
+        file["virtual_keys"][0]["tags"] = json!({"note": "<b>new"});
+        assert_contains(
+            &apply(&node, &file, "--watch 5s", 0),
+            &["too little traffic to tell"],
+        );
+        let browser = Command::new("node")
+            .arg(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/tests/console/history.mjs"
+            ))
+            .env("ADMIN_URL", format!("http://{}", node.admin))
+            .env("DATA_URL", format!("http://{}", node.data))
+            .env("ADMIN_TOKEN", ADMIN)
+            .env("REMOVED_KEY", value_of("search"))
+            .status();
+        assert!(browser.expect("node starts").success());
+    }
 }

@@ -3,12 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{ENCRYPTION, Store, chat};
+use crate::harness::api::{ENCRYPTION, chat};
+use crate::harness::store::{Sqlite, Store};
 use crate::harness::{Answer, Ask, Conf, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
 
-fn start(upstreams: &[Upstream; 2], store: Store) -> Node {
+fn start(upstreams: &[Upstream; 2], store: &dyn Store) -> Node {
     let mut conf = store.under(Conf::empty());
     conf.more = ENCRYPTION.to_owned();
     let node = Node::start(&conf);
@@ -45,7 +46,7 @@ fn set(node: &Node, path: &str, field: &str, value: &Value) {
     assert_eq!(written.status(), 200, "{path} {body}: {}", written.text());
 }
 
-fn holds_at_every_scope(store: Store) {
+pub fn limits_made_by_the_api_hold_at_every_scope(store: &dyn Store) {
     let upstreams = [Upstream::chat(), Upstream::chat()];
     let node = start(&upstreams, store);
     let key = node.made_key(&key_body(json!([]), json!([])));
@@ -109,19 +110,9 @@ fn holds_at_every_scope(store: Store) {
 }
 
 #[test]
-fn limits_made_by_the_api_hold_at_every_scope_over_sqlite() {
-    holds_at_every_scope(Store::Sqlite);
-}
-
-#[test]
-fn limits_made_by_the_api_hold_at_every_scope_over_postgres() {
-    holds_at_every_scope(Store::Postgres);
-}
-
-#[test]
 fn rules_and_aliases_route_from_their_making_to_their_end() {
     let upstreams = [Upstream::chat(), Upstream::chat()];
-    let node = start(&upstreams, Store::Sqlite);
+    let node = start(&upstreams, &Sqlite);
     let key = node.made_key(&key_body(json!([]), json!([])));
     let served = || {
         let before = upstreams[1].count();
@@ -194,7 +185,7 @@ fn rules_and_aliases_route_from_their_making_to_their_end() {
 #[test]
 fn writes_say_what_they_expect_to_find() {
     let upstreams = [Upstream::chat(), Upstream::chat()];
-    let node = start(&upstreams, Store::Sqlite);
+    let node = start(&upstreams, &Sqlite);
     let path = "/api/teams/new";
     let body = json!({"name": "new"});
     let with =

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::command::assert_contains;
 use crate::harness::conf::{KEY, OTHER_KEY};
-use crate::harness::database::{Database, readiness, used};
+use crate::harness::node::{readiness, used};
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
-fn start() -> (Upstream, Node) {
+pub fn start() -> (Upstream, Node) {
     let upstream = Upstream::chat();
     let mut conf =
         Conf::for_upstream(upstream.address).limited("budgets: [{limit_usd: 5, every: never}]");
@@ -36,13 +36,13 @@ fn change(node: &Node, method: &str, path: &str, body: &Value) {
 }
 
 #[track_caller]
-fn assert_refused(node: &Node, command: &str, cause: &str) {
+pub fn assert_refused(node: &Node, command: &str, cause: &str) {
     let finished = node.command(command);
     assert_eq!(finished.code, 1, "{finished:?}");
     assert_contains(&finished.stderr, &[cause]);
 }
 
-fn await_damage(node: &Node) {
+pub fn await_damage(node: &Node) {
     eventually("the damage is reported", || {
         readiness(node)
             .1
@@ -220,28 +220,5 @@ fn damage_is_reported_and_a_restore_repairs_it() {
     assert_eq!(readiness(&node), (200, Vec::new()));
 
     fs::remove_file(&path).unwrap();
-    await_damage(&node);
-}
-
-#[test]
-fn a_node_of_postgres_keeps_lost_revocations_and_reports_corruption() {
-    let upstream = Upstream::chat();
-    let database = Database::start();
-    let mut node = Node::start(&database.store_of(Conf::for_upstream(upstream.address)));
-    assert_refused(&node, "backup saved.db", "pg_dump");
-    node.printed("keys revoke other");
-    node.process.kill();
-    database.rows("DELETE FROM entity; UPDATE entity_revision SET revision = 0");
-    node.start_again();
-    assert_eq!([KEY, OTHER_KEY].map(|key| status(&node, key)), [200, 401]);
-    eventually("the revocation is written back", || {
-        (database.rows("SELECT count(*) FROM entity") == "1").then_some(())
-    });
-
-    database.rows(
-        "CREATE FUNCTION corrupt() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE data_corrupted; END';
-         CREATE TRIGGER corrupt BEFORE INSERT ON usage_record EXECUTE FUNCTION corrupt()",
-    );
-    assert_eq!(status(&node, KEY), 200);
     await_damage(&node);
 }

@@ -10,7 +10,7 @@ const PICTURES: &str = "/v1/images/generations";
 
 /// A provider at which a batch is complete at its first poll. `results`: `None` if they are deleted.
 /// Their field `refusal` is the status of the download, and `endpoint` what the batch reports as its own.
-fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
+pub fn provider(endpoint: &'static str, results: Option<Value>) -> Upstream {
     Upstream::start(move |exchange| {
         let (path, is_new) = (exchange.seen.path.clone(), exchange.seen.method == "POST");
         let mut batch = json!({"id": "batch_1", "endpoint": endpoint, "status": "in_progress"});
@@ -50,7 +50,7 @@ fn cost_at(endpoint: &'static str, body: &Value, results: Option<Value>) -> u64 
     cost_of_file(endpoint, &line(endpoint, body), results)
 }
 
-fn line(endpoint: &str, body: &Value) -> String {
+pub fn line(endpoint: &str, body: &Value) -> String {
     json!({"custom_id": endpoint, "method": "POST", "url": endpoint, "body": body}).to_string()
 }
 
@@ -63,7 +63,7 @@ fn cost_of_file(endpoint: &'static str, lines: &str, results: Option<Value>) -> 
     run_batch(&Node::start(&conf), endpoint, lines)
 }
 
-fn submit(node: &Node, endpoint: &str, lines: &str) {
+pub fn submit(node: &Node, endpoint: &str, lines: &str) {
     let form = format!(
         "--b\r\ncontent-disposition: form-data; name=\"purpose\"\r\n\r\nbatch\r\n\
          --b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a.jsonl\"\r\n\r\n{lines}\r\n--b--\r\n"
@@ -216,16 +216,4 @@ fn a_batch_that_exceeds_the_budget_takes_a_free_choice() {
         let lines = line(PICTURES, &json!({"model": "any", "prompt": "a cat"}));
         assert_eq!(run_batch(&Node::start(&conf), PICTURES, &lines), cost);
     }
-}
-
-#[test]
-fn a_batch_waits_for_its_leases_in_a_cluster() {
-    let path = "/v1/chat/completions";
-    let upstream = provider(path, Some(chat_completion("pong", 1, 1)));
-    let limits = "budgets: [{limit_usd: 1, every: 1Y, enforcement: strict}]\n\
-        rate_limits: [{requests: 9, every: 1h, enforcement: strict}]";
-    let few =
-        crate::cluster::Few::with(1, |_| Conf::for_upstream(upstream.address).limited(limits));
-    let lines = line(path, &json!({"model": "gpt-4o-mini"}));
-    submit(&few.nodes[0], path, &lines);
 }

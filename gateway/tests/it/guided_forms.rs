@@ -89,22 +89,27 @@ fn an_amount_is_read_as_typed_or_refused_at_its_field() {
     assert!(save("a", "1").contains(r#"id="error/name""#));
 }
 
-#[test]
-fn in_a_browser() {
-    let mock = Mock::start();
-    let node = Node::start(&Conf {
-        more: ENCRYPTION.to_owned(),
-        ..Conf::empty()
-    });
-    let browser = Command::new("node")
-        .arg(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/console/forms.mjs"
-        ))
-        .env("ADMIN_URL", format!("http://{}", node.admin))
-        .env("DATA_URL", format!("http://{}", node.data))
-        .env("MOCK_URL", format!("http://{}/v1", mock.address))
-        .env("ADMIN_TOKEN", ADMIN)
-        .status();
-    assert!(browser.expect("node starts").success());
+/// These tests need a browser.
+mod system_tier {
+    use super::*;
+
+    #[test]
+    fn in_a_browser() {
+        let mock = Mock::start();
+        let node = Node::start(&Conf {
+            more: ENCRYPTION.to_owned(),
+            ..Conf::empty()
+        });
+        let browser = Command::new("node")
+            .arg(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/tests/console/forms.mjs"
+            ))
+            .env("ADMIN_URL", format!("http://{}", node.admin))
+            .env("DATA_URL", format!("http://{}", node.data))
+            .env("MOCK_URL", format!("http://{}/v1", mock.address))
+            .env("ADMIN_TOKEN", ADMIN)
+            .status();
+        assert!(browser.expect("node starts").success());
+    }
 }

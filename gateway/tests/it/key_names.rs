@@ -2,10 +2,9 @@
 
 use serde_json::json;
 
-use crate::access::value;
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::conf::{KEY, key};
-use crate::harness::database::Database;
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually, mcp};
 
 const VALUES: [&str; 4] = [
@@ -15,7 +14,7 @@ const VALUES: [&str; 4] = [
     "sk-the-fifth-value",
 ];
 
-fn provider() -> Upstream {
+pub fn provider() -> Upstream {
     Upstream::start(|exchange| {
         let id = format!("conv_{}", exchange.number);
         exchange.json(200, &json!({"id": id, "object": "conversation"}));
@@ -24,7 +23,7 @@ fn provider() -> Upstream {
 
 /// Returns the path of a new object.
 #[track_caller]
-fn create(node: &Node, key: &str) -> String {
+pub fn create(node: &Node, key: &str) -> String {
     let made = node.ask(&Ask::post("/v1/conversations", &json!({})).bearer(key));
     format!(
         "/v1/conversations/{}",
@@ -32,45 +31,18 @@ fn create(node: &Node, key: &str) -> String {
     )
 }
 
-fn read(node: &Node, object: &str, key: &str) -> u16 {
+pub fn read(node: &Node, object: &str, key: &str) -> u16 {
     node.ask(&Ask::get(object).bearer(key)).status()
 }
 
-fn new_key(node: &Node, name: &str) -> String {
+pub fn new_key(node: &Node, name: &str) -> String {
     let mcp = json!({"tools": ["*"]});
     node.made_key(&json!({"name": name, "providers": [{"name": "openai"}], "mcp": mcp}))
 }
 
 #[track_caller]
-fn delete(node: &Node) {
+pub fn delete(node: &Node) {
     assert_eq!(node.admin("DELETE", "/api/virtual-keys/app").status(), 204);
-}
-
-#[test]
-fn objects_follow_a_rotation_but_not_a_name() {
-    let (provider, database) = (provider(), Database::start());
-    let conf = database.store_of(Conf::for_upstream(provider.address));
-    let node = Node::start(&conf);
-    let old = create(&node, &new_key(&node, "app"));
-    let legacy = create(&node, &new_key(&node, "legacy"));
-    eventually(
-        "first keys own objects by their names, as in earlier versions",
-        || {
-            let owners =
-                database.rows("SELECT string_agg(owner, ',' ORDER BY owner) FROM stored_object");
-            (owners == "app,legacy").then_some(())
-        },
-    );
-    delete(&node);
-    let own = create(&node, &new_key(&node, "app"));
-    let rotated = value(&node.admin("POST", "/api/virtual-keys/app/rotate"));
-    // A deletion by version 0.2.
-    database.rows("UPDATE entity SET body = NULL WHERE name = 'legacy'");
-    let other = Node::start(&conf);
-    for node in [&node, &other] {
-        assert_eq!([&old, &own].map(|it| read(node, it, &rotated)), [404, 200]);
-    }
-    assert_eq!(read(&other, &legacy, &new_key(&other, "legacy")), 404);
 }
 
 #[test]
@@ -181,10 +153,9 @@ fn assert_budget(node: &Node, has_spend: bool) {
     assert_eq!(budget["used"] != "0", has_spend, "{budget}");
 }
 
-#[test]
-fn overrides_end_with_their_key_and_spend_stays_in_its_team() {
+pub fn overrides_end_with_their_key_and_spend_stays_in_its_team(store: &dyn Store) {
     let provider = Upstream::chat();
-    let mut conf = Store::Postgres.under(Conf::for_upstream(provider.address));
+    let mut conf = store.under(Conf::for_upstream(provider.address));
     conf.teams = "  - {name: web}\n  - {name: shop}\n".to_owned();
     let node = Node::start(&conf);
     for (team, has_spend) in [("web", false), ("web", true), ("shop", false)] {

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat, now_ms};
+use crate::harness::api::{chat, now_ms};
 use crate::harness::conf::{KEY, OTHER_KEY};
+use crate::harness::store::Store;
 use crate::harness::{Answer, Ask, Conf, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -121,116 +122,110 @@ fn a_key_ends_at_its_time() {
     assert!(now_ms() >= until.0, "before its time");
 }
 
-#[test]
-fn a_rotated_key_has_two_values_for_its_grace() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
-        let body = json!({"name": "k", "providers": [{"name": "openai"}], "rate_limits": [{"requests": 1000, "every": "1h"}]});
-        let first = node.made_key(&body);
-        assert_eq!(with(&node, &first).status(), 200);
-        let rotate = |grace: Value| {
-            let answer = node.call("POST", "/api/virtual-keys/k/rotate", &grace);
-            assert_eq!(answer.status(), 200, "{}", answer.text());
-            answer.json()["value"]
-                .as_str()
-                .expect("shown once")
-                .to_owned()
-        };
-        let begun = Instant::now();
-        let over = || begun.elapsed() >= Duration::from_secs(3);
-        let second = rotate(json!({"grace": "3s"}));
-        assert_eq!(
-            with(&node, &second).status(),
-            200,
-            "{store:?}: the new one at once"
-        );
-        let old = with(&node, &first);
-        assert!(old.status() == 200 || over(), "{store:?}: {}", old.text());
-        let refused = eventually("the grace is over", || {
-            let answer = with(&node, &first);
-            (answer.status() != 200).then_some(answer)
-        });
-        assert_eq!(refused.status(), 401, "{}", refused.text());
-        assert!(over(), "{store:?}: {:?}", begun.elapsed());
-        let third = rotate(json!({}));
-        assert_eq!(with(&node, &second).status(), 401, "{store:?}: no grace");
-        assert_eq!(with(&node, &third).status(), 200);
-        assert!(node.shown("/api/virtual-keys/k").get("value").is_none());
-        // All values count on the same limit.
-        let used = node.settled("k", "requests")["used"]
-            .as_u64()
-            .expect("a count");
-        assert_eq!(used, upstream.count() as u64, "{store:?}");
-        let unknown = node.call("POST", "/api/virtual-keys/nobody/rotate", &json!({}));
-        assert_eq!(unknown.status(), 404, "{}", unknown.text());
-        let wrong = node.call(
-            "POST",
-            "/api/virtual-keys/k/rotate",
-            &json!({"grace": "later"}),
-        );
-        assert_eq!(wrong.status(), 400, "{}", wrong.text());
-        assert_eq!(
-            with(&node, &third).status(),
-            200,
-            "a wrong call changes nothing"
-        );
-    }
-}
-
-#[test]
-fn a_revoked_key_is_refused_at_once_and_for_good() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let mut node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
-        let made = node.made_key(&json!({"name": "made", "providers": [{"name": "openai"}]}));
-        let grace = node.call(
-            "POST",
-            "/api/virtual-keys/made/rotate",
-            &json!({"grace": "24h"}),
-        );
-        let current = grace.json()["value"]
+pub fn a_rotated_key_has_two_values_for_its_grace(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
+    let body = json!({"name": "k", "providers": [{"name": "openai"}], "rate_limits": [{"requests": 1000, "every": "1h"}]});
+    let first = node.made_key(&body);
+    assert_eq!(with(&node, &first).status(), 200);
+    let rotate = |grace: Value| {
+        let answer = node.call("POST", "/api/virtual-keys/k/rotate", &grace);
+        assert_eq!(answer.status(), 200, "{}", answer.text());
+        answer.json()["value"]
             .as_str()
             .expect("shown once")
-            .to_owned();
-        for value in [KEY, &made, &current, OTHER_KEY] {
-            assert_eq!(with(&node, value).status(), 200);
-        }
-        for name in ["made", "demo"] {
-            let path = format!("/api/virtual-keys/{name}/revoke");
-            let revoked = node.call("POST", &path, &Value::Null);
-            assert_eq!(revoked.status(), 200, "{}", revoked.text());
-            assert_eq!(revoked.json()["persisted"], true, "{}", revoked.text());
-            assert_eq!(revoked.json()["applied_on"], "1/1", "{}", revoked.text());
-        }
-        let asked = upstream.count();
-        let all_refused = |node: &Node| {
-            for value in [KEY, &made, &current] {
-                let answer = with(node, value);
-                assert_eq!(answer.status(), 401, "{store:?}: {}", answer.text());
-                assert!(answer.text().contains("revoked"), "{}", answer.text());
-            }
-            assert_eq!(
-                with(node, OTHER_KEY).status(),
-                200,
-                "{store:?}: others go on"
-            );
-        };
-        all_refused(&node);
-        let reload = node.call("POST", "/api/reload", &Value::Null);
-        assert_eq!(reload.status(), 200, "{}", reload.text());
-        all_refused(&node);
-        node.process.kill();
-        node.start_again();
-        all_refused(&node);
-        assert_eq!(
-            upstream.count(),
-            asked + 3,
-            "{store:?}: only the other key got through"
-        );
-        let unknown = node.call("POST", "/api/virtual-keys/nobody/revoke", &Value::Null);
-        assert_eq!(unknown.status(), 404);
+            .to_owned()
+    };
+    let begun = Instant::now();
+    let over = || begun.elapsed() >= Duration::from_secs(3);
+    let second = rotate(json!({"grace": "3s"}));
+    assert_eq!(
+        with(&node, &second).status(),
+        200,
+        "{store:?}: the new one at once"
+    );
+    let old = with(&node, &first);
+    assert!(old.status() == 200 || over(), "{store:?}: {}", old.text());
+    let refused = eventually("the grace is over", || {
+        let answer = with(&node, &first);
+        (answer.status() != 200).then_some(answer)
+    });
+    assert_eq!(refused.status(), 401, "{}", refused.text());
+    assert!(over(), "{store:?}: {:?}", begun.elapsed());
+    let third = rotate(json!({}));
+    assert_eq!(with(&node, &second).status(), 401, "{store:?}: no grace");
+    assert_eq!(with(&node, &third).status(), 200);
+    assert!(node.shown("/api/virtual-keys/k").get("value").is_none());
+    // All values count on the same limit.
+    let used = node.settled("k", "requests")["used"]
+        .as_u64()
+        .expect("a count");
+    assert_eq!(used, upstream.count() as u64, "{store:?}");
+    let unknown = node.call("POST", "/api/virtual-keys/nobody/rotate", &json!({}));
+    assert_eq!(unknown.status(), 404, "{}", unknown.text());
+    let wrong = node.call(
+        "POST",
+        "/api/virtual-keys/k/rotate",
+        &json!({"grace": "later"}),
+    );
+    assert_eq!(wrong.status(), 400, "{}", wrong.text());
+    assert_eq!(
+        with(&node, &third).status(),
+        200,
+        "a wrong call changes nothing"
+    );
+}
+
+pub fn a_revoked_key_is_refused_at_once_and_for_good(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let mut node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
+    let made = node.made_key(&json!({"name": "made", "providers": [{"name": "openai"}]}));
+    let grace = node.call(
+        "POST",
+        "/api/virtual-keys/made/rotate",
+        &json!({"grace": "24h"}),
+    );
+    let current = grace.json()["value"]
+        .as_str()
+        .expect("shown once")
+        .to_owned();
+    for value in [KEY, &made, &current, OTHER_KEY] {
+        assert_eq!(with(&node, value).status(), 200);
     }
+    for name in ["made", "demo"] {
+        let path = format!("/api/virtual-keys/{name}/revoke");
+        let revoked = node.call("POST", &path, &Value::Null);
+        assert_eq!(revoked.status(), 200, "{}", revoked.text());
+        assert_eq!(revoked.json()["persisted"], true, "{}", revoked.text());
+        assert_eq!(revoked.json()["applied_on"], "1/1", "{}", revoked.text());
+    }
+    let asked = upstream.count();
+    let all_refused = |node: &Node| {
+        for value in [KEY, &made, &current] {
+            let answer = with(node, value);
+            assert_eq!(answer.status(), 401, "{store:?}: {}", answer.text());
+            assert!(answer.text().contains("revoked"), "{}", answer.text());
+        }
+        assert_eq!(
+            with(node, OTHER_KEY).status(),
+            200,
+            "{store:?}: others go on"
+        );
+    };
+    all_refused(&node);
+    let reload = node.call("POST", "/api/reload", &Value::Null);
+    assert_eq!(reload.status(), 200, "{}", reload.text());
+    all_refused(&node);
+    node.process.kill();
+    node.start_again();
+    all_refused(&node);
+    assert_eq!(
+        upstream.count(),
+        asked + 3,
+        "{store:?}: only the other key got through"
+    );
+    let unknown = node.call("POST", "/api/virtual-keys/nobody/revoke", &Value::Null);
+    assert_eq!(unknown.status(), 404);
 }
 
 #[test]

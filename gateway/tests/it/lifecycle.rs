@@ -3,8 +3,9 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{ENCRYPTION, Store, chat};
+use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::conf::{ADMIN, Conf};
+use crate::harness::store::{Sqlite, Store};
 use crate::harness::{Answer, Ask, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -127,7 +128,7 @@ fn fields(shown: &Value) -> Value {
     fields
 }
 
-fn start(store: Store, upstream: &Upstream) -> Node {
+fn start(store: &dyn Store, upstream: &Upstream) -> Node {
     let mut conf = store.under(Conf::for_upstream(upstream.address));
     conf.more = ENCRYPTION.to_owned();
     Node::start(&conf)
@@ -236,7 +237,7 @@ fn everything(node: &Node, cases: &[Case]) -> Vec<Value> {
     shown.collect()
 }
 
-fn over(store: Store) {
+pub fn every_kind_is_made_changed_kept_and_taken_away(store: &dyn Store) {
     let upstream = Upstream::chat();
     let mut node = start(store, &upstream);
     let cases = cases(&upstream);
@@ -356,19 +357,9 @@ fn take_away(node: &Node, cases: &[Case], key: &str) {
 }
 
 #[test]
-fn every_kind_is_made_changed_kept_and_taken_away_over_sqlite() {
-    over(Store::Sqlite);
-}
-
-#[test]
-fn every_kind_is_made_changed_kept_and_taken_away_over_postgres() {
-    over(Store::Postgres);
-}
-
-#[test]
 fn values_that_were_made_are_shown_once_and_kept_as_hashes() {
     let upstream = Upstream::chat();
-    let node = start(Store::Sqlite, &upstream);
+    let node = start(&Sqlite, &upstream);
     let body = json!({"name": "secretive", "providers": [{"name": "openai"}]});
     let first = node.made_key(&body);
     let path = "/api/virtual-keys/secretive";
@@ -438,7 +429,7 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn lists_are_given_page_by_page() {
     let upstream = Upstream::chat();
-    let node = start(Store::Sqlite, &upstream);
+    let node = start(&Sqlite, &upstream);
     for index in 0..250 {
         node.made("virtual-keys", &json!({"name": format!("page-{index:03}")}));
     }

@@ -2,7 +2,7 @@
 //! with a provider that is either the mock or a script of the test.
 //!
 //! `TYR_BIN` and `MOCK_BIN` name the binaries under test; without them cargo's
-//! own build of this run is taken.
+//! own build of this run is taken. CONTRIBUTING.md says how modules select the tier of a test.
 
 // A test that fails may say so by any means.
 #![allow(
@@ -11,9 +11,6 @@
     missing_debug_implementations,
     unreachable_pub
 )]
-
-mod charged_attempts;
-mod harness;
 
 mod access;
 mod accounting;
@@ -32,8 +29,8 @@ mod billing;
 mod budget_periods;
 mod canary;
 mod catalogue;
+mod charged_attempts;
 mod clouds;
-mod cluster;
 mod commands;
 mod console;
 mod content;
@@ -44,7 +41,6 @@ mod credentials;
 mod crowd;
 mod dangling;
 mod deadline;
-mod degraded;
 mod disconnect;
 mod edges;
 mod egress;
@@ -54,18 +50,16 @@ mod entities;
 mod explain;
 mod failover;
 mod fault_matrix;
-mod first_start;
 mod first_token;
-mod fleet;
 mod forms;
 mod framing;
 mod free_choices;
 mod gemini;
 mod guided_forms;
-mod handover;
+mod harness;
 mod image_tool;
 mod import;
-mod import_database;
+mod isolated;
 mod key_names;
 mod keys_state;
 mod large_events;
@@ -82,15 +76,12 @@ mod metering;
 mod mislabelled;
 mod model_limits;
 mod money;
-mod moving;
 mod names;
 mod negotiated_prices;
 mod objects;
 mod opening;
 mod opening_balance;
 mod otlp;
-mod outage;
-mod outbound;
 mod output_bound;
 mod overview;
 mod own_servers;
@@ -99,13 +90,11 @@ mod parsed_size;
 mod partial_outage;
 mod passthrough;
 mod plan;
-mod postgres_hosts;
 mod pressure;
 mod prompts;
 mod provider_callers;
 mod provider_errors;
 mod provider_report;
-mod queries;
 mod races;
 mod realtime;
 mod refused_parameters;
@@ -119,10 +108,10 @@ mod rules;
 mod scopes;
 mod sequential;
 mod share_reports;
-mod shared_database;
 mod sorted_lists;
 mod sso;
 mod stale_connections;
+mod stores;
 mod streaming;
 mod team_roles;
 mod tidy;

@@ -8,9 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::client::find;
+use crate::harness::client::{chat, find};
 use crate::harness::conf::{OPENAI_SECRET, model, provider};
-use crate::harness::fleet::chat;
 use crate::harness::pressure::{Pressure, count, failures, p99};
 use crate::harness::soak::{Check, scale};
 use crate::harness::tls::runtime;

@@ -6,26 +6,25 @@ use std::sync::{Arc, Mutex};
 use serde_json::json;
 
 use crate::harness::api::ENCRYPTION;
-use crate::harness::database::Database;
 use crate::harness::{Conf, Node, Upstream, eventually, mcp};
 
 #[derive(Default)]
-struct Issued {
+pub struct Issued {
     /// `refresh-N` and `access-N` are valid.
-    number: u32,
-    is_expired: bool,
+    pub number: u32,
+    pub is_expired: bool,
     /// Uses of an old refresh token.
-    replays: u32,
+    pub replays: u32,
 }
 
-struct Servers {
-    issued: Arc<Mutex<Issued>>,
+pub struct Servers {
+    pub issued: Arc<Mutex<Issued>>,
     issuer: Upstream,
     tools: Upstream,
 }
 
 impl Servers {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let issued = Arc::<Mutex<Issued>>::default();
         let state = Arc::clone(&issued);
         let issuer = Upstream::start(move |exchange| {
@@ -61,7 +60,7 @@ impl Servers {
         }
     }
 
-    fn conf(&self, refresh_token: &str, more: &str) -> Conf {
+    pub fn conf(&self, refresh_token: &str, more: &str) -> Conf {
         let mut conf = Conf::for_upstream(self.tools.address).limited("mcp: {tools: ['*']}");
         conf.more = format!(
             "{more}mcp_servers: [{{name: crm, url: 'http://{}/mcp', allow_private_addresses: true, \
@@ -74,7 +73,7 @@ impl Servers {
 
     /// Lets the access token expire, and expects one refresh for a call on all nodes at once.
     #[track_caller]
-    fn renew(&self, nodes: &[Node]) {
+    pub fn renew(&self, nodes: &[Node]) {
         nodes.iter().for_each(await_call);
         let before = self.issued.lock().unwrap().number;
         self.issued.lock().unwrap().is_expired = true;
@@ -88,12 +87,12 @@ impl Servers {
     }
 }
 
-fn call(node: &Node) -> bool {
+pub fn call(node: &Node) -> bool {
     let call = mcp::request("2025-11-25", "tools/call", json!({"name": "crm__read"}));
     node.ask(&call).json()["result"]["content"][0]["text"] == "done"
 }
 
-fn await_call(node: &Node) {
+pub fn await_call(node: &Node) {
     eventually("a call succeeds", || call(node).then_some(()));
 }
 
@@ -111,46 +110,6 @@ fn a_replaced_token_outlasts_a_restart_until_another_is_configured() {
     nodes[0].write_conf(&servers.conf("refresh-100", ENCRYPTION));
     nodes[0].start_again();
     servers.renew(&nodes);
-}
-
-#[test]
-fn nodes_share_the_tokens_and_use_none_twice() {
-    let (servers, mut database) = (Servers::start(), Database::start());
-    let conf = database.store_of(servers.conf("refresh-0", ENCRYPTION));
-    let nodes = [(); 3].map(|()| Node::launch(&conf));
-    nodes.iter().for_each(Node::await_ready);
-    for _ in 0..3 {
-        servers.renew(&nodes);
-    }
-    servers.renew(&nodes[..1]);
-    servers.renew(&nodes[1..2]);
-
-    // The first node may not know yet that the second has replaced its token.
-    database.server.crash();
-    assert!(call(&nodes[1]), "the access token is still valid");
-    servers.issued.lock().unwrap().is_expired = true;
-    assert!(!nodes.iter().any(call));
-    assert_eq!(servers.issued.lock().unwrap().replays, 0);
-    database.server.resume();
-    await_call(&nodes[0]);
-    let stored = "SELECT body FROM entity WHERE kind = 'mcp_grant'";
-    let serial = format!("\"serial\":{}", servers.issued.lock().unwrap().number);
-    eventually("the store has the token", || {
-        database.rows(stored).contains(&serial).then_some(())
-    });
-    servers.renew(&nodes);
-
-    let texts = [
-        database.rows(stored),
-        database.rows("SELECT * FROM audit_log"),
-        nodes[0].process.log(),
-    ];
-    for text in texts {
-        assert!(
-            !text.contains("refresh-") && !text.contains("access-"),
-            "{text}"
-        );
-    }
 }
 
 #[test]

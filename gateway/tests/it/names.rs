@@ -4,8 +4,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{ENCRYPTION, Store, chat};
+use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::conf::{self, ADMIN, KEY};
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -20,8 +21,7 @@ pub(crate) fn encoded(name: &str) -> String {
     name.bytes().map(one).collect()
 }
 
-#[test]
-fn awkward_names_work_everywhere() {
+pub fn awkward_names_work_everywhere(store: &dyn Store) {
     let longest = "🚀".repeat(80);
     let names = [
         "a/b",
@@ -41,59 +41,57 @@ fn awkward_names_work_everywhere() {
         &longest,
     ];
     let upstream = Upstream::chat();
-    for store in [Store::Sqlite, Store::Postgres] {
-        let mut conf = store.under(Conf::for_upstream(upstream.address));
-        conf.more = ENCRYPTION.to_owned();
-        let node = Node::start(&conf);
-        for name in names {
-            let what = format!("{store:?} {name}");
-            let customer = node.call("POST", "/api/customers", &json!({"name": name}));
-            assert_eq!(customer.status(), 201, "{what}: {}", customer.text());
-            let body = json!({"name": name, "customer": name, "providers": [{"name": "openai"}],
-                "rate_limits": [{"requests": 1, "every": "1h", "name": name}]});
-            let made = node.call("POST", "/api/virtual-keys", &body);
-            assert_eq!(made.status(), 201, "{what}: {}", made.text());
-            let key = made.json()["value"]
-                .as_str()
-                .expect("shown once")
-                .to_owned();
-            let place = made.header("location").expect("a Location").to_owned();
-            let path = format!("/api/virtual-keys/{}", encoded(name));
-            for path in [&place, &path] {
-                assert_eq!(node.shown(path)["name"], name, "{what}: {path}");
-            }
-            let ask = || node.ask(&Ask::post(CHAT, &chat("gpt-4o-mini", 5)).bearer(&key));
-            assert_eq!(ask().status(), 200, "{what}");
-            assert_eq!(ask().status(), 429, "{what}");
-            let id = node.shown(&path)["standing"][0]["id"]
-                .as_str()
-                .expect("an id")
-                .to_owned();
-            assert_eq!(node.limit(&id)["name"], name, "{what}: {id}");
-            let more = node.call(
-                "POST",
-                "/api/limit-overrides",
-                &json!({"limit": id, "amount": 2}),
-            );
-            assert_eq!(more.status(), 201, "{what}: {}", more.text());
-            let there = more.header("location").expect("a Location");
-            assert_eq!(node.shown(there)["amount"], 2, "{what}: {there}");
-            let listed = format!("/api/limit-overrides/{}", encoded(&id));
-            assert_eq!(node.shown(&listed)["amount"], 2, "{what}: {listed}");
-            assert_eq!(ask().status(), 200, "{what}");
-            let reset = node.call("POST", "/api/limits/reset", &json!({"limit": id}));
-            assert_eq!(reset.status(), 200, "{what}: {}", reset.text());
-            assert_eq!(ask().status(), 200, "{what}");
-            let rotated = node.call("POST", &format!("{path}/rotate"), &Value::Null);
-            assert_eq!(rotated.status(), 200, "{what}: {}", rotated.text());
-            let gone = node.call("DELETE", &path, &Value::Null);
-            assert_eq!(gone.status(), 204, "{what}: {}", gone.text());
+    let mut conf = store.under(Conf::for_upstream(upstream.address));
+    conf.more = ENCRYPTION.to_owned();
+    let node = Node::start(&conf);
+    for name in names {
+        let what = format!("{store:?} {name}");
+        let customer = node.call("POST", "/api/customers", &json!({"name": name}));
+        assert_eq!(customer.status(), 201, "{what}: {}", customer.text());
+        let body = json!({"name": name, "customer": name, "providers": [{"name": "openai"}],
+            "rate_limits": [{"requests": 1, "every": "1h", "name": name}]});
+        let made = node.call("POST", "/api/virtual-keys", &body);
+        assert_eq!(made.status(), 201, "{what}: {}", made.text());
+        let key = made.json()["value"]
+            .as_str()
+            .expect("shown once")
+            .to_owned();
+        let place = made.header("location").expect("a Location").to_owned();
+        let path = format!("/api/virtual-keys/{}", encoded(name));
+        for path in [&place, &path] {
+            assert_eq!(node.shown(path)["name"], name, "{what}: {path}");
         }
-        let pages = node.shown("/api/customers?limit=5");
-        let after = encoded(pages["next"].as_str().expect("more"));
-        let rest = node.shown(&format!("/api/customers?limit=1000&after={after}"));
-        assert_eq!(rest["data"].as_array().map(Vec::len), Some(names.len() - 5));
+        let ask = || node.ask(&Ask::post(CHAT, &chat("gpt-4o-mini", 5)).bearer(&key));
+        assert_eq!(ask().status(), 200, "{what}");
+        assert_eq!(ask().status(), 429, "{what}");
+        let id = node.shown(&path)["standing"][0]["id"]
+            .as_str()
+            .expect("an id")
+            .to_owned();
+        assert_eq!(node.limit(&id)["name"], name, "{what}: {id}");
+        let more = node.call(
+            "POST",
+            "/api/limit-overrides",
+            &json!({"limit": id, "amount": 2}),
+        );
+        assert_eq!(more.status(), 201, "{what}: {}", more.text());
+        let there = more.header("location").expect("a Location");
+        assert_eq!(node.shown(there)["amount"], 2, "{what}: {there}");
+        let listed = format!("/api/limit-overrides/{}", encoded(&id));
+        assert_eq!(node.shown(&listed)["amount"], 2, "{what}: {listed}");
+        assert_eq!(ask().status(), 200, "{what}");
+        let reset = node.call("POST", "/api/limits/reset", &json!({"limit": id}));
+        assert_eq!(reset.status(), 200, "{what}: {}", reset.text());
+        assert_eq!(ask().status(), 200, "{what}");
+        let rotated = node.call("POST", &format!("{path}/rotate"), &Value::Null);
+        assert_eq!(rotated.status(), 200, "{what}: {}", rotated.text());
+        let gone = node.call("DELETE", &path, &Value::Null);
+        assert_eq!(gone.status(), 204, "{what}: {}", gone.text());
     }
+    let pages = node.shown("/api/customers?limit=5");
+    let after = encoded(pages["next"].as_str().expect("more"));
+    let rest = node.shown(&format!("/api/customers?limit=1000&after={after}"));
+    assert_eq!(rest["data"].as_array().map(Vec::len), Some(names.len() - 5));
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use crate::harness::api::{ENCRYPTION, Store, chat};
+use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::command::assert_contains;
 use crate::harness::conf::model;
+use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Conf, Node, Upstream, eventually};
 
@@ -22,32 +23,29 @@ fn upstream() -> Upstream {
     Upstream::start(|exchange| exchange.json(200, &chat_completion("hi", 1_000, 100)))
 }
 
-#[test]
-fn reservations_records_and_reports_by_credential_have_the_negotiated_price() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = upstream();
-        let mut conf = Conf::for_upstream(upstream.address)
-            .limited("budgets: [{limit_usd: 0.6, every: never, enforcement: strict}]");
-        conf.models += &model("cent", "openai", "{input: 0, output: 10000}", 10_000);
-        let node = Node::start(&store.under(halved(conf)));
-        assert_eq!(node.post(CHAT, &chat("cent", 121)).status(), 429);
-        eventually("the budget admits half of $1", || {
-            (node.post(CHAT, &chat("cent", 100)).status() == 200).then_some(())
-        });
-        let row = eventually("the record is stored", || {
-            node.shown("/api/usage/summary?group_by=provider,credential")["data"]
-                .get(0)
-                .cloned()
-        });
-        assert_eq!(
-            row["group"],
-            json!({"provider": "openai", "credential": "main"})
-        );
-        assert_contains(
-            &node.printed("usage --by credential,key --csv"),
-            &["credential,key", "main,demo", ",0.5"],
-        );
-    }
+pub fn reservations_records_and_reports_by_credential_have_the_negotiated_price(store: &dyn Store) {
+    let upstream = upstream();
+    let mut conf = Conf::for_upstream(upstream.address)
+        .limited("budgets: [{limit_usd: 0.6, every: never, enforcement: strict}]");
+    conf.models += &model("cent", "openai", "{input: 0, output: 10000}", 10_000);
+    let node = Node::start(&store.under(halved(conf)));
+    assert_eq!(node.post(CHAT, &chat("cent", 121)).status(), 429);
+    eventually("the budget admits half of $1", || {
+        (node.post(CHAT, &chat("cent", 100)).status() == 200).then_some(())
+    });
+    let row = eventually("the record is stored", || {
+        node.shown("/api/usage/summary?group_by=provider,credential")["data"]
+            .get(0)
+            .cloned()
+    });
+    assert_eq!(
+        row["group"],
+        json!({"provider": "openai", "credential": "main"})
+    );
+    assert_contains(
+        &node.printed("usage --by credential,key --csv"),
+        &["credential,key", "main,demo", ",0.5"],
+    );
 }
 
 #[test]

@@ -8,11 +8,10 @@ use serde_json::{Value, json};
 
 use crate::harness::client::Answer;
 use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY};
-use crate::harness::database::Database;
 use crate::harness::node::number;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
-const RESPONSES: &str = "/v1/responses";
+pub const RESPONSES: &str = "/v1/responses";
 const SECOND_SECRET: &str = "upstream-secret-openai-0002";
 
 fn response(id: &str, status: &str, usage: Value) -> Value {
@@ -21,7 +20,7 @@ fn response(id: &str, status: &str, usage: Value) -> Value {
 }
 
 /// Keeps responses and conversations. Background responses complete once `done` is set.
-fn provider(done: &Arc<AtomicBool>) -> Upstream {
+pub fn provider(done: &Arc<AtomicBool>) -> Upstream {
     let done = Arc::clone(done);
     let usage = json!({"input_tokens": 1000, "output_tokens": 2000, "total_tokens": 3000});
     Upstream::start(move |exchange| {
@@ -45,19 +44,19 @@ fn provider(done: &Arc<AtomicBool>) -> Upstream {
     })
 }
 
-fn start(conf: impl FnOnce(Conf) -> Conf) -> (Upstream, Node, Arc<AtomicBool>) {
+pub fn start(conf: impl FnOnce(Conf) -> Conf) -> (Upstream, Node, Arc<AtomicBool>) {
     let done = Arc::default();
     let upstream = provider(&done);
     let node = Node::start(&conf(Conf::for_upstream(upstream.address)));
     (upstream, node, done)
 }
 
-fn ask(node: &Node, method: &str, path: &str, key: &str) -> Answer {
+pub fn ask(node: &Node, method: &str, path: &str, key: &str) -> Answer {
     node.ask(&Ask::new(method, path).bearer(key))
 }
 
 #[track_caller]
-fn create(node: &Node, more: Value) -> String {
+pub fn create(node: &Node, more: Value) -> String {
     let mut body = json!({"model": "gpt-4o-mini", "input": "hi"});
     for (name, value) in more.as_object().expect("fields") {
         body[name] = value.clone();
@@ -227,26 +226,6 @@ fn a_poll_of_the_client_settles_at_once() {
     assert_eq!(ask(&node, "GET", &path, KEY).status(), 200);
     let records = node.records_exactly(2);
     assert_eq!(records[1].output, 2000);
-}
-
-#[test]
-fn every_node_of_a_store_finds_an_object() {
-    let mut database = Database::start();
-    let upstream = provider(&Arc::new(AtomicBool::new(true)));
-    let conf = database.store_of(Conf::for_upstream(upstream.address));
-    let nodes = [(); 2].map(|()| Node::start(&conf));
-    for _ in 0..3 {
-        let path = format!("{RESPONSES}/{}", create(&nodes[0], json!({})));
-        let read = ask(&nodes[1], "GET", &path, KEY);
-        assert_eq!(read.status(), 200, "{}", read.text());
-        assert_eq!(ask(&nodes[1], "GET", &path, OTHER_KEY).status(), 404);
-    }
-    let known = format!("{RESPONSES}/{}", create(&nodes[0], json!({})));
-    database.server.stop();
-    assert_eq!(ask(&nodes[0], "GET", &known, KEY).status(), 200);
-    let unknown = ask(&nodes[0], "GET", "/v1/responses/resp_unknown", KEY);
-    assert_eq!(unknown.status(), 503);
-    assert!(unknown.text().contains("store"), "{}", unknown.text());
 }
 
 #[test]

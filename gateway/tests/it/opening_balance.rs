@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::client::ask;
 use crate::harness::command::assert_contains;
 use crate::harness::conf::{ADMIN, KEY};
+use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Node, Upstream};
 
@@ -59,69 +60,64 @@ fn submit(node: &Node, path: &str, form: String) -> String {
     .text()
 }
 
-#[test]
-fn a_write_warns_and_one_call_counts_the_earlier_spend() {
+pub fn a_write_warns_and_one_call_counts_the_earlier_spend(store: &dyn Store) {
     const ID: &str = "team/late/usd/1Y/calendar";
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = provider();
-        let mut node = Node::start(&store.under(conf(&upstream, "")));
-        node.made("teams", &json!({"name": "late"}));
-        let key = node
-            .made_key(&json!({"name": "app", "team": "late", "providers": [{"name": "openai"}]}));
-        assert_eq!([&key, &key, KEY].map(|key| spend(&node, key)), [200; 3]);
+    let upstream = provider();
+    let mut node = Node::start(&store.under(conf(&upstream, "")));
+    node.made("teams", &json!({"name": "late"}));
+    let key =
+        node.made_key(&json!({"name": "app", "team": "late", "providers": [{"name": "openai"}]}));
+    assert_eq!([&key, &key, KEY].map(|key| spend(&node, key)), [200; 3]);
 
-        let team = json!({"budgets": [{"limit_usd": 4, "every": "1Y", "enforcement": "strict"}]});
-        let written = node.call("PUT", "/api/teams/late", &team).json();
-        assert_contains(&written["warnings"].to_string(), &[ID, "$2"]);
-        let unchanged = node.call("PUT", "/api/teams/late", &written);
-        assert_eq!(unchanged.status(), 200, "{}", unchanged.text());
-        assert_eq!(unchanged.json()["warnings"], Value::Null);
+    let team = json!({"budgets": [{"limit_usd": 4, "every": "1Y", "enforcement": "strict"}]});
+    let written = node.call("PUT", "/api/teams/late", &team).json();
+    assert_contains(&written["warnings"].to_string(), &[ID, "$2"]);
+    let unchanged = node.call("PUT", "/api/teams/late", &written);
+    assert_eq!(unchanged.status(), 200, "{}", unchanged.text());
+    assert_eq!(unchanged.json()["warnings"], Value::Null);
 
-        assert_eq!(spend(&node, &key), 200);
-        for (amount, used) in [
-            ("", "3"),
-            ("", "3"),
-            ("$20", "21"),
-            ("0", "1"),
-            ("0.5", "1.5"),
-        ] {
-            node.printed(format!("limits opening-balance {ID} {amount}").trim());
-            assert_eq!(node.limit(ID)["used"], used, "{store:?}: {amount}");
-        }
-        submit(
-            &node,
-            &format!("/limits/one?id={ID}"),
-            "action=opening_balance&balance=".to_owned(),
-        );
-        node.process.kill();
-        node.start_again();
-        assert_eq!([spend(&node, &key), spend(&node, &key)], [200, 429]);
-        assert_eq!(
-            node.call("POST", PATH, &json!({"limit": ID})).json()["amount_usd"],
-            "2.00"
-        );
-        let total = &node.shown("/api/usage/summary?team=late")["total"];
-        assert_eq!(
-            [&total["requests"], &total["cost_nano_usd"]],
-            [4, 4_000_000_000_u64]
-        );
-        for (limit, amount, status) in
-            [(ID, "-1", 400), (ID, "9999999999", 400), ("none", "1", 404)]
-        {
-            let body = json!({"limit": limit, "amount_usd": amount});
-            assert_eq!(node.call("POST", PATH, &body).status(), status, "{body}");
-        }
-
-        let key = json!({"budgets": [{"limit_usd": 9, "every": "never"}]});
-        let page = submit(
-            &node,
-            "/config/virtual-keys",
-            format!("action=save&name=app&body={key}"),
-        );
-        assert_contains(&page, &["does not count $4", "Set the opening balance"]);
-        node.restart_at("2060-01-01T00:00:00Z");
-        assert_eq!(node.limit(ID)["used"], "0");
+    assert_eq!(spend(&node, &key), 200);
+    for (amount, used) in [
+        ("", "3"),
+        ("", "3"),
+        ("$20", "21"),
+        ("0", "1"),
+        ("0.5", "1.5"),
+    ] {
+        node.printed(format!("limits opening-balance {ID} {amount}").trim());
+        assert_eq!(node.limit(ID)["used"], used, "{store:?}: {amount}");
     }
+    submit(
+        &node,
+        &format!("/limits/one?id={ID}"),
+        "action=opening_balance&balance=".to_owned(),
+    );
+    node.process.kill();
+    node.start_again();
+    assert_eq!([spend(&node, &key), spend(&node, &key)], [200, 429]);
+    assert_eq!(
+        node.call("POST", PATH, &json!({"limit": ID})).json()["amount_usd"],
+        "2.00"
+    );
+    let total = &node.shown("/api/usage/summary?team=late")["total"];
+    assert_eq!(
+        [&total["requests"], &total["cost_nano_usd"]],
+        [4, 4_000_000_000_u64]
+    );
+    for (limit, amount, status) in [(ID, "-1", 400), (ID, "9999999999", 400), ("none", "1", 404)] {
+        let body = json!({"limit": limit, "amount_usd": amount});
+        assert_eq!(node.call("POST", PATH, &body).status(), status, "{body}");
+    }
+
+    let key = json!({"budgets": [{"limit_usd": 9, "every": "never"}]});
+    let page = submit(
+        &node,
+        "/config/virtual-keys",
+        format!("action=save&name=app&body={key}"),
+    );
+    assert_contains(&page, &["does not count $4", "Set the opening balance"]);
+    node.restart_at("2060-01-01T00:00:00Z");
+    assert_eq!(node.limit(ID)["used"], "0");
 }
 
 #[test]

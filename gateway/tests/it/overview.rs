@@ -4,8 +4,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::conf::{ADMIN, KEY, OTHER_KEY, key, model};
+use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
@@ -77,60 +78,57 @@ fn payroll_lead(node: &Node) -> String {
     token["value"].as_str().unwrap().to_owned()
 }
 
-#[test]
-fn reports_count_every_refusal_by_cause() {
+pub fn reports_count_every_refusal_by_cause(store: &dyn Store) {
     let upstream = providers();
-    for store in [Store::Sqlite, Store::Postgres] {
-        let node = Node::start(&store.under(two_teams(&upstream)));
-        cause_spike(&node);
-        let refusals =
-            |query: &str| node.shown(&format!("/api/usage/summary?{query}"))["refusals"].take();
-        let all = json!({"rate_limit": 40, "guardrail_blocked": 19, "unauthenticated": 1});
-        for (query, expected) in [
-            ("every=5m&from=1h", all.clone()),
-            ("every=1d&timezone=Asia/Kathmandu&group_by=model", all),
-            ("team=search", json!({"rate_limit": 40})),
-            ("to=1h", json!({})),
-            ("model=best", Value::Null),
-        ] {
-            assert_eq!(refusals(query)["by_cause"], expected, "{store:?}: {query}");
-        }
-        let largest = &refusals("group_by=key,model,team")["groups"][0];
-        assert_eq!(largest["group"], json!({"key": "demo", "team": "search"}));
-        assert_eq!(largest["requests"], 40);
-        assert!(
-            node.printed("usage")
-                .contains("refused 60 requests: 40 rate_limit")
-        );
-        for (query, is_found) in [
-            ("cause=Rate+limit&team=search", true),
-            ("cause=rate_limit&team=payroll", false),
-            ("provider=openai", true),
-            ("provider=anthropic", false),
-            ("customer=x", false),
-            ("tag=a=b", false),
-        ] {
-            let page = node.shown(&format!("/api/requests?{query}"));
-            assert_eq!(page["data"][0].is_object(), is_found, "{store:?}: {query}");
-        }
-
-        let lead = payroll_lead(&node);
-        let as_lead = |path| node.call_as(&lead, "GET", path, &Value::Null).json();
-        assert_eq!(
-            as_lead("/api/usage/summary")["refusals"]["by_cause"],
-            json!({"guardrail_blocked": 19})
-        );
-        assert_eq!(
-            as_lead("/api/usage/summary?team=search")["refusals"]["total"],
-            0
-        );
-        assert_eq!(as_lead("/api/limits/watchlist")["total"], 0);
-
-        assert_eq!(send(&node, KEY, "gpt-4o-mini", "hi"), 429);
-        eventually("a later batch is added", || {
-            (refusals("")["total"] == 61).then_some(())
-        });
+    let node = Node::start(&store.under(two_teams(&upstream)));
+    cause_spike(&node);
+    let refusals =
+        |query: &str| node.shown(&format!("/api/usage/summary?{query}"))["refusals"].take();
+    let all = json!({"rate_limit": 40, "guardrail_blocked": 19, "unauthenticated": 1});
+    for (query, expected) in [
+        ("every=5m&from=1h", all.clone()),
+        ("every=1d&timezone=Asia/Kathmandu&group_by=model", all),
+        ("team=search", json!({"rate_limit": 40})),
+        ("to=1h", json!({})),
+        ("model=best", Value::Null),
+    ] {
+        assert_eq!(refusals(query)["by_cause"], expected, "{store:?}: {query}");
     }
+    let largest = &refusals("group_by=key,model,team")["groups"][0];
+    assert_eq!(largest["group"], json!({"key": "demo", "team": "search"}));
+    assert_eq!(largest["requests"], 40);
+    assert!(
+        node.printed("usage")
+            .contains("refused 60 requests: 40 rate_limit")
+    );
+    for (query, is_found) in [
+        ("cause=Rate+limit&team=search", true),
+        ("cause=rate_limit&team=payroll", false),
+        ("provider=openai", true),
+        ("provider=anthropic", false),
+        ("customer=x", false),
+        ("tag=a=b", false),
+    ] {
+        let page = node.shown(&format!("/api/requests?{query}"));
+        assert_eq!(page["data"][0].is_object(), is_found, "{store:?}: {query}");
+    }
+
+    let lead = payroll_lead(&node);
+    let as_lead = |path| node.call_as(&lead, "GET", path, &Value::Null).json();
+    assert_eq!(
+        as_lead("/api/usage/summary")["refusals"]["by_cause"],
+        json!({"guardrail_blocked": 19})
+    );
+    assert_eq!(
+        as_lead("/api/usage/summary?team=search")["refusals"]["total"],
+        0
+    );
+    assert_eq!(as_lead("/api/limits/watchlist")["total"], 0);
+
+    assert_eq!(send(&node, KEY, "gpt-4o-mini", "hi"), 429);
+    eventually("a later batch is added", || {
+        (refusals("")["total"] == 61).then_some(())
+    });
 }
 
 #[test]
@@ -281,20 +279,25 @@ fn metrics_by_team_are_opt_in_and_bounded() {
     assert!(!node.metrics().contains("payroll"));
 }
 
-#[test]
-fn browser_leads_from_a_spike_to_its_cause() {
-    let upstream = providers();
-    let node = Node::start(&two_teams(&upstream));
-    cause_spike(&node);
-    let browser = Command::new("node")
-        .arg(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/console/overview.mjs"
-        ))
-        .env("ADMIN_URL", format!("http://{}", node.admin))
-        .env("ADMIN_TOKEN", ADMIN)
-        .env("TZ", "Australia/Darwin")
-        .env("LEAD_TOKEN", payroll_lead(&node))
-        .status();
-    assert!(browser.expect("node starts").success());
+/// These tests need a browser.
+mod system_tier {
+    use super::*;
+
+    #[test]
+    fn browser_leads_from_a_spike_to_its_cause() {
+        let upstream = providers();
+        let node = Node::start(&two_teams(&upstream));
+        cause_spike(&node);
+        let browser = Command::new("node")
+            .arg(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/tests/console/overview.mjs"
+            ))
+            .env("ADMIN_URL", format!("http://{}", node.admin))
+            .env("ADMIN_TOKEN", ADMIN)
+            .env("TZ", "Australia/Darwin")
+            .env("LEAD_TOKEN", payroll_lead(&node))
+            .status();
+        assert!(browser.expect("node starts").success());
+    }
 }

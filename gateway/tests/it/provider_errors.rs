@@ -327,7 +327,7 @@ fn the_log_explains_https_to_a_server_without_tls() {
         }
     });
     let node = Node::start(&conf);
-    assert_eq!(node.ask(&crate::harness::fleet::chat(1)).status(), 502);
+    assert_eq!(node.ask(&crate::harness::client::chat(1)).status(), 502);
     node.await_log(&["does not use TLS"]);
 }
 

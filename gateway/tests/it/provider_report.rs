@@ -7,8 +7,8 @@ use std::process::Command;
 use policy::{Clock, Timestamp};
 use rusqlite::Connection;
 
+use crate::harness::client::chat;
 use crate::harness::conf::ADMIN;
-use crate::harness::fleet::chat;
 use crate::harness::{Conf, Mock, Node, tyr_binary};
 
 const DAY_MS: u64 = 86_400_000;

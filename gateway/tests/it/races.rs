@@ -6,7 +6,8 @@ use std::sync::{Arc, Barrier};
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -32,7 +33,7 @@ fn together(
     statuses
 }
 
-fn one_wins(store: Store) {
+pub fn of_writes_at_once_one_wins(store: &dyn Store) {
     let upstream = Upstream::chat();
     let node = Arc::new(Node::start(
         &store.under(Conf::for_upstream(upstream.address)),
@@ -89,16 +90,6 @@ fn one_wins(store: Store) {
             .map(Vec::len),
         Some(WRITERS + 2)
     );
-}
-
-#[test]
-fn of_writes_at_once_one_wins_over_sqlite() {
-    one_wins(Store::Sqlite);
-}
-
-#[test]
-fn of_writes_at_once_one_wins_over_postgres() {
-    one_wins(Store::Postgres);
 }
 
 /// A rename of what one needs is not possible; but a team can go while a key

@@ -7,7 +7,6 @@ use tokio_tungstenite::tungstenite::Message;
 
 use crate::harness::conf::{self, KEY, OPENAI_SECRET};
 use crate::harness::{Ask, Conf, Connection, Mock, Node};
-use crate::outbound::Tinyproxy;
 use crate::websocket::{Client, upgrade};
 
 const PATH: &str = "/v1/realtime?model=gpt-4o-mini";
@@ -39,7 +38,7 @@ pub fn respond(client: &mut Client, text: &str) {
 
 /// Reads events up to the first one of this type.
 #[track_caller]
-fn await_event(client: &mut Client, kind: &str) -> Value {
+pub fn await_event(client: &mut Client, kind: &str) -> Value {
     loop {
         let event = client.event().expect(kind);
         if event["type"] == kind {
@@ -66,18 +65,6 @@ fn handshakes_that_are_refused() {
     assert_eq!(mock.requests(), 0);
     // The provider's own error.
     assert_eq!(refused(handshake().header("x-mock", "status=400")).0, 400);
-}
-
-#[test]
-fn a_session_passes_through_the_outbound_proxy() {
-    let (proxy, mock) = (Tinyproxy::start(), Mock::start());
-    let setting = format!("outbound_proxy: {{url: '{}'}}", proxy.url());
-    let node = Node::start(&Conf::for_upstream(mock.address).server(&setting));
-    let mut client = Client::open_with(&node, &handshake());
-    respond(&mut client, "[[mock tokens=5]]");
-    let done = await_event(&mut client, "response.done");
-    assert_eq!(done["response"]["usage"]["output_tokens"], 5);
-    assert!(proxy.has_seen(&format!("CONNECT {}", mock.address)));
 }
 
 #[test]
@@ -373,20 +360,4 @@ fn a_new_limit_of_users_applies_to_open_sessions() {
         await_event(&mut client, "error")["error"]["code"],
         "rate_limit_exceeded"
     );
-}
-
-#[test]
-fn responses_wait_for_their_leases_in_a_cluster() {
-    let few = crate::cluster::Few::start(
-        2,
-        "rate_limits: [{requests: 2, every: 1h, enforcement: strict}]",
-    );
-    let mut client = Client::open_with(&few.nodes[0], &handshake());
-    for _ in 0..2 {
-        respond(&mut client, "[[mock tokens=1 input=1]]");
-        await_event(&mut client, "response.done");
-    }
-    assert_eq!(few.nodes[1].ask(&handshake()).status(), 429);
-    respond(&mut client, "[[mock tokens=500 token_ms=20 input=3]]");
-    await_event(&mut client, "error");
 }

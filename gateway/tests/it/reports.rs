@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::client::ask;
 use crate::harness::conf::{ADMIN, KEY, OTHER_KEY, key};
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -66,23 +67,20 @@ fn a_report_adds_up_the_records_by_tag() {
     assert!(long.text().contains("longer `every`"), "{}", long.text());
 }
 
-#[test]
-fn a_request_is_in_exactly_one_of_two_adjoining_reports() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
-        assert_eq!(node.post(CHAT, &chat("gpt-4o-mini", 5)).status(), 200);
-        let began = eventually("the record is stored", || {
-            node.shown("/api/usage")["data"][0]["started_at_ms"].as_u64()
-        });
-        for (cut, expected) in [(began, [0, 1]), (began + 1, [1, 0])] {
-            for group in ["key", "model"] {
-                let requests = ["to", "from"].map(|side| {
-                    let query = format!("group_by={group}&{side}={}", policy::Timestamp(cut));
-                    node.shown(&format!("/api/usage/summary?{query}"))["total"]["requests"].clone()
-                });
-                assert_eq!(requests, expected, "{store:?} by {group}");
-            }
+pub fn a_request_is_in_exactly_one_of_two_adjoining_reports(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let node = Node::start(&store.under(Conf::for_upstream(upstream.address)));
+    assert_eq!(node.post(CHAT, &chat("gpt-4o-mini", 5)).status(), 200);
+    let began = eventually("the record is stored", || {
+        node.shown("/api/usage")["data"][0]["started_at_ms"].as_u64()
+    });
+    for (cut, expected) in [(began, [0, 1]), (began + 1, [1, 0])] {
+        for group in ["key", "model"] {
+            let requests = ["to", "from"].map(|side| {
+                let query = format!("group_by={group}&{side}={}", policy::Timestamp(cut));
+                node.shown(&format!("/api/usage/summary?{query}"))["total"]["requests"].clone()
+            });
+            assert_eq!(requests, expected, "{store:?} by {group}");
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::conf::OTHER_KEY;
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Mock, Node, Upstream, eventually};
 
 /// The clients' ids of all requests that are found, from pages of two.
@@ -26,84 +27,79 @@ fn found(node: &Node, query: &str) -> String {
     }
 }
 
-#[test]
-fn each_filter_finds_its_requests() {
+pub fn each_filter_finds_its_requests(store: &dyn Store) {
     let mock = Mock::start();
     let mut conf = Conf::for_upstream(mock.address)
         .limited("team: search\nrate_limits: [{requests: 2, every: 1d}]");
     conf.teams = "  - {name: search}\n".to_owned();
     conf.more = "governance: {users: {header: x-user, trusted_from: [127.0.0.1/32]}}\n".to_owned();
-    for store in [Store::Sqlite, Store::Postgres] {
-        let node = Node::start(&store.under(conf.clone()));
-        let request = |id, model| {
-            Ask::post("/v1/chat/completions", &chat(model, 5)).header("x-request-id", id)
-        };
-        let requests = [
-            request("slow", "gpt-4o-mini").header("x-mock", "ttft=300"),
-            request("anns", "claude-haiku-4-5").header("x-user", "ann"),
-            request("refused", "gpt-4o-mini").header("x-user", "ann"),
-            request("failed", "gpt-4o-mini")
-                .bearer(OTHER_KEY)
-                .header("x-mock", "status=400 code=context_length_exceeded"),
-        ];
-        assert_eq!(
-            requests.map(|it| node.ask(&it).status()),
-            [200, 200, 429, 400]
-        );
-        eventually("all are stored", || {
-            (found(&node, "from=1h") == "anns failed refused slow").then_some(())
-        });
+    let node = Node::start(&store.under(conf.clone()));
+    let request =
+        |id, model| Ask::post("/v1/chat/completions", &chat(model, 5)).header("x-request-id", id);
+    let requests = [
+        request("slow", "gpt-4o-mini").header("x-mock", "ttft=300"),
+        request("anns", "claude-haiku-4-5").header("x-user", "ann"),
+        request("refused", "gpt-4o-mini").header("x-user", "ann"),
+        request("failed", "gpt-4o-mini")
+            .bearer(OTHER_KEY)
+            .header("x-mock", "status=400 code=context_length_exceeded"),
+    ];
+    assert_eq!(
+        requests.map(|it| node.ask(&it).status()),
+        [200, 200, 429, 400]
+    );
+    eventually("all are stored", || {
+        (found(&node, "from=1h") == "anns failed refused slow").then_some(())
+    });
 
-        let one = |id: &str| node.shown(&format!("/api/requests?id={id}"))["data"][0].take();
-        let (slow, refused, failed) = (one("slow"), one("refused"), one("failed"));
-        let by =
-            |name: &str, value: &Value| format!("{name}={}", value.to_string().trim_matches('"'));
-        for (query, expected) in [
-            (&*by("id", &slow["request_id"]), "slow"),
-            (&by("id", &slow["upstream_request_id"]), "slow"),
-            (&by("id", &refused["request_id"]), "refused"),
-            ("outcome=Succeeded", "anns slow"),
-            ("outcome=refused", "refused"),
-            ("outcome=failed", "failed"),
-            ("key=other", "failed"),
-            ("team=search", "anns refused slow"),
-            ("user=ann", "anns refused"),
-            ("user=ann&model=claude-haiku-4-5", "anns"),
-            ("min_duration_ms=300&key=demo&model=gpt-4o-mini", "slow"),
-            ("min_duration_ms=300000", ""),
-            ("min_attempts=1", "anns failed slow"),
-            ("min_attempts=2", ""),
-            ("to=1h", ""),
-            ("id=%25", ""),
-            ("key=x'%20OR%20''='", ""),
-        ] {
-            assert_eq!(found(&node, query), expected, "{store:?}: {query}");
-        }
-        assert!(
-            refused["details"]["limit"]["id"]
-                .to_string()
-                .contains("demo/requests"),
-            "{refused}"
-        );
-        assert!(
-            failed["details"]["attempts"][0]["error"]
-                .to_string()
-                .contains("context_length_exceeded"),
-            "{failed}"
-        );
-        for record in [&slow, &refused] {
-            assert_eq!(
-                record["details"]["node"],
-                node.shown("/api/cluster")["node"],
-                "{store:?}: {record}"
-            );
-        }
+    let one = |id: &str| node.shown(&format!("/api/requests?id={id}"))["data"][0].take();
+    let (slow, refused, failed) = (one("slow"), one("refused"), one("failed"));
+    let by = |name: &str, value: &Value| format!("{name}={}", value.to_string().trim_matches('"'));
+    for (query, expected) in [
+        (&*by("id", &slow["request_id"]), "slow"),
+        (&by("id", &slow["upstream_request_id"]), "slow"),
+        (&by("id", &refused["request_id"]), "refused"),
+        ("outcome=Succeeded", "anns slow"),
+        ("outcome=refused", "refused"),
+        ("outcome=failed", "failed"),
+        ("key=other", "failed"),
+        ("team=search", "anns refused slow"),
+        ("user=ann", "anns refused"),
+        ("user=ann&model=claude-haiku-4-5", "anns"),
+        ("min_duration_ms=300&key=demo&model=gpt-4o-mini", "slow"),
+        ("min_duration_ms=300000", ""),
+        ("min_attempts=1", "anns failed slow"),
+        ("min_attempts=2", ""),
+        ("to=1h", ""),
+        ("id=%25", ""),
+        ("key=x'%20OR%20''='", ""),
+    ] {
+        assert_eq!(found(&node, query), expected, "{store:?}: {query}");
+    }
+    assert!(
+        refused["details"]["limit"]["id"]
+            .to_string()
+            .contains("demo/requests"),
+        "{refused}"
+    );
+    assert!(
+        failed["details"]["attempts"][0]["error"]
+            .to_string()
+            .contains("context_length_exceeded"),
+        "{failed}"
+    );
+    for record in [&slow, &refused] {
         assert_eq!(
-            node.shown("/api/usage/summary")["total"]["requests"],
-            3,
-            "a refusal is no usage"
+            record["details"]["node"],
+            node.shown("/api/cluster")["node"],
+            "{store:?}: {record}"
         );
     }
+    assert_eq!(
+        node.shown("/api/usage/summary")["total"]["requests"],
+        3,
+        "a refusal is no usage"
+    );
 }
 
 #[test]

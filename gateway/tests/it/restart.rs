@@ -1,6 +1,6 @@
 //! What survives a restart and a kill, and how a node drains.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,8 +12,7 @@ use crate::harness::conf::KEY;
 use crate::harness::events::{End, Events};
 use crate::harness::node::number;
 use crate::harness::upstream::{chat_chunk, chat_completion};
-use crate::harness::wait::within;
-use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, h2c, ports};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, h2c};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";
@@ -410,37 +409,4 @@ fn a_bad_configuration_does_not_start() {
         log.contains("no_such_field") && log.contains("tyr.yaml:"),
         "file and line are told: {log}"
     );
-}
-
-#[test]
-fn sigterm_ends_a_start_also_in_a_container() {
-    // A database that accepts connections and says nothing keeps the node starting.
-    let database = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = database.local_addr().expect("bound").port();
-    let folder = tempfile::tempdir().expect("a folder");
-    let conf = format!(
-        "version: 1\nserver: {{listen: \"{}\", admin_listen: \"{}\"}}\nstore: {{type: postgres, url: \"postgres://tyr@127.0.0.1:{port}/tyr?sslmode=disable\"}}\n",
-        ports::free(),
-        ports::free(),
-    );
-    std::fs::write(folder.path().join("tyr.yaml"), conf).expect("written");
-    // As the first process of its own process table.
-    let mut container = Command::new("unshare")
-        .args(["--pid", "--fork", "--mount-proc", "--kill-child"])
-        .arg(crate::harness::tyr_binary())
-        .args(["serve", "--conf", "tyr.yaml"])
-        .current_dir(folder.path())
-        .spawn()
-        .expect("unshare runs");
-    let _connection = database.accept().expect("the node asks its database");
-    let id = container.id();
-    let children = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
-    let node = children.expect("its child").trim().to_owned();
-    let sent = Command::new("kill").args(["-TERM", &node]).status();
-    assert!(sent.expect("kill runs").success());
-    let ended = within(Duration::from_secs(5), || {
-        container.try_wait().expect("it ran")
-    });
-    container.kill().ok();
-    assert!(ended.is_some_and(|status| status.success()), "{ended:?}");
 }

@@ -5,48 +5,38 @@ use std::collections::BTreeSet;
 use policy::Timestamp;
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, now_ms};
+use crate::harness::api::now_ms;
 use crate::harness::command::assert_contains;
-use crate::harness::{Conf, Node, Upstream, eventually, postgres};
+use crate::harness::store::Store;
+use crate::harness::{Conf, Node, Upstream, eventually};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// A node whose store gets its history by SQL.
-struct History {
+pub struct History<'a> {
     node: Node,
     conf: Conf,
     /// `None` for SQLite.
-    database: Option<String>,
+    store: &'a dyn Store,
     today: u64,
     _upstream: Upstream,
 }
 
-impl History {
-    fn start(store: Store) -> Self {
+impl<'a> History<'a> {
+    pub fn start(store: &'a dyn Store) -> Self {
         let upstream = Upstream::chat();
-        let mut conf = Conf::for_upstream(upstream.address);
-        let database = (store == Store::Postgres).then(|| postgres::shared().database());
-        if let Some(database) = &database {
-            let url = postgres::shared().url(database);
-            conf.store = format!("  type: postgres\n  url: {url}\n  tls: {{mode: disable}}\n");
-        }
+        let conf = store.under(Conf::for_upstream(upstream.address));
         Self {
             node: Node::start(&conf),
             conf,
-            database,
+            store,
             today: now_ms() / DAY_MS,
             _upstream: upstream,
         }
     }
 
-    fn execute(&self, sql: &str) {
-        match &self.database {
-            Some(database) => drop(postgres::shared().admin(database, sql)),
-            None => rusqlite::Connection::open(self.node.folder().join("tyr.db"))
-                .unwrap()
-                .execute_batch(sql)
-                .unwrap(),
-        }
+    pub fn execute(&self, sql: &str) {
+        self.store.execute(&self.node, sql);
     }
 
     fn midnight(&self, days_ago: u64) -> Timestamp {
@@ -54,7 +44,7 @@ impl History {
     }
 
     /// Adds one request for each of some users. Each costs a nano-dollar.
-    fn add(&self, days_ago: u64, users: u64) {
+    pub fn add(&self, days_ago: u64, users: u64) {
         let at = self.midnight(days_ago).0;
         self.execute(&format!(
             "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < {users})
@@ -75,7 +65,7 @@ impl History {
     }
 
     /// Returns the cost in a report, and the reason why it is incomplete.
-    fn report(&self, query: &str) -> Value {
+    pub fn report(&self, query: &str) -> Value {
         let report = self.node.shown(&format!("/api/usage/summary?{query}"));
         let reason = &report["coverage"]["gaps"][0]["reason"];
         assert_eq!(report["complete"], reason.is_null());
@@ -87,86 +77,67 @@ impl History {
     }
 }
 
-#[test]
-fn daily_sums_outlive_records_and_reports_say_what_they_lack() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let mut history = History::start(store);
-        for (days_ago, users) in [(80, 1_100), (40, 2), (0, 1)] {
-            history.add(days_ago, users);
-        }
-        let local_days = "from=90d&every=1d&timezone=Europe/Berlin";
+pub fn daily_sums_outlive_records_and_reports_say_what_they_lack(store: &dyn Store) {
+    let mut history = History::start(store);
+    for (days_ago, users) in [(80, 1_100), (40, 2), (0, 1)] {
+        history.add(days_ago, users);
+    }
+    let local_days = "from=90d&every=1d&timezone=Europe/Berlin";
 
-        // An archive that cannot be written keeps the records.
-        let file = history.node.conf_path();
-        history.restart_with(&format!("usage: 30d, archive: {}/old", file.display()));
-        history.node.await_log(&["cannot remove old rows"]);
-        let lag = |node: &Node| node.metric("tyr_retention_lag_seconds", "usage");
-        assert!(lag(&history.node) > 49.0 * 86_400.0);
-        assert_eq!(history.report(local_days), json!([1_103, null]));
+    // An archive that cannot be written keeps the records.
+    let file = history.node.conf_path();
+    history.restart_with(&format!("usage: 30d, archive: {}/old", file.display()));
+    history.node.await_log(&["cannot remove old rows"]);
+    let lag = |node: &Node| node.metric("tyr_retention_lag_seconds", "usage");
+    assert!(lag(&history.node) > 49.0 * 86_400.0);
+    assert_eq!(history.report(local_days), json!([1_103, null]));
 
-        history.restart_with("usage: 30d");
-        history.node.await_log(&["old usage records were removed"]);
-        assert_eq!(lag(&history.node), 0.0);
-        assert_eq!(history.report(local_days), json!([1, "records_removed"]));
-        assert_eq!(history.report("from=90d"), json!([1_103, null]));
-        let day = format!("/api/usage/models?day={}", history.midnight(40).to_date());
-        assert_eq!(history.node.shown(&day)["complete"], false);
+    history.restart_with("usage: 30d");
+    history.node.await_log(&["old usage records were removed"]);
+    assert_eq!(lag(&history.node), 0.0);
+    assert_eq!(history.report(local_days), json!([1, "records_removed"]));
+    assert_eq!(history.report("from=90d"), json!([1_103, null]));
+    let day = format!("/api/usage/models?day={}", history.midnight(40).to_date());
+    assert_eq!(history.node.shown(&day)["complete"], false);
 
-        let erased = history
-            .node
-            .call("POST", "/api/content/erase", &json!({"user": "user-2"}));
-        assert_eq!(erased.status(), 200, "{}", erased.text());
-        assert_eq!(history.report("from=90d&user=user-2"), json!([0, null]));
-        assert_eq!(history.report("from=90d"), json!([1_103, null]));
+    let erased = history
+        .node
+        .call("POST", "/api/content/erase", &json!({"user": "user-2"}));
+    assert_eq!(erased.status(), 200, "{}", erased.text());
+    assert_eq!(history.report("from=90d&user=user-2"), json!([0, null]));
+    assert_eq!(history.report("from=90d"), json!([1_103, null]));
 
-        history.restart_with("usage: 30d, daily_sums: 60d");
-        history.await_report("from=90d", &json!([3, "sums_removed"]));
-        // The gap outlives the setting that caused it.
-        history.restart_with("");
-        assert_eq!(history.report("from=70d"), json!([3, null]));
-        let node = &history.node;
-        let csv = node.admin("GET", "/api/usage/summary?from=90d&format=csv");
-        assert_eq!(csv.header("x-tyr-complete"), Some("false"));
-        for text in [
-            node.command("usage --since 90d").stderr,
-            node.command("usage --since 90d --csv").stderr,
-            node.admin("GET", "/usage?from=90d").text(),
-        ] {
-            assert_contains(&text, &["incomplete", &history.midnight(79).to_date()]);
-        }
+    history.restart_with("usage: 30d, daily_sums: 60d");
+    history.await_report("from=90d", &json!([3, "sums_removed"]));
+    // The gap outlives the setting that caused it.
+    history.restart_with("");
+    assert_eq!(history.report("from=70d"), json!([3, null]));
+    let node = &history.node;
+    let csv = node.admin("GET", "/api/usage/summary?from=90d&format=csv");
+    assert_eq!(csv.header("x-tyr-complete"), Some("false"));
+    for text in [
+        node.command("usage --since 90d").stderr,
+        node.command("usage --since 90d --csv").stderr,
+        node.admin("GET", "/usage?from=90d").text(),
+    ] {
+        assert_contains(&text, &["incomplete", &history.midnight(79).to_date()]);
     }
 }
 
-#[test]
-fn the_purge_of_an_earlier_version_keeps_the_sums_and_is_noted() {
-    let history = History::start(Store::Postgres);
-    history.add(20, 2);
-    history.execute("DELETE FROM usage_record; DELETE FROM usage_summary");
-    assert_eq!(history.report("group_by=key"), json!([2, null]));
-    assert_eq!(history.report("every=12h&group_by=model"), json!([2, null]));
-    assert_eq!(
-        history.report("every=12h&group_by=key"),
-        json!([0, "records_removed"])
-    );
-}
+pub fn csv_has_all_rows(store: &dyn Store) {
+    let history = History::start(store);
+    history.add(3, 10_005);
+    history.add(1, 5);
+    let csv = history
+        .node
+        .printed("usage --by team,tag:env,user --every 1d --csv");
+    assert!(csv.starts_with("from,to,team,"));
+    assert_eq!(csv.lines().count(), 1 + 10_010);
+    assert_eq!(BTreeSet::from_iter(csv.lines()).len(), 1 + 10_010);
 
-#[test]
-fn csv_has_all_rows() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let history = History::start(store);
-        history.add(3, 10_005);
-        history.add(1, 5);
-        let csv = history
-            .node
-            .printed("usage --by team,tag:env,user --every 1d --csv");
-        assert!(csv.starts_with("from,to,team,"));
-        assert_eq!(csv.lines().count(), 1 + 10_010);
-        assert_eq!(BTreeSet::from_iter(csv.lines()).len(), 1 + 10_010);
-
-        let first = history
-            .node
-            .admin("GET", "/api/usage/summary?group_by=user&limit=2&format=csv");
-        assert_eq!(first.text().lines().count(), 1 + 2);
-        assert_eq!(first.header("x-tyr-complete"), Some("false"));
-    }
+    let first = history
+        .node
+        .admin("GET", "/api/usage/summary?group_by=user&limit=2&format=csv");
+    assert_eq!(first.text().lines().count(), 1 + 2);
+    assert_eq!(first.header("x-tyr-complete"), Some("false"));
 }

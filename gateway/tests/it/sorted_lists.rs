@@ -4,8 +4,9 @@ use gateway_protocol::percent_encoded;
 use serde_json::{Value, json};
 
 use crate::guided_forms::lead_of;
-use crate::harness::api::{Store, chat, now_ms};
+use crate::harness::api::{chat, now_ms};
 use crate::harness::conf::ADMIN;
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
 /// Returns the names on all pages, each of which has one entry.
@@ -34,59 +35,56 @@ fn names(node: &Node, token: &str, path: &str, cursor: &str) -> String {
     }
 }
 
-#[test]
-fn keys_sort_by_spend_expiry_and_last_use() {
+pub fn keys_sort_by_spend_expiry_and_last_use(store: &dyn Store) {
     let upstream = Upstream::chat();
-    for store in [Store::Sqlite, Store::Postgres] {
-        let node = Node::start(&store.under(Conf {
-            teams: "  - {name: ours}\n  - {name: theirs}\n".to_owned(),
-            ..Conf::for_upstream(upstream.address)
-        }));
-        for (name, team, year, requests) in [
-            ("k-b", "theirs", 2092, 3),
-            ("k-c", "ours", 2091, 1),
-            ("k-a", "ours", 2093, 2),
-            ("k-d", "ours", 2090, 0),
-        ] {
-            let expiry = format!("{year}-01-01T00:00:00Z");
-            let key = node.made_key(&json!({"name": name, "team": team, "expires_at": expiry, "providers": [{"name": "openai"}]}));
-            let request = Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5)).bearer(&key);
-            assert!((0..requests).all(|_| node.ask(&request).status() == 200));
-            let ended = now_ms();
-            eventually("the next millisecond", || (now_ms() > ended).then_some(()));
-        }
-        eventually("all records are stored", || {
-            (node.shown("/api/usage/summary")["total"]["requests"] == 6).then_some(())
-        });
-        let sorted = |token: &str, sort: &str| {
-            names(
-                &node,
-                token,
-                &format!("/api/virtual-keys?search=k-&sort={sort}"),
-                "after",
-            )
-        };
-        assert_eq!(sorted(ADMIN, "-spend"), "k-b k-a k-c k-d");
-        assert_eq!(sorted(ADMIN, "expiry"), "k-d k-c k-b k-a");
-        assert_eq!(sorted(ADMIN, "last_use"), "k-d k-b k-c k-a");
+    let node = Node::start(&store.under(Conf {
+        teams: "  - {name: ours}\n  - {name: theirs}\n".to_owned(),
+        ..Conf::for_upstream(upstream.address)
+    }));
+    for (name, team, year, requests) in [
+        ("k-b", "theirs", 2092, 3),
+        ("k-c", "ours", 2091, 1),
+        ("k-a", "ours", 2093, 2),
+        ("k-d", "ours", 2090, 0),
+    ] {
+        let expiry = format!("{year}-01-01T00:00:00Z");
+        let key = node.made_key(&json!({"name": name, "team": team, "expires_at": expiry, "providers": [{"name": "openai"}]}));
+        let request = Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5)).bearer(&key);
+        assert!((0..requests).all(|_| node.ask(&request).status() == 200));
+        let ended = now_ms();
+        eventually("the next millisecond", || (now_ms() > ended).then_some(()));
+    }
+    eventually("all records are stored", || {
+        (node.shown("/api/usage/summary")["total"]["requests"] == 6).then_some(())
+    });
+    let sorted = |token: &str, sort: &str| {
+        names(
+            &node,
+            token,
+            &format!("/api/virtual-keys?search=k-&sort={sort}"),
+            "after",
+        )
+    };
+    assert_eq!(sorted(ADMIN, "-spend"), "k-b k-a k-c k-d");
+    assert_eq!(sorted(ADMIN, "expiry"), "k-d k-c k-b k-a");
+    assert_eq!(sorted(ADMIN, "last_use"), "k-d k-b k-c k-a");
+    assert_eq!(
+        node.shown("/api/virtual-keys?usage=true")["usage"]["k-a"]["cost_nano_usd"],
+        node.shown("/api/usage/summary?key=k-a")["total"]["cost_nano_usd"]
+    );
+    let lead = lead_of(&node, "ours");
+    assert_eq!(sorted(&lead, "-spend"), "k-a k-c k-d");
+    // What a key has used in another team stays hidden.
+    node.call("PUT", "/api/virtual-keys/k-b", &json!({"team": "ours"}));
+    for sort in ["-spend", "-last_use"] {
+        assert_eq!(sorted(&lead, sort), "k-a k-c k-b k-d");
+    }
+    for query in ["sort=colour", "sort=spend&after=k-a"] {
         assert_eq!(
-            node.shown("/api/virtual-keys?usage=true")["usage"]["k-a"]["cost_nano_usd"],
-            node.shown("/api/usage/summary?key=k-a")["total"]["cost_nano_usd"]
+            node.admin("GET", &format!("/api/virtual-keys?{query}"))
+                .status(),
+            400
         );
-        let lead = lead_of(&node, "ours");
-        assert_eq!(sorted(&lead, "-spend"), "k-a k-c k-d");
-        // What a key has used in another team stays hidden.
-        node.call("PUT", "/api/virtual-keys/k-b", &json!({"team": "ours"}));
-        for sort in ["-spend", "-last_use"] {
-            assert_eq!(sorted(&lead, sort), "k-a k-c k-b k-d");
-        }
-        for query in ["sort=colour", "sort=spend&after=k-a"] {
-            assert_eq!(
-                node.admin("GET", &format!("/api/virtual-keys?{query}"))
-                    .status(),
-                400
-            );
-        }
     }
 }
 

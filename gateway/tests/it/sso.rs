@@ -423,34 +423,6 @@ fn a_login_does_not_prolong_the_session() {
 }
 
 #[test]
-fn a_person_signs_in_with_a_browser_and_gets_a_key() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/console/sign-in.mjs");
-    let mut browser = Command::new("node")
-        .arg(script)
-        .env("TYR_BIN", tyr_binary())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("node starts");
-    let mut lines = BufReader::new(browser.stdout.take().expect("a pipe")).lines();
-    let issuer = lines.next().expect("the issuer's address").expect("text");
-    let upstream = Upstream::chat();
-    let mut conf = Conf::for_upstream(upstream.address);
-    conf.teams = "  - {name: search, rate_limits: [{requests: 1, every: 1d}]}\n".to_owned();
-    conf.admin += &format!(
-        "  oidc:\n    - {{name: corp, issuer: '{issuer}', client_id: tyr, client_secret: secret, \
-         scopes: [groups], allow_private_addresses: true, roles: {{sre: operator}}, teams: {{devs: search}}}}\n"
-    );
-    let node = Node::start(&conf);
-    let mut input = browser.stdin.take().expect("a pipe");
-    writeln!(input, "http://{} http://{}", node.admin, node.data).expect("the script waits");
-    assert!(browser.wait().expect("it ended").success());
-    let record = node.records_exactly(1).remove(0);
-    assert_eq!(record.team.as_deref(), Some("search"));
-    assert!(record.key.starts_with("ann@example.com "), "{}", record.key);
-}
-
-#[test]
 fn an_issuer_may_have_a_private_authority() {
     let authority = Authority::new();
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -472,4 +444,37 @@ fn an_issuer_may_have_a_private_authority() {
     node.await_log(&["cannot read a certificate from SSL_CERT_FILE"]);
     node.await_log(&["sign-in refused", "configure it as trusted"]);
     assert_eq!(requests_with(file.path().display().to_string()).0, 1);
+}
+
+/// These tests need a browser.
+mod system_tier {
+    use super::*;
+
+    #[test]
+    fn a_person_signs_in_with_a_browser_and_gets_a_key() {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/console/sign-in.mjs");
+        let mut browser = Command::new("node")
+            .arg(script)
+            .env("TYR_BIN", tyr_binary())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("node starts");
+        let mut lines = BufReader::new(browser.stdout.take().expect("a pipe")).lines();
+        let issuer = lines.next().expect("the issuer's address").expect("text");
+        let upstream = Upstream::chat();
+        let mut conf = Conf::for_upstream(upstream.address);
+        conf.teams = "  - {name: search, rate_limits: [{requests: 1, every: 1d}]}\n".to_owned();
+        conf.admin += &format!(
+            "  oidc:\n    - {{name: corp, issuer: '{issuer}', client_id: tyr, client_secret: secret, \
+         scopes: [groups], allow_private_addresses: true, roles: {{sre: operator}}, teams: {{devs: search}}}}\n"
+        );
+        let node = Node::start(&conf);
+        let mut input = browser.stdin.take().expect("a pipe");
+        writeln!(input, "http://{} http://{}", node.admin, node.data).expect("the script waits");
+        assert!(browser.wait().expect("it ended").success());
+        let record = node.records_exactly(1).remove(0);
+        assert_eq!(record.team.as_deref(), Some("search"));
+        assert!(record.key.starts_with("ann@example.com "), "{}", record.key);
+    }
 }

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::command::assert_contains;
+use crate::harness::store::{Sqlite, Store};
 use crate::harness::{Answer, Ask, Conf, Mock, Node, eventually};
 
 /// Every name of the other team contains this.
@@ -31,7 +32,7 @@ fn deployment(prompt: &str, label: &str) -> Value {
 
 impl Company {
     /// The customers `web` and `payroll` each have a team, a key, a prompt and requests with their name.
-    fn start(store: Store, limited_to: &str) -> Self {
+    fn start(store: &dyn Store, limited_to: &str) -> Self {
         let mock = Mock::start();
         let mut conf = Conf::for_upstream(mock.address);
         conf.more = "governance: {users: {trusted_from: [127.0.0.1], budgets: [{limit_usd: 777, every: 1Y}]}}\n".to_owned();
@@ -143,9 +144,8 @@ impl Company {
     }
 }
 
-#[test]
-fn no_route_shows_or_changes_a_foreign_team() {
-    for (store, limited_to) in [(Store::Sqlite, "teams"), (Store::Postgres, "customers")] {
+pub fn no_route_shows_or_changes_a_foreign_team(store: &dyn Store) {
+    for limited_to in ["teams", "customers"] {
         let company = Company::start(store, limited_to);
         let (routes, audit) = (company.routes(), company.node.shown("/api/audit"));
         assert!(routes.len() > 100);
@@ -191,7 +191,7 @@ fn no_route_shows_or_changes_a_foreign_team() {
 
 #[test]
 fn the_same_calls_work_for_the_own_team() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     for path in [
         "virtual-keys",
         "teams",
@@ -234,7 +234,7 @@ fn the_same_calls_work_for_the_own_team() {
 
 #[test]
 fn a_lead_stays_within_the_limits_models_and_prompts_of_the_team() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     let limit = "team/web/requests/1d/sliding";
     for (method, path, body) in [
         ("PUT", "teams/web", json!({})),
@@ -315,7 +315,7 @@ fn a_lead_stays_within_the_limits_models_and_prompts_of_the_team() {
 
 #[test]
 fn a_key_with_the_name_of_a_deleted_one_does_not_show_its_usage() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     company.node.admin(
         "DELETE",
         "/api/limit-overrides/virtual_key/payroll/usd/1Y/calendar",
@@ -343,7 +343,7 @@ fn a_key_with_the_name_of_a_deleted_one_does_not_show_its_usage() {
 
 #[test]
 fn a_lead_changes_everything_but_the_locked_fields() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     let node = &company.node;
     node.made(
         "access-profiles",
@@ -411,7 +411,7 @@ fn every_setting_of_a_key_can_be_locked() {
 
 #[test]
 fn no_edit_of_a_lead_ends_an_override() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     let node = &company.node;
     let budgets = json!([{"limit_usd": 5, "every": "1Y", "enforcement": "strict"}]);
     node.made(
@@ -452,7 +452,7 @@ fn no_edit_of_a_lead_ends_an_override() {
 
 #[test]
 fn an_explanation_shows_a_lead_only_the_own_team() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     let node = &company.node;
     let targets = json!([{"provider": "openai", "key": "main"}]);
     node.made(
@@ -491,7 +491,7 @@ fn an_explanation_shows_a_lead_only_the_own_team() {
 
 #[test]
 fn a_lead_applies_a_new_prompt_with_its_deployment() {
-    let company = Company::start(Store::Sqlite, "teams");
+    let company = Company::start(&Sqlite, "teams");
     for (team, deployed, expected) in [
         (FOREIGN, "new", 403),
         ("web", FOREIGN, 403),

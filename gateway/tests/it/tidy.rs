@@ -380,7 +380,7 @@ fn tests_do_not_sleep() {
         ),
         ("cluster/tests/wait/mod.rs", "the same for the cluster"),
         (
-            "gateway/tests/it/harness/fault.rs",
+            "gateway/tests/it/isolated/harness/fault.rs",
             "a slow network is what it makes",
         ),
         ("gateway/tests/it/tidy.rs", "names what it forbids"),

@@ -8,14 +8,15 @@ use std::time::Duration;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
-use crate::harness::api::{ENCRYPTION, Store};
+use crate::harness::api::ENCRYPTION;
+use crate::harness::store::{Sqlite, Store};
 use crate::harness::{Conf, Node, Upstream, tyr_binary};
 
 const SECRET: &str = "credential-for-the-trail-0001";
 /// `seq`, as the command names the row that does not fit.
 const ALTERED: i64 = 4;
 
-fn start(upstream: &Upstream, store: Store, more: &str) -> Node {
+fn start(upstream: &Upstream, store: &dyn Store, more: &str) -> Node {
     let conf =
         Conf::for_upstream(upstream.address).limited("rate_limits: [{requests: 9, every: 1h}]");
     let mut conf = store.under(conf);
@@ -107,7 +108,7 @@ fn rows(node: &Node) -> Vec<Value> {
     page["data"].as_array().expect("a list").clone()
 }
 
-fn rows_of_changes(store: Store) {
+pub fn each_change_leaves_a_row(store: &dyn Store) {
     let upstream = Upstream::chat();
     let node = start(&upstream, store, ENCRYPTION);
     let mut secrets = vec![SECRET.to_owned()];
@@ -200,21 +201,11 @@ fn rows_of_changes(store: Store) {
     );
 }
 
-#[test]
-fn each_change_leaves_a_row_over_sqlite() {
-    rows_of_changes(Store::Sqlite);
-}
-
-#[test]
-fn each_change_leaves_a_row_over_postgres() {
-    rows_of_changes(Store::Postgres);
-}
-
 /// What is done to the node itself is told, too.
 #[test]
 fn a_reload_and_a_drain_leave_rows() {
     let upstream = Upstream::chat();
-    let node = start(&upstream, Store::Sqlite, "");
+    let node = start(&upstream, &Sqlite, "");
     for action in ["reload", "drain"] {
         let answer = node.call("POST", &format!("/api/{action}"), &Value::Null);
         assert_eq!(answer.status(), 200, "{}", answer.text());
@@ -242,7 +233,7 @@ fn verify(conf: &Path) -> (Output, String) {
 
 /// A folder with the trail of [`changes`], its node ended.
 fn with_a_trail(upstream: &Upstream, more: &str) -> Node {
-    let mut node = start(upstream, Store::Sqlite, more);
+    let mut node = start(upstream, &Sqlite, more);
     for (method, path, body, _) in changes(upstream) {
         if !more.is_empty() || !path.starts_with("/api/providers") {
             let answer = node.call(method, path, &body);

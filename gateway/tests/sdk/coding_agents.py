@@ -8,7 +8,7 @@ from processes import KEY, ROOT
 
 MODULES = ROOT / "gateway" / "tests" / "sdk" / "js" / "node_modules"
 CLAUDE = MODULES / "@anthropic-ai" / "claude-code-linux-x64" / "claude"
-CODEX = MODULES / ".bin" / "codex"
+CODEX = ROOT / "gateway/tests/sdk/agents/node_modules/.bin/codex"
 CLAUDE_MODEL = "claude-haiku-4-5"
 CODEX_MODEL = "gpt-5-codex"
 

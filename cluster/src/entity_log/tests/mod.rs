@@ -1,7 +1,7 @@
 //! Writes, polls and revocations over a store with outages.
 
+mod cluster_tier;
 mod peers;
-mod restored_postgres;
 
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,6 @@
 //! The public API of a node, with a real SQLite file.
 
-mod cluster;
-mod degraded;
+mod cluster_tier;
 
 use std::path::Path;
 use std::thread;
@@ -16,12 +15,6 @@ use policy::{ManualClock, Timestamp};
 use super::*;
 use crate::entity_log::{LastGoodFile, Persisted};
 use crate::testing::{FlakyStore, until};
-
-/// Makes Postgres refuse usage records, and nothing else.
-const FILL_DISK: &str = "
-    CREATE FUNCTION disk_full() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
-    CREATE TRIGGER disk_full BEFORE INSERT ON usage_record EXECUTE FUNCTION disk_full()";
-const FREE_DISK: &str = "DROP FUNCTION disk_full CASCADE";
 
 fn config(dir: &Path) -> NodeConfig {
     NodeConfig {

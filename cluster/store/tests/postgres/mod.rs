@@ -5,9 +5,6 @@
 //! waits for the other end of a pipe does both. Missing binaries are an error, never a skip.
 //! Nothing here sleeps: a start waits for the line in which the server says that it is ready.
 
-#[path = "../ports/mod.rs"]
-pub mod ports;
-
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -15,6 +12,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
+
+use super::ports;
 
 /// The only role that may come over TCP, with this password until a test sets another.
 pub const USER: &str = "tyr";
@@ -55,12 +54,24 @@ struct Running {
 
 /// The server that all tests of this process share, each with a database of its own.
 pub fn shared() -> &'static Postgres {
+    assert_tier();
     static SHARED: OnceLock<Postgres> = OnceLock::new();
     SHARED.get_or_init(|| Postgres::start(None))
 }
 
+/// Fails a test of `make test` even on a machine that has Postgres. A test's thread has its name.
+fn assert_tier() {
+    let thread = thread::current();
+    let is_misplaced = thread.name().is_some_and(|test| !test.contains("_tier::"));
+    assert!(
+        !is_misplaced,
+        "a test with Postgres belongs in a module `cluster_tier`"
+    );
+}
+
 impl Postgres {
     fn without_data() -> Self {
+        assert_tier();
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("tyr-postgres-{}-{number}", std::process::id());
@@ -300,7 +311,7 @@ fn binary(name: &str) -> PathBuf {
     std::env::split_paths(&path)
         .map(|folder| folder.join(name))
         .find(|path| path.exists())
-        .unwrap_or_else(|| panic!("{name} is not installed: run scripts/setup-test"))
+        .unwrap_or_else(|| panic!("{name} is not installed: run scripts/setup-postgres"))
 }
 
 /// User and group that the server runs as; `None`: who runs the tests. Postgres refuses root.

@@ -1,7 +1,6 @@
 //! `tyr apply`, `tyr plan --source` and `tyr export` against running nodes.
 
-mod files_to_store;
-mod rollback;
+pub mod rollback;
 
 use std::fs;
 use std::process::Command;
@@ -13,7 +12,7 @@ use crate::harness::command::{Finished, assert_contains};
 use crate::harness::conf::{ADMIN, key, model, provider};
 use crate::harness::{Answer, Ask, Conf, Mock, Node, tyr_binary};
 
-const SHOP: &str = "sk-tyr-of-the-shop-00000001";
+pub const SHOP: &str = "sk-tyr-of-the-shop-00000001";
 const SECRET: &str = "upstream-secret-applied-0001";
 
 fn conf(mock: &Mock) -> Conf {
@@ -44,13 +43,13 @@ fn run(node: &Node, command: &str, text: &str) -> Finished {
 }
 
 #[track_caller]
-fn apply(node: &Node, flags: &str, text: &str) -> String {
+pub fn apply(node: &Node, flags: &str, text: &str) -> String {
     let finished = run(node, format!("apply --yes {flags}").trim(), text);
     assert_eq!(finished.code, 0, "{finished:?}");
     finished.stdout
 }
 
-fn status(node: &Node, key: &str) -> u16 {
+pub fn status(node: &Node, key: &str) -> u16 {
     node.ask(&Ask::post("/v1/chat/completions", &chat("gpt-4o-mini", 5)).bearer(key))
         .status()
 }
@@ -72,7 +71,7 @@ fn source_of_keys(source: &str, keys: &[Value]) -> Value {
     json!({"source": source, "entities": Vec::from_iter(entities), "allow_empty": true})
 }
 
-fn apply_keys(node: &Node, token: &str, source: &str, keys: &[Value]) -> Answer {
+pub fn apply_keys(node: &Node, token: &str, source: &str, keys: &[Value]) -> Answer {
     node.call_as(
         token,
         "POST",

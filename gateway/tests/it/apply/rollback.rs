@@ -3,46 +3,43 @@
 use serde_json::json;
 
 use super::{SECRET, SHOP, apply, apply_keys, conf, edit, entities, status, token};
-use crate::harness::api::Store;
 use crate::harness::command::assert_contains;
 use crate::harness::conf::ADMIN;
+use crate::harness::store::Store;
 use crate::harness::{Mock, Node};
 
-#[test]
-fn a_removal_is_undone_with_value_and_spend_after_a_key_rotation() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let mock = Mock::start();
-        let mut conf = store.under(conf(&mock));
-        let mut node = Node::start(&conf);
-        apply(&node, "", &entities(&mock));
-        assert_eq!(status(&node, SHOP), 200);
-        let spent = node.settled("shop", "usd")["used"].clone();
-        apply(&node, "--allow-empty", "version: 1");
-        assert_eq!(status(&node, SHOP), 401);
+pub fn a_removal_is_undone_with_value_and_spend_after_a_key_rotation(store: &dyn Store) {
+    let mock = Mock::start();
+    let mut conf = store.under(conf(&mock));
+    let mut node = Node::start(&conf);
+    apply(&node, "", &entities(&mock));
+    assert_eq!(status(&node, SHOP), 200);
+    let spent = node.settled("shop", "usd")["used"].clone();
+    apply(&node, "--allow-empty", "version: 1");
+    assert_eq!(status(&node, SHOP), 401);
 
-        node.interrupt();
-        let new_key = "{id: k2, value: the-encryption-key-of-the-tests-0002}";
-        conf.more = conf.more.replace('[', &format!("[{new_key}, "));
-        node.write_conf(&conf);
-        node.printed("rotate-keys --conf tyr.yaml");
-        conf.more = format!("encryption: {{keys: [{new_key}]}}\n");
-        node.write_conf(&conf);
-        node.start_again();
+    node.interrupt();
+    let new_key = "{id: k2, value: the-encryption-key-of-the-tests-0002}";
+    conf.more = conf.more.replace('[', &format!("[{new_key}, "));
+    node.write_conf(&conf);
+    node.printed("rotate-keys --conf tyr.yaml");
+    conf.more = format!("encryption: {{keys: [{new_key}]}}\n");
+    node.write_conf(&conf);
+    node.start_again();
 
-        assert_contains(&node.printed("rollback --yes"), &["4 to create"]);
-        assert_eq!(node.settled("shop", "usd")["used"], spent);
-        assert_eq!(status(&node, SHOP), 200);
-        assert_contains(&apply(&node, "", &entities(&mock)), &["No changes"]);
-        assert_contains(&node.printed("history"), &["rollback of 2", "undone by 3"]);
-        assert_contains(
-            &node.command("rollback 2 --yes").stderr,
-            &["already undone"],
-        );
-        assert_eq!(
-            node.shown("/api/audit?action=rollback")["data"][0]["name"],
-            "default#3"
-        );
-    }
+    assert_contains(&node.printed("rollback --yes"), &["4 to create"]);
+    assert_eq!(node.settled("shop", "usd")["used"], spent);
+    assert_eq!(status(&node, SHOP), 200);
+    assert_contains(&apply(&node, "", &entities(&mock)), &["No changes"]);
+    assert_contains(&node.printed("history"), &["rollback of 2", "undone by 3"]);
+    assert_contains(
+        &node.command("rollback 2 --yes").stderr,
+        &["already undone"],
+    );
+    assert_eq!(
+        node.shown("/api/audit?action=rollback")["data"][0]["name"],
+        "default#3"
+    );
 }
 
 #[test]

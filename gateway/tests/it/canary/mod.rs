@@ -2,8 +2,8 @@
 //! leaves the process is searched for it: answers, metrics, the log at its most
 //! detailed, the database and everything in `data_dir`.
 
-mod search;
-mod world;
+pub mod search;
+pub mod world;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,16 +16,15 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use self::search::{files, hits};
-use self::world::{CHAT, GIVEN, Node, command, given, provider, tyr};
-use crate::harness::postgres::{Postgres, USER};
+use self::world::{CHAT, GIVEN, Node, command, given, provider};
 use crate::harness::{Ask, Connection, Upstream, eventually};
 
 /// What the API is given.
-const OF_API: &str = "canary-8Qd1-of-the-provider-made-by-the-api";
-const REPLACED: &str = "canary-8Qd2-of-the-provider-changed-by-the-api";
+pub const OF_API: &str = "canary-8Qd1-of-the-provider-made-by-the-api";
+pub const REPLACED: &str = "canary-8Qd2-of-the-provider-changed-by-the-api";
 const REFUSED: &str = "canary-8Qd3-of-a-provider-that-was-refused";
-const KEY_OF_API: &str = "canary-8Qd4-of-the-virtual-key-made-by-the-api";
-const TOKEN_OF_API: &str = "canary-8Qd5-of-the-admin-token-made-by-the-api";
+pub const KEY_OF_API: &str = "canary-8Qd4-of-the-virtual-key-made-by-the-api";
+pub const TOKEN_OF_API: &str = "canary-8Qd5-of-the-admin-token-made-by-the-api";
 
 /// The search finds what is there, in each form.
 #[test]
@@ -93,7 +92,7 @@ fn provider_body(name: &str, base_url: &str, value: &str) -> Value {
 }
 
 /// Makes entities that hold secrets; what was shown once.
-fn writes(node: &Node, upstream: SocketAddr) -> Vec<String> {
+pub fn writes(node: &Node, upstream: SocketAddr) -> Vec<String> {
     let url = format!("http://{upstream}/v1");
     let made = node.write(
         "POST",
@@ -144,7 +143,7 @@ fn writes(node: &Node, upstream: SocketAddr) -> Vec<String> {
 }
 
 /// Every read there is.
-fn reads(node: &Node) {
+pub fn reads(node: &Node) {
     let described = node.read("/api/openapi.json").json();
     let paths = described["paths"].as_object().expect("it has paths");
     let mut asked = 0;
@@ -342,93 +341,6 @@ fn commands_show_no_secret() {
         for bytes in [output.stdout, output.stderr] {
             hits("an output", &bytes, &secrets, &mut found);
         }
-    }
-    assert!(found.is_empty(), "{}", found.join("\n"));
-}
-
-/// The password of the database, and an address that holds one.
-#[test]
-fn no_password_of_the_database_is_seen() {
-    const PASSWORD: &str = "canary-9Qd1-of-the-database";
-    const WRONG: &str = "canary-9Qd2-of-no-database";
-    let server = Postgres::start(None);
-    let (name, other) = (server.database(), server.database());
-    server.set_password(PASSWORD);
-    let upstream = Upstream::chat();
-    let store = format!(
-        "store: {{type: postgres, host: 127.0.0.1, port: {}, user: {USER}, password: env.CANARY_DB, database: {name}, tls: {{mode: disable}}}}",
-        server.port()
-    );
-    let url = |password: &str| {
-        let port = server.port();
-        format!("postgres://{USER}:{password}@127.0.0.1:{port}/{other}?sslmode=disable")
-    };
-    let mut found = Vec::new();
-    let secrets = [PASSWORD.to_owned(), WRONG.to_owned()];
-    for (name, store, variable, value) in [
-        (&name, store.as_str(), "CANARY_DB", PASSWORD.to_owned()),
-        (
-            &other,
-            "store: {type: postgres, url: env.CANARY_URL}",
-            "CANARY_URL",
-            url(PASSWORD),
-        ),
-    ] {
-        let node = Node::start_on(upstream.address, store, &[(variable, &value)]);
-        assert_eq!(node.chat(given("CANARY_KEY"), "good", false).status(), 200);
-        writes(&node, upstream.address);
-        // From now on nobody gets in: reconnecting fails and says so.
-        server.set_password("something-else");
-        server.admin(
-            name,
-            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename <> 'postgres'",
-        );
-        eventually("the store is away", || {
-            (node.read("/api/usage").status() == 503).then_some(())
-        });
-        reads(&node);
-        server.set_password(PASSWORD);
-        eventually("the store is back", || {
-            (node.read("/api/usage").status() == 200).then_some(())
-        });
-        for wrong in [WRONG.to_owned(), url(WRONG), format!("http://{WRONG}")] {
-            let mut migrate = tyr(node.folder.path(), &["migrate"]);
-            let output = migrate.env(variable, wrong).output().expect("tyr runs");
-            hits(
-                "the output of migrate",
-                &output.stdout,
-                &secrets,
-                &mut found,
-            );
-            hits(
-                "the output of migrate",
-                &output.stderr,
-                &secrets,
-                &mut found,
-            );
-            assert!(!output.status.success(), "{output:?}");
-        }
-        let mut all = Vec::new();
-        files(node.folder.path(), &mut all);
-        for (path, bytes) in &all {
-            hits(path, bytes, &secrets, &mut found);
-        }
-        for (what, answer) in node.answers.borrow().iter() {
-            hits(
-                &format!("the answer to {what}"),
-                answer.as_bytes(),
-                &secrets,
-                &mut found,
-            );
-        }
-        let rows = server.admin(name, "SELECT database_to_xml(true, false, '')");
-        let mut sealed: Vec<String> = GIVEN.iter().map(|(_, value)| (*value).to_owned()).collect();
-        sealed.extend([OF_API, REPLACED, KEY_OF_API, TOKEN_OF_API].map(str::to_owned));
-        assert!(
-            rows.contains("sealed:v1:"),
-            "what is searched holds secrets"
-        );
-        hits("the database", rows.as_bytes(), &sealed, &mut found);
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }

@@ -27,7 +27,7 @@ fn forms(secret: &str) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Where any of `secrets` stands in `bytes`.
-pub(super) fn hits(place: &str, bytes: &[u8], secrets: &[String], found: &mut Vec<String>) {
+pub fn hits(place: &str, bytes: &[u8], secrets: &[String], found: &mut Vec<String>) {
     for secret in secrets {
         for (form, needle) in forms(secret) {
             let at = memchr::memmem::find(bytes, &needle);
@@ -44,7 +44,7 @@ pub(super) fn hits(place: &str, bytes: &[u8], secrets: &[String], found: &mut Ve
 
 /// Every file below a folder but the configuration, which refers to secrets
 /// and holds the cluster's.
-pub(super) fn files(folder: &Path, found: &mut Vec<(String, Vec<u8>)>) {
+pub fn files(folder: &Path, found: &mut Vec<(String, Vec<u8>)>) {
     for entry in fs::read_dir(folder).expect("a readable folder").flatten() {
         let path = entry.path();
         let kind = entry.file_type().expect("it has a type");

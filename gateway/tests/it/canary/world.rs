@@ -14,10 +14,10 @@ use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
 use crate::harness::wait::within;
 use crate::harness::{Answer, Ask, Exchange, client, ports, tyr_binary};
 
-pub(super) const CHAT: &str = "/v1/chat/completions";
+pub const CHAT: &str = "/v1/chat/completions";
 
 /// What the process is given, by environment variable.
-pub(super) const GIVEN: [(&str, &str); 9] = [
+pub const GIVEN: [(&str, &str); 9] = [
     ("CANARY_PROVIDER", "canary-7Qd1-of-the-provider-in-the-file"),
     ("CANARY_SPARE", "canary-7Qd2-of-a-provider-never-asked"),
     ("CANARY_KEY", "canary-7Qd3-of-the-virtual-key-in-the-file"),
@@ -38,27 +38,27 @@ pub(super) const GIVEN: [(&str, &str); 9] = [
     ),
 ];
 
-pub(super) fn given(variable: &str) -> &'static str {
+pub fn given(variable: &str) -> &'static str {
     let found = GIVEN.iter().find(|(name, _)| *name == variable);
     found.map(|(_, value)| *value).expect("it is in the table")
 }
 
-pub(super) struct Node {
-    pub(super) data: SocketAddr,
-    pub(super) admin: SocketAddr,
-    pub(super) process: Process,
-    pub(super) folder: tempfile::TempDir,
+pub struct Node {
+    pub data: SocketAddr,
+    pub admin: SocketAddr,
+    pub process: Process,
+    pub folder: tempfile::TempDir,
     /// Every answer so far, heads and bodies, and what made it.
-    pub(super) answers: RefCell<Vec<(String, String)>>,
+    pub answers: RefCell<Vec<(String, String)>>,
 }
 
 impl Node {
-    pub(super) fn start(upstream: SocketAddr) -> Self {
+    pub fn start(upstream: SocketAddr) -> Self {
         Self::start_on(upstream, "store: {type: sqlite, path: data/tyr.db}", &[])
     }
 
     /// With its store described by a line, and more environment.
-    pub(super) fn start_on(upstream: SocketAddr, store: &str, more: &[(&str, &String)]) -> Self {
+    pub fn start_on(upstream: SocketAddr, store: &str, more: &[(&str, &String)]) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the node");
         let (data, admin) = (ports::free(), ports::free());
         let conf = conf(upstream, data, admin, store);
@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// Asks and keeps the answer for the search.
-    pub(super) fn keep(&self, at: SocketAddr, ask: &Ask) -> Answer {
+    pub fn keep(&self, at: SocketAddr, ask: &Ask) -> Answer {
         let answer = client::ask(at, ask);
         let whole = format!("{:?}\n{}", answer.head, answer.text());
         let what = format!("{} {}", ask.method, ask.path);
@@ -89,30 +89,30 @@ impl Node {
         answer
     }
 
-    pub(super) fn chat(&self, key: &str, user: &str, stream: bool) -> Answer {
+    pub fn chat(&self, key: &str, user: &str, stream: bool) -> Answer {
         let body = json!({"model": "gpt-4o-mini", "stream": stream, "user": user,
             "messages": [{"role": "user", "content": "hi"}]});
         self.keep(self.data, &Ask::post(CHAT, &body).bearer(key))
     }
 
-    pub(super) fn read(&self, path: &str) -> Answer {
+    pub fn read(&self, path: &str) -> Answer {
         let token = given("CANARY_ADMIN");
         self.keep(self.admin, &Ask::get(path).bearer(token))
     }
 
-    pub(super) fn write(&self, method: &str, path: &str, body: &Value) -> Answer {
+    pub fn write(&self, method: &str, path: &str, body: &Value) -> Answer {
         self.keep(self.admin, &written(method, path, body))
     }
 
     /// A write whose answer shows a secret, this once: it is not searched.
-    pub(super) fn shown_once(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub fn shown_once(&self, method: &str, path: &str, body: &Value) -> Value {
         let answer = client::ask(self.admin, &written(method, path, body));
         assert!(answer.status() < 300, "{path}: {}", answer.text());
         answer.json()
     }
 }
 
-pub(super) fn written(method: &str, path: &str, body: &Value) -> Ask {
+pub fn written(method: &str, path: &str, body: &Value) -> Ask {
     let mut ask = Ask::new(method, path)
         .header("content-type", "application/json")
         .bearer(given("CANARY_ADMIN"));
@@ -124,14 +124,14 @@ pub(super) fn written(method: &str, path: &str, body: &Value) -> Ask {
     ask
 }
 
-pub(super) fn run(folder: &Path, more: &[(&str, &String)]) -> Process {
+pub fn run(folder: &Path, more: &[(&str, &String)]) -> Process {
     let mut command = tyr(folder, &["serve"]);
     command.envs(more.iter().copied());
     command.env("RUST_LOG", "trace");
     Process::start("tyr", &mut command, &folder.join("tyr.log"))
 }
 
-pub(super) fn tyr(folder: &Path, arguments: &[&str]) -> Command {
+pub fn tyr(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(tyr_binary());
     command.args(arguments).current_dir(folder);
     command.arg("--conf").arg(folder.join("tyr.yaml"));
@@ -140,16 +140,11 @@ pub(super) fn tyr(folder: &Path, arguments: &[&str]) -> Command {
 }
 
 /// Runs a command beside the node.
-pub(super) fn command(folder: &Path, arguments: &[&str]) -> Output {
+pub fn command(folder: &Path, arguments: &[&str]) -> Output {
     tyr(folder, arguments).output().expect("tyr runs")
 }
 
-pub(super) fn conf(
-    upstream: SocketAddr,
-    data: SocketAddr,
-    admin: SocketAddr,
-    store: &str,
-) -> String {
+pub fn conf(upstream: SocketAddr, data: SocketAddr, admin: SocketAddr, store: &str) -> String {
     format!(
         "version: 1
 server: {{listen: \"{data}\", admin_listen: \"{admin}\", data_dir: data}}
@@ -191,7 +186,7 @@ cluster: {{enabled: false, secret: {}}}
 }
 
 /// A provider that fails in many ways and tells what it was sent.
-pub(super) fn provider(exchange: &mut Exchange) {
+pub fn provider(exchange: &mut Exchange) {
     let quote = exchange.seen.header("authorization").unwrap_or("none");
     let quote = json!({"error": {"message": format!("who is {quote}?")}});
     let body = exchange.seen.json();

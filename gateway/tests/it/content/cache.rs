@@ -25,51 +25,48 @@ fn status(node: &Node, request: &Ask) -> String {
     status_of(&node.ask(request))
 }
 
-#[test]
-fn a_hit_has_the_same_bytes_and_is_reported_as_a_saving() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let mock = Mock::start();
-        let node = Node::start(&store.under(caching(
-            mock.address,
-            "rate_limits: [{requests: 8, every: 1h}]",
-        )));
-        let body = |stream| with(chat("hi"), &json!({"stream": stream, "max_tokens": 99}));
-        for (path, stream) in [
-            (CHAT, false),
-            (CHAT, true),
-            ("/v1/messages", false),
-            ("/v1/messages", true),
-        ] {
-            let [first, second] = [(); 2].map(|()| served(node.post(path, &body(stream))));
-            assert_eq!(first.text(), second.text());
-            assert_eq!(first.header("cache-status"), Some(MISS));
-            assert_eq!(status_of(&second), HIT);
-            assert!(second.header("age").is_some());
-            assert_eq!(
-                second
-                    .header("content-type")
-                    .unwrap()
-                    .contains("event-stream"),
-                stream
-            );
-        }
+pub fn a_hit_has_the_same_bytes_and_is_reported_as_a_saving(store: &dyn Store) {
+    let mock = Mock::start();
+    let node = Node::start(&store.under(caching(
+        mock.address,
+        "rate_limits: [{requests: 8, every: 1h}]",
+    )));
+    let body = |stream| with(chat("hi"), &json!({"stream": stream, "max_tokens": 99}));
+    for (path, stream) in [
+        (CHAT, false),
+        (CHAT, true),
+        ("/v1/messages", false),
+        ("/v1/messages", true),
+    ] {
+        let [first, second] = [(); 2].map(|()| served(node.post(path, &body(stream))));
+        assert_eq!(first.text(), second.text());
+        assert_eq!(first.header("cache-status"), Some(MISS));
+        assert_eq!(status_of(&second), HIT);
+        assert!(second.header("age").is_some());
         assert_eq!(
-            (mock.requests(), node.post(CHAT, &body(false)).status()),
-            (4, 429)
+            second
+                .header("content-type")
+                .unwrap()
+                .contains("event-stream"),
+            stream
         );
-        for path in [
-            "/api/usage/summary",
-            "/api/usage/summary?group_by=key&every=1d",
-        ] {
-            let totals = eventually("the report has all requests", || {
-                Some(node.shown(path)["data"][0].clone()).filter(|it| it["requests"] == 8)
-            });
-            assert_eq!(
-                (&totals["cache_hits"], &totals["saved_nano_usd"]),
-                (&json!(4), &totals["cost_nano_usd"]),
-                "{totals}"
-            );
-        }
+    }
+    assert_eq!(
+        (mock.requests(), node.post(CHAT, &body(false)).status()),
+        (4, 429)
+    );
+    for path in [
+        "/api/usage/summary",
+        "/api/usage/summary?group_by=key&every=1d",
+    ] {
+        let totals = eventually("the report has all requests", || {
+            Some(node.shown(path)["data"][0].clone()).filter(|it| it["requests"] == 8)
+        });
+        assert_eq!(
+            (&totals["cache_hits"], &totals["saved_nano_usd"]),
+            (&json!(4), &totals["cost_nano_usd"]),
+            "{totals}"
+        );
     }
 }
 

@@ -125,55 +125,52 @@ fn a_conversation_grows_the_log_linearly() {
     );
 }
 
-#[test]
-fn erasure_removes_the_content_and_the_name_but_not_the_totals() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let node = Node::start(&store.under(logging(upstream.address)));
-        let [greta, bob] = ["greta", "bob"].map(|user| {
-            logged(
-                &node,
-                &Ask::post(CHAT, &chat("same \0 text"))
-                    .header("x-tyr-user", user)
-                    .header("x-tyr-tags", &format!("owner={user},env=prod")),
-            )
-        });
-        let totals = || node.shown("/api/usage/summary")["data"].clone();
-        let before = eventually("both are counted", || {
-            Some(totals()).filter(|it| it[0]["requests"] == 2)
-        });
-        let erased = served(node.call("POST", "/api/content/erase", &json!({"user": "greta"})));
-        assert_eq!(erased.json()["records"], 1);
-        assert_eq!(
-            [&greta, &bob].map(|id| node.admin("GET", &path(id)).status()),
-            [404, 200]
+pub fn erasure_removes_the_content_and_the_name_but_not_the_totals(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let node = Node::start(&store.under(logging(upstream.address)));
+    let [greta, bob] = ["greta", "bob"].map(|user| {
+        logged(
+            &node,
+            &Ask::post(CHAT, &chat("same \0 text"))
+                .header("x-tyr-user", user)
+                .header("x-tyr-tags", &format!("owner={user},env=prod")),
+        )
+    });
+    let totals = || node.shown("/api/usage/summary")["data"].clone();
+    let before = eventually("both are counted", || {
+        Some(totals()).filter(|it| it[0]["requests"] == 2)
+    });
+    let erased = served(node.call("POST", "/api/content/erase", &json!({"user": "greta"})));
+    assert_eq!(erased.json()["records"], 1);
+    assert_eq!(
+        [&greta, &bob].map(|id| node.admin("GET", &path(id)).status()),
+        [404, 200]
+    );
+    assert_eq!(totals(), before);
+    for path in [
+        "/api/usage",
+        "/api/requests",
+        "/api/usage/summary?group_by=user",
+        "/api/usage/summary?group_by=tag:owner",
+        "/api/audit",
+    ] {
+        let text = node.shown(path).to_string();
+        assert!(
+            text.contains("erased-") && !text.contains("greta"),
+            "{path}: {text}"
         );
-        assert_eq!(totals(), before);
-        for path in [
-            "/api/usage",
-            "/api/requests",
-            "/api/usage/summary?group_by=user",
-            "/api/usage/summary?group_by=tag:owner",
-            "/api/audit",
-        ] {
-            let text = node.shown(path).to_string();
-            assert!(
-                text.contains("erased-") && !text.contains("greta"),
-                "{path}: {text}"
-            );
-        }
-        assert_eq!(
-            node.shown("/api/usage/summary?group_by=tag:env")["data"][0]["requests"],
-            2
-        );
-        served(node.call("POST", "/api/content/erase", &json!({"key": "demo"})));
-        assert_eq!(node.admin("GET", &path(&bob)).status(), 404);
-
-        // The node still recognizes the message, but has to store it again.
-        let again = Ask::post(CHAT, &chat("same \0 text")).header("x-tyr-user", "bob");
-        let content = node.shown(&path(&logged(&node, &again)));
-        assert_eq!(content["input"][0]["parts"][0]["content"], "same \0 text");
     }
+    assert_eq!(
+        node.shown("/api/usage/summary?group_by=tag:env")["data"][0]["requests"],
+        2
+    );
+    served(node.call("POST", "/api/content/erase", &json!({"key": "demo"})));
+    assert_eq!(node.admin("GET", &path(&bob)).status(), 404);
+
+    // The node still recognizes the message, but has to store it again.
+    let again = Ask::post(CHAT, &chat("same \0 text")).header("x-tyr-user", "bob");
+    let content = node.shown(&path(&logged(&node, &again)));
+    assert_eq!(content["input"][0]["parts"][0]["content"], "same \0 text");
 }
 
 #[test]
@@ -203,7 +200,7 @@ fn content_expires_before_usage() {
     let new = logged(&node, &Ask::post(CHAT, &chat("new")));
     node.process.signal("TERM");
     node.process
-        .wait(crate::harness::fleet::WHOLE)
+        .wait(crate::harness::wait::SOON)
         .expect("it ends");
     node.start_again();
     eventually("it is deleted", || {
@@ -213,55 +210,52 @@ fn content_expires_before_usage() {
     node.records_exactly(2);
 }
 
-#[test]
-fn a_confined_erasure_spares_namesakes() {
-    for store in [Store::Sqlite, Store::Postgres] {
-        let upstream = Upstream::chat();
-        let node = Node::start(&store.under(logging(upstream.address)));
-        let ids = ["north", "south", "west"].map(|name| {
-            node.made("customers", &json!({"name": format!("{name}-inc")}));
-            node.made(
-                "teams",
-                &json!({"name": name, "customer": format!("{name}-inc"), "log_content": true}),
-            );
-            let key = node
-                .made_key(&json!({"name": name, "team": name, "providers": [{"name": "openai"}]}));
-            logged(
-                &node,
-                &Ask::post(CHAT, &chat("hi"))
-                    .bearer(&key)
-                    .header("x-tyr-user", "greta"),
-            )
-        });
-        let requests = || node.shown("/api/usage/summary?user=greta")["total"]["requests"].clone();
-        eventually("all are counted", || (requests() == 3).then_some(()));
-        let erase = |body| node.call("POST", "/api/content/erase", &body);
-        for invalid in [
-            json!({"user": "greta", "team": ""}),
-            json!({"user": "greta", "team": "north", "customer": "north-inc"}),
-            json!({"key": "north", "team": "north"}),
-        ] {
-            assert_eq!(erase(invalid).status(), 400);
-        }
-        for (body, statuses, left) in [
-            (
-                json!({"user": "greta", "team": "north"}),
-                [404, 200, 200],
-                2,
-            ),
-            (
-                json!({"user": "greta", "customer": "west-inc"}),
-                [404, 200, 404],
-                1,
-            ),
-        ] {
-            assert_eq!(served(erase(body)).json()["records"], 1);
-            assert_eq!(
-                ids.each_ref()
-                    .map(|id| node.admin("GET", &path(id)).status()),
-                statuses
-            );
-            assert_eq!(requests(), left);
-        }
+pub fn a_confined_erasure_spares_namesakes(store: &dyn Store) {
+    let upstream = Upstream::chat();
+    let node = Node::start(&store.under(logging(upstream.address)));
+    let ids = ["north", "south", "west"].map(|name| {
+        node.made("customers", &json!({"name": format!("{name}-inc")}));
+        node.made(
+            "teams",
+            &json!({"name": name, "customer": format!("{name}-inc"), "log_content": true}),
+        );
+        let key =
+            node.made_key(&json!({"name": name, "team": name, "providers": [{"name": "openai"}]}));
+        logged(
+            &node,
+            &Ask::post(CHAT, &chat("hi"))
+                .bearer(&key)
+                .header("x-tyr-user", "greta"),
+        )
+    });
+    let requests = || node.shown("/api/usage/summary?user=greta")["total"]["requests"].clone();
+    eventually("all are counted", || (requests() == 3).then_some(()));
+    let erase = |body| node.call("POST", "/api/content/erase", &body);
+    for invalid in [
+        json!({"user": "greta", "team": ""}),
+        json!({"user": "greta", "team": "north", "customer": "north-inc"}),
+        json!({"key": "north", "team": "north"}),
+    ] {
+        assert_eq!(erase(invalid).status(), 400);
+    }
+    for (body, statuses, left) in [
+        (
+            json!({"user": "greta", "team": "north"}),
+            [404, 200, 200],
+            2,
+        ),
+        (
+            json!({"user": "greta", "customer": "west-inc"}),
+            [404, 200, 404],
+            1,
+        ),
+    ] {
+        assert_eq!(served(erase(body)).json()["records"], 1);
+        assert_eq!(
+            ids.each_ref()
+                .map(|id| node.admin("GET", &path(id)).status()),
+            statuses
+        );
+        assert_eq!(requests(), left);
     }
 }

@@ -1,13 +1,13 @@
 //! What requests contain: parameters, guardrails, the cache, the content log and access profiles.
 
 mod access_profiles;
-mod cache;
+pub mod cache;
 mod detectors;
 mod exempt_providers;
 mod external_guardrails;
 mod guarded_bodies;
 mod guardrails;
-mod log;
+pub mod log;
 mod parameters;
 mod restore;
 
@@ -15,9 +15,10 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{ENCRYPTION, Store};
+use crate::harness::api::ENCRYPTION;
 use crate::harness::command::assert_contains;
 use crate::harness::conf::{self, KEY, OTHER_KEY};
+use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Answer, Ask, Conf, Mock, Node, Upstream, eventually};
 

@@ -1,35 +1,15 @@
-//! The admin API as tests use it: entities by path, limits by id, and the two
-//! kinds of store that all of it has to work over.
+//! The admin API as tests use it: entities by path, and limits by id.
 
 use serde_json::{Value, json};
 
 use super::client::{self, Answer, Ask};
-use super::conf::{ADMIN, Conf};
+use super::conf::ADMIN;
+use super::eventually;
 use super::node::{Node, number};
-use super::{eventually, postgres};
 
 /// A key to seal secrets with, and to sign the audit trail.
 pub const ENCRYPTION: &str =
     "encryption: {keys: [{id: k1, value: the-encryption-key-of-the-tests-0001}]}\n";
-
-/// Where a node keeps what it is told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Store {
-    Sqlite,
-    Postgres,
-}
-
-impl Store {
-    /// The same configuration over a new, empty store of this kind.
-    pub fn under(self, mut conf: Conf) -> Conf {
-        if self == Store::Postgres {
-            let server = postgres::shared();
-            let url = server.url(&server.database());
-            conf.store = format!("  type: postgres\n  url: {url}\n  tls: {{mode: disable}}\n");
-        }
-        conf
-    }
-}
 
 impl Node {
     /// A call of the admin API with this token and body.

@@ -414,3 +414,11 @@ pub fn parse_head(text: &str) -> Head {
 pub fn find(bytes: &[u8], mark: &[u8]) -> Option<usize> {
     bytes.windows(mark.len()).position(|window| window == mark)
 }
+
+/// A chat request of the demo key.
+pub fn chat(tokens: u64) -> Ask {
+    Ask::post(
+        "/v1/chat/completions",
+        &super::api::chat("gpt-4o-mini", tokens),
+    )
+}

@@ -1,5 +1,6 @@
 //! A running `tyr serve` with a configuration and a folder of its own.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -317,4 +318,27 @@ fn serve_into(folder: &Path, place: &Place, arguments: &[&str], log: &str) -> Pr
         command.env("TYR_CLOCK_OFFSET_MS", place.clock_ahead_ms.to_string());
     }
     Process::start("tyr", &mut command, &folder.join(log))
+}
+
+/// What `/readyz` says; its status and the parts that the node is without.
+#[track_caller]
+pub fn readiness(node: &Node) -> (u16, Vec<String>) {
+    let answer = client::ask(node.admin, &Ask::get("/readyz"));
+    let parts = answer.json()["degraded"].as_array().cloned();
+    let parts = parts.unwrap_or_default();
+    let parts = parts.iter().filter_map(Value::as_str).map(str::to_string);
+    (answer.status(), parts.collect())
+}
+
+/// The settled amount of each limit that a key's requests pass, by the id of the limit: requests,
+/// tokens or nano-dollars.
+#[track_caller]
+pub fn used(node: &Node, key: &str) -> BTreeMap<String, u64> {
+    let standing = node.standing(key);
+    let used = standing.iter().map(|one| {
+        let amount = one["used_nano_usd"].as_u64().or(one["used"].as_u64());
+        let id = one["id"].as_str().expect("an id").to_string();
+        (id, amount.expect("an amount"))
+    });
+    used.collect()
 }

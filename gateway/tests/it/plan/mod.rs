@@ -7,9 +7,10 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::{Store, chat};
+use crate::harness::api::chat;
 use crate::harness::command::{Finished, assert_contains};
 use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, key};
+use crate::harness::store::Store;
 use crate::harness::{Ask, Conf, Mock, Node, eventually};
 
 fn conf(mock: &Mock) -> Conf {
@@ -129,51 +130,48 @@ fn an_applied_file_has_the_planned_difference_in_the_audit_log() {
     assert!(!audit.to_string().contains("sk-tyr"), "{audit}");
 }
 
-#[test]
-fn a_replay_says_who_is_refused_and_what_it_costs() {
+pub fn a_replay_says_who_is_refused_and_what_it_costs(store: &dyn Store) {
     let mock = Mock::with(&["--directives", "input=1000000 output=0"]);
-    for store in [Store::Sqlite, Store::Postgres] {
-        let node = Node::start(&store.under(conf(&mock)));
-        for (key, model, count) in [(KEY, "gpt-4o-mini", 10), (OTHER_KEY, "claude-haiku-4-5", 2)] {
-            for _ in 0..count {
-                assert_eq!(
-                    node.ask(&Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key))
-                        .status(),
-                    200
-                );
-            }
+    let node = Node::start(&store.under(conf(&mock)));
+    for (key, model, count) in [(KEY, "gpt-4o-mini", 10), (OTHER_KEY, "claude-haiku-4-5", 2)] {
+        for _ in 0..count {
+            assert_eq!(
+                node.ask(&Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key))
+                    .status(),
+                200
+            );
         }
-        eventually("all are stored", || {
-            node.shown("/api/usage")["data"].get(11).cloned()
-        });
-        let limits = node.limits_at_rest();
-
-        let other = key("other", OTHER_KEY, "");
-        let edits = [
-            ("limit_usd: 100", "limit_usd: 1"),
-            (&*other, &*other.replace(", {name: anthropic}", "")),
-        ];
-        // Six requests of $0.15 fit into one dollar.
-        let expected = [
-            "### Replay of 12 requests",
-            "$3.50 -> $0.90 (-74.3 %)",
-            "team search: 4 requests refused",
-            "1 key would lose a model",
-            "other: claude-haiku-4-5",
-            "cannot tell",
-        ];
-        assert_contains(
-            &plan(&node, &edits, "--replay 7d --format markdown").stdout,
-            &expected,
-        );
-
-        let rule = "routing_rules: [{name: cheap, when: 'true', targets: [{provider: openai, model: gpt-4o-mini}]}]\nteams:";
-        assert_contains(
-            &plan(&node, &[("teams:", rule)], "--replay 1h").stdout,
-            &["$3.50 -> $1.80", "another model: 2"],
-        );
-        assert_eq!(node.limits(), limits, "a replay counts nothing");
     }
+    eventually("all are stored", || {
+        node.shown("/api/usage")["data"].get(11).cloned()
+    });
+    let limits = node.limits_at_rest();
+
+    let other = key("other", OTHER_KEY, "");
+    let edits = [
+        ("limit_usd: 100", "limit_usd: 1"),
+        (&*other, &*other.replace(", {name: anthropic}", "")),
+    ];
+    // Six requests of $0.15 fit into one dollar.
+    let expected = [
+        "### Replay of 12 requests",
+        "$3.50 -> $0.90 (-74.3 %)",
+        "team search: 4 requests refused",
+        "1 key would lose a model",
+        "other: claude-haiku-4-5",
+        "cannot tell",
+    ];
+    assert_contains(
+        &plan(&node, &edits, "--replay 7d --format markdown").stdout,
+        &expected,
+    );
+
+    let rule = "routing_rules: [{name: cheap, when: 'true', targets: [{provider: openai, model: gpt-4o-mini}]}]\nteams:";
+    assert_contains(
+        &plan(&node, &[("teams:", rule)], "--replay 1h").stdout,
+        &["$3.50 -> $1.80", "another model: 2"],
+    );
+    assert_eq!(node.limits(), limits, "a replay counts nothing");
 }
 
 #[test]

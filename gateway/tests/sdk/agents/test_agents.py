@@ -11,6 +11,9 @@ import pytest
 from coding_agents import claude, codex, told
 from processes import KEY, LIMITED_KEY, binary, eventually
 
+pytestmark = pytest.mark.system_tier
+
+
 def records_of(stack, endpoint, count):
     def enough():
         records = [one for one in stack.tyr.records() if one["endpoint"] == endpoint]

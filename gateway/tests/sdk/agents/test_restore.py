@@ -15,8 +15,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+import pytest
 from coding_agents import CLAUDE_MODEL, claude, told
 from processes import Tyr
+
+pytestmark = pytest.mark.system_tier
 
 FILES = 100
 FILES_PER_TURN = 20

@@ -7,6 +7,8 @@ import pytest
 from coding_agents import claude, codex, told
 from stack import MODELS, Stack, key
 
+pytestmark = pytest.mark.system_tier
+
 # Codex speaks OpenAI's protocol, and Claude Code Anthropic's.
 FOREIGN = {
     "claude-code": ["openai", "openai-chat", "gemini"],

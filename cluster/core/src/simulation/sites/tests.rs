@@ -117,19 +117,6 @@ fn run(seed: u64) {
     }
 }
 
-/// `SITE_FIRST` and `SITE_SEEDS` choose the seeds.
-#[test]
-fn simulation_of_sites_with_faults() {
-    let number =
-        |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first = number("SITE_FIRST", 0);
-    let seeds = first..first + number("SITE_SEEDS", 100);
-    let failed: Vec<_> = seeds
-        .filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err())
-        .collect();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
-}
-
 #[test]
 fn a_site_can_spend_its_allowance_in_a_week_offline_with_a_crash_each_day() {
     for seed in 0..3 {
@@ -313,4 +300,22 @@ fn nodes_put_back_the_leases_of_sites_that_postgres_has_lost() {
     world.hub.store_id += 1;
     world.assert_left(Node(0), 600);
     world.assert_left(Site(0), 400);
+}
+
+/// A hundred seeds take too long for `make test`.
+mod cluster_tier {
+    use super::*;
+
+    /// `SITE_FIRST` and `SITE_SEEDS` choose the seeds.
+    #[test]
+    fn simulation_of_sites_with_faults() {
+        let number =
+            |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+        let first = number("SITE_FIRST", 0);
+        let seeds = first..first + number("SITE_SEEDS", 100);
+        let failed: Vec<_> = seeds
+            .filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err())
+            .collect();
+        assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    }
 }

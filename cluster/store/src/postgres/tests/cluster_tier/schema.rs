@@ -1,0 +1,189 @@
+//! Migrations by concurrent nodes, and the errors of a start.
+
+use super::*;
+
+#[test]
+fn many_nodes_that_start_at_once_migrate_once() {
+    let server = postgres::shared();
+    let database = server.database();
+    let config = config(server, &database);
+    thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| PostgresStore::open(&config).unwrap());
+        }
+    });
+    let rows = server.admin(
+        &database,
+        "SELECT version, works_with FROM tyr_schema ORDER BY 1",
+    );
+    assert_eq!(
+        rows,
+        "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1\n10|1\n11|1\n12|1\n13|1\n14|1\n15|1\n16|1\n17|1\n18|1"
+    );
+    PostgresStore::open(&config).unwrap();
+    let count = server.admin(&database, "SELECT count(*) FROM tyr_schema");
+    assert_eq!(count, "18");
+}
+
+#[test]
+fn a_database_that_is_not_utf8_is_refused_with_the_statement_for_another() {
+    let server = postgres::shared();
+    let own = |encoding: &str, name: &str| {
+        let create = format!(
+            "CREATE DATABASE \"{name}\" OWNER tyr ENCODING '{encoding}' LC_COLLATE 'C' \
+             LC_CTYPE 'C' TEMPLATE template0"
+        );
+        server.admin("postgres", &create);
+        config(server, name)
+    };
+    for (encoding, name) in [("LATIN1", "Old-Latin"), ("SQL_ASCII", "old_ascii")] {
+        let refused = PostgresStore::open(&own(encoding, name)).unwrap_err();
+        let StoreError::NotUtf8 { found, create } = refused else {
+            panic!("{refused}");
+        };
+        assert_eq!(found, encoding);
+        server.admin("postgres", &create);
+        let store = PostgresStore::open(&config(server, &format!("{name}_utf8"))).unwrap();
+        let japanese = UsageRecord {
+            user: Some("名前".to_owned()),
+            ..record(1)
+        };
+        assert_eq!(store.record_usage(ME, &[japanese]).unwrap(), 1);
+    }
+    // A store of an earlier version in such a database stays usable.
+    let ascii = config(server, "old_ascii");
+    let versions =
+        "CREATE TABLE tyr_schema (version BIGINT PRIMARY KEY, works_with BIGINT NOT NULL,
+        applied_at TIMESTAMPTZ DEFAULT now())";
+    let first = include_str!("../../../migrations/postgres/0001_usage_and_cells.sql");
+    let note = "INSERT INTO tyr_schema (version, works_with) VALUES (1, 1)";
+    let own = "GRANT ALL ON SCHEMA public TO tyr; SET ROLE tyr";
+    server.admin("old_ascii", &format!("{own}; {versions}; {first}; {note}"));
+    PostgresStore::open(&ascii).unwrap();
+}
+
+#[test]
+fn a_node_that_may_not_migrate_says_what_is_missing() {
+    let server = postgres::shared();
+    let database = server.database();
+    let careful = PostgresConfig {
+        migrate: false,
+        ..config(server, &database)
+    };
+    let refused = PostgresStore::open(&careful).unwrap_err();
+    let expected = "the store has schema version 0, but this version of Tyr needs 18, and \
+         `store.migrate` is false: run `tyr migrate`";
+    assert_eq!(refused.to_string(), expected);
+    let tables = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'";
+    assert_eq!(server.admin(&database, tables), "0");
+
+    PostgresStore::open(&config(server, &database)).unwrap();
+    let store = PostgresStore::open(&careful).unwrap();
+    assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
+
+    server.admin(&database, "DELETE FROM tyr_schema WHERE version = 18");
+    let refused = PostgresStore::open(&careful).unwrap_err();
+    assert!(matches!(
+        refused,
+        StoreError::SchemaTooOld {
+            found: 17,
+            known: 18
+        }
+    ));
+}
+
+#[test]
+fn a_newer_schema_is_accepted_if_it_says_so() {
+    let server = postgres::shared();
+    let database = server.database();
+    let config = config(server, &database);
+    PostgresStore::open(&config).unwrap();
+    let newer = |version: i64, works_with: i64| {
+        let row = format!(
+            "INSERT INTO tyr_schema (version, works_with) VALUES ({version}, {works_with})"
+        );
+        server.admin(&database, &row);
+    };
+    newer(19, 18);
+    server.admin(
+        &database,
+        "ALTER TABLE usage_record ADD COLUMN later TEXT DEFAULT 'x'",
+    );
+    let store = PostgresStore::open(&config).unwrap();
+    assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
+    assert_exactly(&store, [1]);
+
+    newer(20, 19);
+    let refused = PostgresStore::open(&config).unwrap_err();
+    assert!(matches!(
+        refused,
+        StoreError::SchemaTooNew {
+            found: 20,
+            known: 18
+        }
+    ));
+    let message = "the store has schema version 20, but this version of Tyr supports at most 18: \
+         run a newer version";
+    assert_eq!(refused.to_string(), message);
+}
+
+#[test]
+fn a_migration_that_fails_leaves_nothing_of_itself() {
+    let server = postgres::shared();
+    let database = server.database();
+    // Makes the second migration fail.
+    let refuse = "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+            IF to_regclass('audit_log') IS NOT NULL THEN RAISE 'not allowed'; END IF;
+        END $$;
+        CREATE EVENT TRIGGER refuse ON ddl_command_end EXECUTE FUNCTION refuse()";
+    server.admin(&database, refuse);
+    let config = config(server, &database);
+    let refused = PostgresStore::open(&config).unwrap_err().to_string();
+    assert_eq!(refused, "cannot migrate the schema: not allowed (P0001)");
+    let done = server.admin(&database, "SELECT version FROM tyr_schema");
+    let left = "SELECT to_regclass('entity') IS NULL";
+    assert_eq!((&*done, &*server.admin(&database, left)), ("1", "t"));
+    server.admin(&database, "DROP EVENT TRIGGER refuse");
+    PostgresStore::open(&config).unwrap();
+}
+
+/// What a version without reports has stored is in the reports, also if there is much of it.
+#[test]
+fn records_of_earlier_versions_are_summarised() {
+    let server = postgres::shared();
+    let database = server.database();
+    let config = config(server, &database);
+    let store = PostgresStore::open(&config).unwrap();
+    // As after the migration of a large table: only its newest records are in the sums.
+    let batch: Vec<UsageRecord> = (1..=50).map(record).collect();
+    store.record_usage(ME, &batch).unwrap();
+    server.admin(
+        &database,
+        &format!(
+            "TRUNCATE usage_summary;
+            INSERT INTO usage_summary_backlog VALUES ('{}', (SELECT max(seq) FROM usage_record))",
+            record(41).request_id
+        ),
+    );
+    // Late records with smaller ids are not added again.
+    store
+        .record_usage(
+            ME,
+            &[UsageRecord {
+                request_id: "0".to_owned(),
+                ..record(7)
+            }],
+        )
+        .unwrap();
+    let query = crate::tests::suite::summary::all(&[]);
+    let known = store.summarise(&query).unwrap();
+    assert!(known.is_incomplete);
+    assert_eq!(known.total.requests, 1);
+    while store.maintain_summary().unwrap() {}
+    let all = store.summarise(&query).unwrap();
+    assert!(!all.is_incomplete);
+    assert_eq!(
+        (all.total.requests, all.total.cost_nano_usd),
+        (41, (1..=40).sum::<u64>() + 7)
+    );
+}

@@ -1,0 +1,137 @@
+//! A site that is connected.
+
+use super::*;
+use crate::harness::client;
+use crate::harness::command::assert_contains;
+use crate::harness::conf::OPENAI_SECRET;
+use crate::harness::node::number;
+use crate::isolated::harness::tinyproxy::Tinyproxy;
+
+#[test]
+fn a_site_behind_a_proxy_serves_its_teams_and_follows_any_node() {
+    let (mut hub, proxy) = (Hub::start(2), Tinyproxy::start());
+    let token = hub.create("--offline-allowance 20");
+    assert_eq!(status(hub.node())["state"], "pending");
+    let site = Node::start(
+        &hub.site_conf(&token)
+            .server(&format!("outbound_proxy: {{url: '{}'}}", proxy.url())),
+    );
+    hub.await_allowance(20);
+    assert!(proxy.has_seen(&format!("CONNECT {}", hub.cable.address)));
+    assert_eq!(
+        crate::isolated::harness::fleet::members(hub.node()).len(),
+        2
+    );
+    assert_eq!(site.shown("/readyz")["degraded"], json!([]));
+    assert_eq!(hub.node().shown("/readyz")["degraded"], json!([]));
+
+    let paid = site.ask(&request(KEY, "cent", 3_000));
+    assert_eq!(
+        paid.status(),
+        200,
+        "more than the allowance: {}",
+        paid.text()
+    );
+    assert_contains(&hub.fleet.mock.last().to_string(), &[OPENAI_SECRET]);
+    assert_eq!(
+        (ask(&site, KEY, "assistant").status(), hub.local.count()),
+        (200, 1)
+    );
+    assert_eq!(ask(&site, OTHER_KEY, "cent").status(), 401);
+    assert_eq!(ask(&site, KEY, "claude-haiku-4-5").status(), 404);
+    for node in &hub.fleet.nodes {
+        eventually("each node counts it", || {
+            (number(&node.limit(BUDGET)["used"]) > 29.9).then_some(())
+        });
+    }
+    let record = hub.node().shown(&format!(
+        "/api/usage/{}",
+        paid.header("x-request-id").unwrap()
+    ));
+    assert_eq!(
+        json!([record["key"], record["tags"]]),
+        json!(["demo", {"site": "plant-7"}])
+    );
+    assert_eq!(
+        hub.node().ask(&request(OTHER_KEY, "cent", 500)).status(),
+        200
+    );
+    eventually("the site counts the usage of the hub", || {
+        ask(&site, KEY, "cent");
+        (number(&site.limit("global/all/usd/never/fixed")["used"]) > 35.0).then_some(())
+    });
+    assert_contains(
+        &hub.node().printed("sites list"),
+        &["plant-7", "connected", env!("CARGO_PKG_VERSION")],
+    );
+    let page = client::ask(
+        hub.node().admin,
+        &Ask::get("/cluster").header("cookie", &crate::console::sign_in(hub.node())),
+    );
+    assert_contains(
+        &page.text(),
+        &["1 of 1 connected", "plant-7", "Allowance left"],
+    );
+    assert!(
+        hub.node()
+            .metric("tyr_site_last_contact_timestamp_seconds", "plant-7")
+            > 0.0
+    );
+
+    hub.fleet.nodes[0].process.kill();
+    let private = new_key(hub.node(), "private", "--allow local");
+    eventually("the key arrives", || {
+        (ask(&site, &private, "best").status() == 200).then_some(())
+    });
+    assert_eq!(
+        (ask(&site, &private, "cent").status(), hub.local.count()),
+        (403, 2)
+    );
+    assert_contains(
+        &site
+            .call("POST", "/api/teams", &json!({"name": "own"}))
+            .text(),
+        &["defined at the hub"],
+    );
+    hub.fleet.database.server.crash();
+    hub.node()
+        .call("POST", "/api/virtual-keys/private/revoke", &json!({}));
+    eventually("the revocation arrives without Postgres", || {
+        (ask(&site, &private, "small").status() != 200).then_some(())
+    });
+    hub.fleet.database.server.resume();
+}
+
+#[test]
+fn the_hub_can_spend_what_a_connected_site_has_leased() {
+    let hub = Hub::start(1);
+    let site = hub.site(60, "--offline-for 7d");
+    assert_eq!(site.ask(&request(KEY, "cent", 1_000)).status(), 200);
+    assert_eq!(spend_all(hub.node(), 500), 18);
+    assert_eq!(ask(&site, KEY, "cent").status(), 429);
+    assert_eq!(hub.node().shown("/api/cluster")["stranded"], json!([]));
+}
+
+#[test]
+fn a_site_applies_access_profiles_and_guardrails() {
+    let hub = Hub::start(1);
+    let site = hub.site(20, "");
+    hub.node().made(
+        "guardrails",
+        &json!({"name": "pii", "type": "builtin", "detect": ["email"]}),
+    );
+    hub.node().made(
+        "access-profiles",
+        &json!({"name": "staff", "providers": [{"name": "openai"}], "guardrails": ["pii"]}),
+    );
+    let key = hub
+        .node()
+        .made_key(&json!({"name": "new", "team": "factory", "access_profile": "staff"}));
+    eventually("the site has the key", || {
+        (ask(&site, &key, "gift").status() == 200).then_some(())
+    });
+    let mut body = chat("gift", 1);
+    body["messages"][0]["content"] = "anna@example.com".into();
+    let refused = site.ask(&Ask::post("/v1/chat/completions", &body).bearer(&key));
+    assert_contains(&refused.text(), &["guardrail_blocked"]);
+}

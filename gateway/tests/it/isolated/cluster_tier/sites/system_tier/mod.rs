@@ -1,0 +1,5 @@
+//! Sites behind load balancers, on links that take minutes, and with the previous release.
+
+mod balancers;
+mod link;
+pub mod previous_release;

@@ -1,0 +1,4 @@
+//! Clusters with a browser or a load balancer.
+
+mod console;
+mod haproxy;
