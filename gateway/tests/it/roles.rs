@@ -46,7 +46,7 @@ const ENTITIES: [(&str, May, May, May); 17] = [
 ];
 
 /// The other routes, and who may call them.
-const ROUTES: [(&str, &str, May); 43] = [
+const ROUTES: &[(&str, &str, May)] = &[
     ("GET", "/api/applies", [true; 5]),
     ("GET", "/api/export", [true; 5]),
     ("GET", "/api/rollouts/1", [true; 5]),
@@ -105,7 +105,9 @@ fn matrix() -> Vec<(&'static str, String, May)> {
         ]
     };
     let entities = ENTITIES.into_iter().flat_map(of_kind);
-    let routes = ROUTES.map(|(method, path, may)| (method, path.to_owned(), may));
+    let routes = ROUTES
+        .iter()
+        .map(|&(method, path, may)| (method, path.to_owned(), may));
     entities.chain(routes).collect()
 }
 

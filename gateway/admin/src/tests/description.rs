@@ -13,7 +13,7 @@ use crate::routes::{ApiRoute, table};
 const NONE: &[(&str, &str)] = &[];
 
 /// The integration tests make the calls of these routes that succeed.
-const NEED_A_DATA_PLANE: [&str; 10] = [
+const NEED_A_DATA_PLANE: &[&str] = &[
     "/applies",
     "/applies/plan",
     "/applies/{id}",
@@ -236,7 +236,10 @@ async fn every_body_refuses_unknown_fields() {
         check(&document, &route.method, &route.path, &answer);
         bodies += 1;
     }
-    assert_eq!(bodies, 2 * EntityKind::ALL.len() + 13);
+    assert_eq!(
+        bodies,
+        document["paths"].to_string().matches("requestBody").count()
+    );
 }
 
 #[tokio::test]

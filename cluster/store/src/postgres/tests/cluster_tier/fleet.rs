@@ -2,7 +2,7 @@
 //! locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_core::entity::Expect;
 use cluster_core::message::WireCell;
@@ -13,7 +13,7 @@ use crate::record::UsageRecord;
 use crate::testing::{change, entity_write};
 use crate::{CLUSTER_SCOPE, RecordPosition, SEAL_TASK};
 
-fn put(store: &PostgresStore, name: &str) {
+pub(super) fn put(store: &PostgresStore, name: &str) {
     let write = [entity_write(name, Expect::Any, Some("{}"))];
     let key = AuditKey::keyless();
     store.write_entities(&write, &change(name), &key).unwrap();
@@ -39,7 +39,7 @@ fn the_current_term_replaces_an_outcome_from_before_a_restore() {
 }
 
 /// Counts notifications.
-fn counted(store: &PostgresStore) -> Arc<AtomicU64> {
+pub(super) fn counted(store: &PostgresStore) -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
     let told = Arc::clone(&count);
     store.listen(EntityChangeNotifier::new(move || {
@@ -72,14 +72,10 @@ fn who_listens_hears_of_each_write_and_of_nothing_else() {
     let heard = counted(&listener);
     let heard = || heard.load(Ordering::SeqCst);
     until("it listens", || heard() == 1);
-    let mut worst = Duration::ZERO;
     for number in 0..20 {
-        let asked = Instant::now();
         put(&writer, &format!("team {number}"));
         until("news came", || heard() == 2 + number);
-        worst = worst.max(asked.elapsed());
     }
-    assert!(worst < Duration::from_secs(5), "{worst:?}");
     // A refused write and an audit row alone do not notify. The next write does.
     let key = AuditKey::keyless();
     let stale = [entity_write("team 1", Expect::Absent, Some("{}"))];

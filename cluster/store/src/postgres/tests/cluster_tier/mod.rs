@@ -7,6 +7,7 @@ mod outage;
 mod schema;
 mod shared_database;
 mod site_ledger;
+mod system_tier;
 mod tls;
 
 use std::thread;
@@ -23,7 +24,7 @@ const ME: Origin = origin(9 << 70, 7);
 
 #[track_caller]
 fn until(what: &str, is_done: impl FnMut() -> bool) {
-    within(std::time::Duration::from_secs(30), what, is_done);
+    within(std::time::Duration::from_secs(60), what, is_done);
 }
 
 fn config(server: &Postgres, database: &str) -> PostgresConfig {

@@ -1,6 +1,7 @@
 //! Migrations by concurrent nodes, and the errors of a start.
 
 use super::*;
+use crate::postgres::schema::KNOWN;
 
 #[test]
 fn many_nodes_that_start_at_once_migrate_once() {
@@ -16,13 +17,11 @@ fn many_nodes_that_start_at_once_migrate_once() {
         &database,
         "SELECT version, works_with FROM tyr_schema ORDER BY 1",
     );
-    assert_eq!(
-        rows,
-        "1|1\n2|1\n3|1\n4|1\n5|1\n6|1\n7|1\n8|1\n9|1\n10|1\n11|1\n12|1\n13|1\n14|1\n15|1\n16|1\n17|1\n18|1"
-    );
+    let expected = Vec::from_iter((1..=KNOWN).map(|version| format!("{version}|1")));
+    assert_eq!(rows, expected.join("\n"));
     PostgresStore::open(&config).unwrap();
     let count = server.admin(&database, "SELECT count(*) FROM tyr_schema");
-    assert_eq!(count, "18");
+    assert_eq!(count, KNOWN.to_string());
 }
 
 #[test]
@@ -71,8 +70,10 @@ fn a_node_that_may_not_migrate_says_what_is_missing() {
         ..config(server, &database)
     };
     let refused = PostgresStore::open(&careful).unwrap_err();
-    let expected = "the store has schema version 0, but this version of Tyr needs 18, and \
-         `store.migrate` is false: run `tyr migrate`";
+    let expected = format!(
+        "the store has schema version 0, but this version of Tyr needs {KNOWN}, and \
+         `store.migrate` is false: run `tyr migrate`"
+    );
     assert_eq!(refused.to_string(), expected);
     let tables = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'";
     assert_eq!(server.admin(&database, tables), "0");
@@ -81,14 +82,14 @@ fn a_node_that_may_not_migrate_says_what_is_missing() {
     let store = PostgresStore::open(&careful).unwrap();
     assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
 
-    server.admin(&database, "DELETE FROM tyr_schema WHERE version = 18");
+    server.admin(
+        &database,
+        &format!("DELETE FROM tyr_schema WHERE version = {KNOWN}"),
+    );
     let refused = PostgresStore::open(&careful).unwrap_err();
     assert!(matches!(
         refused,
-        StoreError::SchemaTooOld {
-            found: 17,
-            known: 18
-        }
+        StoreError::SchemaTooOld { found, known: KNOWN } if found == KNOWN - 1
     ));
 }
 
@@ -104,7 +105,7 @@ fn a_newer_schema_is_accepted_if_it_says_so() {
         );
         server.admin(&database, &row);
     };
-    newer(19, 18);
+    newer(KNOWN + 1, KNOWN);
     server.admin(
         &database,
         "ALTER TABLE usage_record ADD COLUMN later TEXT DEFAULT 'x'",
@@ -113,17 +114,17 @@ fn a_newer_schema_is_accepted_if_it_says_so() {
     assert_eq!(store.record_usage(ME, &[record(1)]).unwrap(), 1);
     assert_exactly(&store, [1]);
 
-    newer(20, 19);
+    newer(KNOWN + 2, KNOWN + 1);
     let refused = PostgresStore::open(&config).unwrap_err();
     assert!(matches!(
         refused,
-        StoreError::SchemaTooNew {
-            found: 20,
-            known: 18
-        }
+        StoreError::SchemaTooNew { found, known: KNOWN } if found == KNOWN + 2
     ));
-    let message = "the store has schema version 20, but this version of Tyr supports at most 18: \
-         run a newer version";
+    let message = format!(
+        "the store has schema version {}, but this version of Tyr supports at most {KNOWN}: \
+         run a newer version",
+        KNOWN + 2
+    );
     assert_eq!(refused.to_string(), message);
 }
 
