@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::api::{chat, now_ms};
 use crate::harness::store::Store;
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 use crate::names::encoded;
 use crate::scopes::Gate;
@@ -80,10 +81,7 @@ pub fn a_reset_counts_from_zero_and_leaves_what_is_in_flight(store: &dyn Store) 
     assert_eq!(status(&node), 429);
     let running = Arc::get_mut(&mut node).expect("nobody else has it");
     running.process.signal("TERM");
-    running
-        .process
-        .wait(std::time::Duration::from_secs(30))
-        .expect("it ends");
+    running.process.wait(SOON).expect("it ends");
     running.start_again();
     assert_eq!(
         node.limit(REQUESTS)["used"],

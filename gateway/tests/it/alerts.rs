@@ -13,6 +13,7 @@ use ring::hmac;
 use serde_json::{Value, json};
 
 use crate::harness::upstream::{Seen, chat_completion};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, client, eventually, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -100,7 +101,7 @@ fn a_budget_is_reported_at_each_threshold_once() {
             .ends_with("is 80 % used.")
     );
     node.process.signal("INT");
-    assert!(node.process.wait(Duration::from_secs(30)).is_some());
+    assert!(node.process.wait(SOON).is_some());
     node.start_again();
     ask(&node, 1);
     let all = texts(4);

@@ -2,7 +2,6 @@
 //! request leaves in the log.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -10,6 +9,7 @@ use crate::harness::api::chat;
 use crate::harness::client::ask as ask_at;
 use crate::harness::conf::{KEY, key};
 use crate::harness::tls::{Authority, Session};
+use crate::harness::wait::SOON;
 use crate::harness::{Answer, Ask, Conf, Connection, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -183,8 +183,7 @@ fn the_admin_port_takes_tls() {
         };
         command.output().expect("tyr runs").status.success()
     };
-    let explained =
-        crate::harness::wait::within(Duration::from_secs(10), || explain(true).then_some(()));
+    let explained = crate::harness::wait::within(SOON, || explain(true).then_some(()));
     assert!(explained.is_some());
     assert!(!explain(false), "its authority is not a public one");
 }

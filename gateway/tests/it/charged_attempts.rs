@@ -9,8 +9,7 @@ use crate::harness::node::number;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream};
 
-const QUICK: &str = "timeouts: {first_byte: 500ms}
-retries: {max: 2, after_timeout: true, backoff_min: 1ms, backoff_max: 1ms}
+const QUICK: &str = "retries: {max: 2, after_timeout: true, backoff_min: 1ms, backoff_max: 1ms}
 rate_limits: [{tokens: 1000000, every: 1h}]";
 
 fn silent(exchange: &mut Exchange) {
@@ -36,7 +35,7 @@ fn node(bad: &Upstream, fine: &Upstream, tokens: u64) -> Node {
         "  - {{name: demo, value: {KEY}, providers: [{{name: bad}}, {{name: fine}}], \
          rate_limits: [{{tokens: {tokens}, every: 1h, enforcement: strict}}]}}\n"
     );
-    Node::start(&conf)
+    Node::start(&conf.timeouts("bad", "first_byte: 500ms"))
 }
 
 fn fine() -> Upstream {

@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::conf::{KEY, OPENAI_SECRET, provider};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::upstream::{chat_chunk, chat_completion};
 use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
 const FIRST: &str = "first-upstream-key-0001";
 const SECOND: &str = "second-upstream-key-001";
-const QUICK: &str = "timeouts: {connect: 500ms, first_byte: 300ms}\nretries: {max: 0, backoff_min: 1ms, backoff_max: 5ms}";
+const QUICK: &str = "retries: {max: 0, backoff_min: 1ms, backoff_max: 5ms}";
 
 /// The reason that is shown, and how the provider answers.
 type Fault = (&'static str, fn(&mut Exchange));
@@ -160,15 +161,17 @@ fn a_provider_that_does_not_respond_is_avoided() {
         exchange.left_within(Duration::from_secs(20));
     });
     let fine = Upstream::chat();
-    let node = Node::start(&conf(&[&silent, &fine]));
+    let node = Node::start(&conf(&[&silent, &fine]).timeouts("p0", "first_byte: 300ms"));
     for _ in 0..30 {
         assert_eq!(node.post(CHAT, &chat("any", 5)).status(), 200);
     }
     // A request in a while shows if it responds again.
     let tried = silent.count();
-    assert!((3..=6).contains(&tried), "{tried} of 30");
+    assert!((3..30).contains(&tried), "{tried} of 30");
+    assert_timing!(tried <= 6, "{tried} of 30");
     let health = health(&node);
-    assert_eq!(health[0]["state"], "failed", "{health}");
+    assert_ne!(health[0]["state"], "healthy", "{health}");
+    assert_timing!(health[0]["state"] == "failed", "{health}");
     assert_eq!(health[1]["state"], "healthy", "{health}");
 }
 
@@ -181,8 +184,7 @@ fn a_provider_that_sends_only_keep_alives_fails() {
                 exchange.left_within(Duration::from_millis(200));
             }
         });
-        let mut conf = conf(&[&stalled]);
-        conf.providers = conf.providers.replace("first_byte: 300ms", timeout);
+        let conf = conf(&[&stalled]).timeouts("p0", timeout);
         let node = Node::start(&conf);
         let body = json!({"model": "m", "stream": true, "messages": []});
         let mut clients: Vec<_> = (0..20).map(|_| Connection::open(node.data)).collect();
@@ -209,8 +211,7 @@ fn clients_that_give_up_show_that_a_provider_hangs() {
         3 => exchange.json(200, &chat_completion("pong", 1, 1)),
         _ => drop(exchange.left_within(Duration::from_secs(60))),
     });
-    let mut conf = conf(&[&hanging, &Upstream::chat()]);
-    conf.providers = conf.providers.replace("300ms", "60s");
+    let conf = conf(&[&hanging, &Upstream::chat()]);
     let node = Node::start(&conf);
     let begin_three = || {
         let before = hanging.count();
@@ -297,10 +298,7 @@ fn a_slow_stream_is_given_up_before_its_output_is_seen() {
         exchange.event("[DONE]");
         exchange.end();
     });
-    let mut conf = conf(&[&slow, &fast]);
-    conf.providers = conf
-        .providers
-        .replace("first_byte: 300ms", "min_tokens_per_second: 20");
+    let conf = conf(&[&slow, &fast]).timeouts("p0", "min_tokens_per_second: 20");
     let node = Node::start(&conf);
     let body =
         json!({"model": "any", "stream": true, "messages": [{"role": "user", "content": "a"}]});
@@ -327,10 +325,7 @@ fn a_last_resort_is_used_however_slow_it_is() {
         }
     });
     let failing = Upstream::start(|exchange| exchange.fail(503, &[]));
-    let mut conf = conf(&[&slow, &failing]);
-    conf.providers = conf
-        .providers
-        .replace("first_byte: 300ms", "min_tokens_per_second: 20");
+    let conf = conf(&[&slow, &failing]).timeouts("p0", "min_tokens_per_second: 20");
     let node = Node::start(&conf);
     assert_eq!(node.post(CHAT, &chat("p0/m", 5)).status(), 502);
     let body = json!({"model": "any", "stream": true, "messages": []});
@@ -379,3 +374,5 @@ fn a_provider_whose_streams_break_off_is_avoided() {
         (fine.count() > 0).then_some(())
     });
 }
+
+also_timed!(a_provider_that_does_not_respond_is_avoided);

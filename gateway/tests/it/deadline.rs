@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::harness::conf::{KEY, OPENAI_SECRET, provider};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::upstream::{chat_chunk, chat_completion};
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -66,7 +67,8 @@ fn it_ends_a_stream_of_a_provider_that_always_has_more() {
     while within(Duration::from_millis(20), recorded).is_none() {
         connection.piece().ok();
         let elapsed = start.elapsed();
-        assert!(elapsed < Duration::from_secs(7), "the stream goes on");
+        assert!(elapsed < SOON, "the stream goes on");
+        assert_timing!(elapsed < Duration::from_secs(7), "{elapsed:?}");
     }
     timed_out(&node);
 }
@@ -97,8 +99,13 @@ fn a_stream_that_nobody_reads_ends_by_the_stall_limit() {
 #[test]
 fn the_head_of_a_whole_answer_has_a_time_of_its_own() {
     let upstream = Upstream::start(|exchange| {
-        // Both are asked for the same; only the stream's time is over.
-        exchange.left_within(Duration::from_millis(1_500));
+        // Both take longer than a stream may.
+        let is_stream = exchange.seen.json()["stream"] == true;
+        exchange.left_within(if is_stream {
+            SOON
+        } else {
+            Duration::from_millis(1_500)
+        });
         let body = chat_completion("slow", 5, 6).to_string();
         exchange.reply(200, &[("connection", "close")], body.as_bytes());
     });
@@ -157,3 +164,5 @@ fn after_it_no_other_choice_is_tried_and_the_slow_one_is_named() {
         assert_eq!(found, ("timeout", Some("slow"), 1), "{next_total}");
     }
 }
+
+also_timed!(it_ends_a_stream_of_a_provider_that_always_has_more);

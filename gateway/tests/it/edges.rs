@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::harness::conf::KEY;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -63,15 +65,15 @@ fn a_slow_head_is_ended_at_its_deadline() {
             &mut connection,
             b"x-slow: 1\r\n",
             Duration::from_millis(100),
-            Duration::from_secs(6),
+            SOON,
         );
         let ended = ended
             .unwrap_or_else(|| panic!("{:?} holds a connection", String::from_utf8_lossy(start)));
-        assert!(ended < Duration::from_secs(4), "{ended:?}");
+        assert_timing!(ended < Duration::from_secs(4), "{ended:?}");
     }
     let mut silent = Connection::open(node.data);
     assert!(
-        silent.closed_within(Duration::from_secs(5)),
+        silent.closed_within(SOON),
         "a silent connection does not stay"
     );
     assert_eq!(upstream.count(), 0);
@@ -84,16 +86,9 @@ fn a_slow_second_head_is_ended_too() {
     let mut connection = Connection::open(node.data);
     assert_eq!(connection.exchange(&chat()).status(), 200);
     connection.send(b"POST /v1/chat").expect("sent");
-    let ended = drip(
-        &mut connection,
-        b"x",
-        Duration::from_millis(100),
-        Duration::from_secs(6),
-    );
-    assert!(
-        ended.is_some_and(|ended| ended < Duration::from_secs(4)),
-        "{ended:?}"
-    );
+    let ended = drip(&mut connection, b"x", Duration::from_millis(100), SOON);
+    let ended = ended.expect("the connection ends");
+    assert_timing!(ended < Duration::from_secs(4), "{ended:?}");
 }
 
 #[test]
@@ -102,7 +97,7 @@ fn a_short_http_1_0_request_is_answered() {
     let mut connection = Connection::open(node.data);
     // Shorter than the preface of HTTP/2, for which a server may be waiting.
     connection.send(b"GET / HTTP/1.0\r\n\r\n").expect("sent");
-    connection.patience(Duration::from_secs(5));
+    connection.patience(SOON);
     let answer = connection.try_answer().expect("it does not hang");
     assert_eq!(answer.status(), 200, "{}", answer.text());
 }
@@ -115,24 +110,18 @@ fn a_slow_body_is_ended() {
     let mut connection = Connection::open(node.data);
     let ask = Ask::post_bytes(CHAT, vec![b' '; 1_000_000]).bearer(KEY);
     connection.send(&ask.head()).expect("sent");
-    let ended = drip(
-        &mut connection,
-        b" ",
-        Duration::from_millis(100),
-        Duration::from_secs(25),
-    );
+    let ended = drip(&mut connection, b" ", Duration::from_millis(100), SOON);
     assert!(ended.is_some(), "ten bytes a second hold a connection");
     assert_eq!(upstream.count(), 0);
 }
 
 /// One raw request on a fresh connection; `None` when it was closed without an answer.
-fn raw(node: &Node, request: &[u8]) -> (Option<u16>, bool) {
+fn raw(node: &Node, request: &[u8]) -> (Option<u16>, Connection) {
     let mut connection = Connection::open(node.data);
     connection.send(request).ok();
-    connection.patience(Duration::from_secs(5));
+    connection.patience(SOON);
     let status = connection.try_answer().map(|answer| answer.status());
-    let closed = connection.closed_within(Duration::from_secs(2));
-    (status, closed)
+    (status, connection)
 }
 
 #[test]
@@ -270,7 +259,8 @@ fn the_smuggling_corpus_is_refused_and_closed() {
     let mut findings = Vec::new();
     for (what, template) in SMUGGLED {
         let before = upstream.count();
-        let (status, closed) = raw(&node, smuggled(template).as_bytes());
+        let (status, mut connection) = raw(&node, smuggled(template).as_bytes());
+        let closed = connection.closed_within(SOON);
         let refused = status == Some(400);
         let second = upstream
             .seen()
@@ -318,7 +308,7 @@ fn pipelined_requests_are_answered_in_order() {
     connection
         .send(&[wire.as_slice(), wire.as_slice(), wire.as_slice()].concat())
         .expect("sent");
-    connection.patience(Duration::from_secs(5));
+    connection.patience(SOON);
     let statuses: Vec<_> = (0..3)
         .map_while(|_| connection.try_answer())
         .map(|answer| answer.status())
@@ -348,7 +338,7 @@ fn connections_of_one_address_have_a_bound() {
     }
     let mut ninth = Connection::open(node.data);
     ninth.ask(&chat());
-    ninth.patience(Duration::from_secs(5));
+    ninth.patience(SOON);
     let status = ninth.try_answer().map(|answer| answer.status());
     assert!(
         status.is_none_or(|status| [429, 503].contains(&status)),
@@ -370,7 +360,7 @@ fn an_idle_connection_is_closed_after_its_time() {
     let (_upstream, node) = node_with("idle_timeout: 500ms");
     let mut connection = Connection::open(node.data);
     assert_eq!(connection.exchange(&chat()).status(), 200);
-    assert!(connection.closed_within(Duration::from_secs(5)));
+    assert!(connection.closed_within(SOON));
 }
 
 #[test]
@@ -403,3 +393,8 @@ fn secrets_appear_nowhere_outside() {
     let stored = std::fs::read(node.folder().join("tyr.db")).expect("the store");
     assert!(!String::from_utf8_lossy(&stored).contains(KEY));
 }
+
+also_timed!(
+    a_slow_head_is_ended_at_its_deadline,
+    a_slow_second_head_is_ended_too
+);

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::{KEY, OPENAI_SECRET};
 use crate::harness::upstream::chat_completion;
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Exchange, Mock, Node, Upstream, ports};
 
 const CHAT: &str = "/v1/chat/completions";
-const QUICK: &str = "timeouts: {connect: 500ms, first_byte: 500ms}\nretries: {max: 2, backoff_min: 1ms, backoff_max: 5ms}";
+const QUICK: &str = "retries: {max: 2, backoff_min: 1ms, backoff_max: 5ms}";
 
 fn chat(model: &str) -> Value {
     json!({"model": model, "messages": [{"role": "user", "content": "hi"}]})
@@ -122,10 +123,7 @@ fn the_original_body_of_any_size_goes_to_each_attempt() {
     for size in [1_000, 100 * 1024, 20 * 1024 * 1024] {
         let bad = failing(usize::MAX, |exchange| exchange.fail(503, &[]));
         let fine = good();
-        let mut conf = chain(&[ports::free(), bad.address, fine.address]);
-        conf.providers = conf
-            .providers
-            .replace("first_byte: 500ms", "first_byte: 30s");
+        let conf = chain(&[ports::free(), bad.address, fine.address]);
         let node = Node::start(&conf);
         let padding = "p".repeat(size);
         let body = format!(
@@ -256,10 +254,7 @@ fn an_early_answer_of_a_lingering_provider_gets_through() {
             GAVE_UP.fetch_add(1, Ordering::SeqCst);
         }
     });
-    let mut conf = chain(&[upstream.address]);
-    conf.providers = conf
-        .providers
-        .replace("first_byte: 500ms", "first_byte: 30s");
+    let conf = chain(&[upstream.address]);
     let node = Node::start(&conf);
     let padding = "p".repeat(20 * 1024 * 1024);
     let body = json!({"model": "m", "messages": [{"role": "user", "content": padding}]});
@@ -347,10 +342,7 @@ fn private_addresses_are_refused_unless_the_provider_allows_them() {
         .providers
         .replace("    allow_private_addresses: true\n", "");
     let mut refused = Node::launch(&conf);
-    let status = refused
-        .process
-        .wait(Duration::from_secs(10))
-        .expect("it ends");
+    let status = refused.process.wait(SOON).expect("it ends");
     assert!(!status.success() && refused.process.log().contains("allow_private_addresses"));
     assert_eq!(upstream.count(), 0);
 }
@@ -468,10 +460,7 @@ fn rules_that_cannot_match_are_refused() {
         let rules = format!("backoff_max: 5ms, rules: [{rule}]");
         conf.providers = conf.providers.replace("backoff_max: 5ms", &rules);
         let mut refused = Node::launch(&conf);
-        let status = refused
-            .process
-            .wait(Duration::from_secs(20))
-            .expect("it ends");
+        let status = refused.process.wait(SOON).expect("it ends");
         let log = refused.process.log();
         assert!(!status.success() && log.contains(cause), "{rule}: {log}");
     }

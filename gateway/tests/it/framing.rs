@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::KEY;
 use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream, eventually, h2c};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -26,7 +27,7 @@ fn held(answer: fn(&mut Exchange)) -> (Upstream, SyncSender<()>) {
     let wait = Mutex::new(wait);
     let upstream = Upstream::start(move |exchange| {
         let wait = wait.lock().expect("one at a time");
-        wait.recv_timeout(Duration::from_secs(20)).ok();
+        wait.recv_timeout(SOON).ok();
         drop(wait);
         answer(exchange);
     });
@@ -38,7 +39,7 @@ fn held(answer: fn(&mut Exchange)) -> (Upstream, SyncSender<()>) {
 fn quiet(connection: &mut Connection) {
     connection.patience(Duration::from_millis(150));
     assert!(connection.head().is_none(), "no answer yet");
-    connection.patience(Duration::from_secs(20));
+    connection.patience(SOON);
 }
 
 /// Sends `stray` while the provider works; the answer must come whole all the same.
@@ -69,7 +70,7 @@ fn bytes_after_the_body(what: &str, stray: &[u8], stream: bool) {
     assert_eq!((answer.status(), answer.complete), (200, true), "{what}");
     assert!(answer.text().contains("pong"), "{what}: {}", answer.text());
     assert!(
-        connection.closed_within(Duration::from_secs(5)),
+        connection.closed_within(SOON),
         "{what}: what followed cannot be served"
     );
     let record = node.records_exactly(1).remove(0);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::harness::events::{End, Events};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream, h2c};
 
 const PICTURE: usize = 5 << 20;
@@ -88,7 +89,7 @@ fn no_comment_stands_inside_one() {
     }
     connection.patience(Duration::from_millis(400));
     assert!(connection.piece().is_err(), "silence");
-    connection.patience(Duration::from_secs(10));
+    connection.patience(SOON);
     next.send(()).expect("the provider waits");
     while read.len() < created.len() + picture.len() {
         read.extend(connection.piece().expect("the rest").expect("more"));

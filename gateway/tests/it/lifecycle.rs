@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::harness::api::{ENCRYPTION, chat};
 use crate::harness::conf::{ADMIN, Conf};
 use crate::harness::store::{Sqlite, Store};
+use crate::harness::wait::SOON;
 use crate::harness::{Answer, Ask, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -277,7 +278,7 @@ pub fn every_kind_is_made_changed_kept_and_taken_away(store: &dyn Store) {
     let used = node.limits_at_rest();
     let before = everything(&node, &cases);
     node.process.signal("TERM");
-    let ended = node.process.wait(std::time::Duration::from_secs(30));
+    let ended = node.process.wait(SOON);
     assert!(
         ended.is_some_and(|status| status.success()),
         "it ends in order"

@@ -12,6 +12,7 @@ use crate::harness::client::{chat, find};
 use crate::harness::conf::{OPENAI_SECRET, model, provider};
 use crate::harness::pressure::{Pressure, count, failures, p99};
 use crate::harness::soak::{Check, scale};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::tls::runtime;
 use crate::harness::wait::{SOON, within};
 use crate::harness::{Ask, Conf, Connection, Mock, Node, eventually};
@@ -82,7 +83,7 @@ fn idle_streams_get_their_comments_in_time_and_need_little_memory() {
         format!("{MEMORY_MIB} MiB; 1 s"),
     );
     assert!(memory <= MEMORY_MIB, "{memory} MiB");
-    assert!(
+    assert_timing!(
         error <= Duration::from_secs(1) * scale().patience,
         "{error:?}"
     );
@@ -137,10 +138,16 @@ fn slow_heads_that_fill_the_node_end_in_time_and_fail_no_other_connection() {
         format!("{deadline:?}; 0 failed"),
     );
     let late = Duration::from_secs(2) * scale().patience;
-    assert!(longest < deadline + late, "{longest:?}");
+    assert_timing!(longest < deadline + late, "{longest:?}");
+    assert!(longest < SOON, "a slow head was never ended");
     assert_eq!(failed, 0);
     eventually("new connections are served again", || {
         let answer = Connection::open(node.data).try_exchange(&chat(5))?;
         (answer.status() == 200).then_some(())
     });
 }
+
+also_timed!(
+    idle_streams_get_their_comments_in_time_and_need_little_memory,
+    slow_heads_that_fill_the_node_end_in_time_and_fail_no_other_connection
+);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::api::ENCRYPTION;
 use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::mcp::{self, VERSIONS, request};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
 
 /// A configuration with a server `files`; `key_lines` are more fields of the demo key.
@@ -419,7 +420,7 @@ fn a_client_that_leaves_cancels_its_call() {
     };
     eventually("the server has the call", || called().then_some(()));
     client.leave();
-    assert!(left.recv_timeout(Duration::from_secs(20)).expect("an end"));
+    assert!(left.recv_timeout(SOON).expect("an end"));
     let record = &node.records_exactly(1)[0];
     // The server may have done what it was asked.
     let ended = (record.end_reason.as_str(), record.cost_nano_usd);
@@ -467,9 +468,12 @@ fn a_server_that_fails_is_named() {
             None
         }
     });
-    let lines = "    timeout: 300ms\n    max_result: 1KiB\n    price_usd_per_call: 1\n";
-    let node = node(&server, lines, "mcp: {tools: [\"*\"]}");
-    for (tool, reason) in [("files__big", "too_large"), ("files__slow", "timeout")] {
+    for (tool, bound, reason) in [
+        ("files__big", "max_result: 1KiB", "too_large"),
+        ("files__slow", "timeout: 300ms", "timeout"),
+    ] {
+        let lines = format!("    {bound}\n    price_usd_per_call: 1\n");
+        let node = node(&server, &lines, "mcp: {tools: [\"*\"]}");
         let failed = error(&node, &call(tool));
         assert_eq!(failed["data"]["reason"], reason, "{failed}");
         assert_eq!(failed["data"]["server"], "files");

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_server::{
     MetricsService, MetricsServiceServer,
@@ -28,6 +27,7 @@ use tonic::{Request, Response, Status};
 use crate::harness::client::Ask;
 use crate::harness::conf::{Conf, KEY, model, provider};
 use crate::harness::upstream::{Upstream, chat_chunk, chat_end};
+use crate::harness::wait::SOON;
 use crate::harness::{Node, eventually};
 
 const SENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -200,7 +200,7 @@ fn check(otlp: &str, received: &Received) {
     let sent = sent[0].header("traceparent").expect("a header");
     assert_eq!(&sent[36..52], hex::encode(&answered.span_id));
     node.process.signal("INT");
-    assert!(node.process.wait(Duration::from_secs(30)).is_some());
+    assert!(node.process.wait(SOON).is_some());
     let metrics = received.metrics();
     assert!(metrics.contains("gen_ai.server.time_to_first_token"));
     for name in [
@@ -270,7 +270,7 @@ fn a_silent_collector_delays_neither_requests_nor_the_end() {
         assert_eq!(node.ask(&Ask::post(CHAT, &body).bearer(KEY)).status(), 200);
     }
     node.process.signal("INT");
-    assert!(node.process.wait(Duration::from_secs(30)).is_some());
+    assert!(node.process.wait(SOON).is_some());
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_response_without_trailers_does_not_stop_the_export_of_metrics() {
     let body = json!({"model": "any", "messages": [{"role": "user", "content": "hi"}]});
     assert_eq!(node.ask(&Ask::post(CHAT, &body).bearer(KEY)).status(), 200);
     // The first response stays open while the second export is awaited.
-    for export in [(); 2].map(|()| exports.recv_timeout(Duration::from_secs(30))) {
+    for export in [(); 2].map(|()| exports.recv_timeout(SOON)) {
         let (request, _) = export.expect("an export");
         assert!(request.uri().path().contains("MetricsService"));
     }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::{ANTHROPIC_SECRET, KEY};
 use crate::harness::upstream::chat_completion;
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, h2c};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -326,7 +327,7 @@ fn expect_100_continue_is_answered() {
         .header("expect", "100-continue");
     let mut connection = crate::harness::Connection::open(node.data);
     connection.send(&ask.head()).expect("the head is taken");
-    connection.patience(std::time::Duration::from_secs(5));
+    connection.patience(SOON);
     let mut first = [0; 12];
     let mut stream = connection.stream();
     std::io::Read::read_exact(&mut stream, &mut first).expect("an interim answer");

@@ -11,8 +11,9 @@ use crate::harness::{Answer, Ask, Conf, Exchange, Node, Upstream};
 
 const CHAT: &str = "/v1/chat/completions";
 const MESSAGES: &str = "/v1/messages";
-const QUICK: &str = "timeouts: {connect: 500ms, first_byte: 500ms}\nretries: {max: 2, backoff_min: 1ms, backoff_max: 5ms}";
-/// The answer of a provider that is too late for `QUICK`.
+const QUICK: &str = "retries: {max: 2, backoff_min: 1ms, backoff_max: 5ms}";
+const IMPATIENT: &str = "first_byte: 500ms";
+/// The answer of a provider that is too late for `IMPATIENT`.
 const LONG: Duration = Duration::from_secs(20);
 
 /// Both providers at one address, with quick retries.
@@ -180,7 +181,10 @@ fn silent(exchange: &mut Exchange) {
 #[test]
 fn a_timeout_is_charged_and_not_repeated() {
     let upstream = Upstream::start(silent);
-    let node = Node::start(&conf(&upstream).limited("rate_limits: [{tokens: 100000, every: 1h}]"));
+    let conf = conf(&upstream)
+        .timeouts("openai", IMPATIENT)
+        .timeouts("anthropic", IMPATIENT);
+    let node = Node::start(&conf.limited("rate_limits: [{tokens: 100000, every: 1h}]"));
     for (ask, name) in [(chat(), "server_error"), (message(), "timeout_error")] {
         let answer = node.ask(&ask);
         assert_eq!(answer.status(), 504, "{}", answer.text());
@@ -231,6 +235,9 @@ fn another_provider_answers_after_a_failure_that_costs_and_both_are_charged() {
                     "  - {{name: {model}, provider: {name}, price: {{input: 1, output: 1}}}}\n"
                 );
             }
+        }
+        if end == "timeout" {
+            conf = conf.timeouts("slow", IMPATIENT);
         }
         conf.models += "  - {name: any, choices: [slow/m, slow/n, fine/m]}\n";
         conf.keys = format!(

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use crate::harness::conf::{self, KEY, OPENAI_SECRET};
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Mock, Node};
 use crate::websocket::{Client, upgrade};
 
@@ -319,9 +321,9 @@ fn a_shutdown_lets_a_response_end() {
     await_event(&mut busy, "response.done");
     assert_eq!(busy.event(), Err(Some(1001)));
     drop((idle, busy));
-    let ended = node.process.wait(Duration::from_secs(10));
+    let ended = node.process.wait(SOON);
     assert!(ended.is_some_and(|status| status.success()));
-    assert!(start.elapsed() < Duration::from_secs(8));
+    assert_timing!(start.elapsed() < Duration::from_secs(8));
 }
 
 #[test]
@@ -361,3 +363,5 @@ fn a_new_limit_of_users_applies_to_open_sessions() {
         "rate_limit_exceeded"
     );
 }
+
+also_timed!(a_shutdown_lets_a_response_end);

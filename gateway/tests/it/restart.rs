@@ -12,6 +12,7 @@ use crate::harness::conf::KEY;
 use crate::harness::events::{End, Events};
 use crate::harness::node::number;
 use crate::harness::upstream::{chat_chunk, chat_completion};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, h2c};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -125,10 +126,7 @@ fn sigterm_fails_readiness_first_and_lets_streams_finish() {
     next.send(()).expect("the provider waits");
     let rest = events.rest();
     assert_eq!((rest.len(), events.end), (2, Some(End::Clean)), "{rest:?}");
-    let status = node
-        .process
-        .wait(Duration::from_secs(20))
-        .expect("it ends after the stream");
+    let status = node.process.wait(SOON).expect("it ends after the stream");
     assert!(status.success(), "{status}");
     let record = node.records_exactly(1).remove(0);
     assert_eq!(record.end_reason, "success", "{record:?}");
@@ -187,10 +185,7 @@ fn a_stream_past_the_grace_ends_with_an_error_event() {
     assert_eq!(openai.json()["error"]["type"], "server_error", "{openai:?}");
     assert!(openai.data.contains("shutting down"), "{openai:?}");
     assert_eq!(anthropic.name.as_deref(), Some("error"), "{anthropic:?}");
-    let status = node
-        .process
-        .wait(Duration::from_secs(20))
-        .expect("it ends after the grace");
+    let status = node.process.wait(SOON).expect("it ends after the grace");
     assert!(status.success(), "{status}");
     for record in node.records_exactly(2) {
         assert_eq!(record.end_reason, "shutdown", "{record:?}");
@@ -231,7 +226,7 @@ fn kept(data: SocketAddr, ask: &Ask, answered: &AtomicUsize) -> usize {
             mine += 1;
             answered.fetch_add(1, Ordering::SeqCst);
             if answer.header("connection") == Some("close") {
-                assert!(connection.closed_within(Duration::from_secs(10)));
+                assert!(connection.closed_within(SOON));
                 break;
             }
         }
@@ -279,7 +274,7 @@ fn a_drain_under_load_cuts_no_request_that_was_begun() {
     }
     let status = node
         .process
-        .wait(Duration::from_secs(20))
+        .wait(SOON)
         .expect("it ends when all is answered");
     assert!(status.success(), "{status}");
     assert!(!node.process.log().contains("requests are cut"));
@@ -305,12 +300,12 @@ fn a_drain_closes_the_port_while_a_stream_goes_on() {
     eventually("the port is closed", || {
         TcpStream::connect(node.data).is_err().then_some(())
     });
-    assert!(idle.closed_within(Duration::from_secs(10)), "idle ones end");
+    assert!(idle.closed_within(SOON), "idle ones end");
     assert!(node.process.ended().is_none(), "it waits for the stream");
     next.send(()).expect("the provider waits");
     assert_eq!(events.rest().len(), 1);
     assert_eq!(events.end, Some(End::Clean));
-    let status = node.process.wait(Duration::from_secs(20));
+    let status = node.process.wait(SOON);
     assert!(status.expect("it ends").success());
 }
 
@@ -343,8 +338,8 @@ fn after_sigquit_the_old_process_ends_its_connections_and_then_itself() {
     for answer in &farewell.answers {
         assert!(answer.complete && answer.status() == 200, "{answer:?}");
     }
-    assert!(idle.closed_within(Duration::from_secs(20)), "idle ones end");
-    let status = node.process.wait(Duration::from_secs(30));
+    assert!(idle.closed_within(SOON), "idle ones end");
+    let status = node.process.wait(SOON);
     assert!(
         status.is_some_and(|status| status.success()),
         "it does not wait for the rest of its grace: {status:?}"
@@ -363,10 +358,7 @@ fn an_idle_node_ends_at_once_on_sigterm_and_sigint() {
         let mut node = Node::start(&Conf::for_upstream(upstream.address));
         assert_eq!(node.post(CHAT, &chat(false)).status(), 200);
         node.process.signal(signal);
-        let status = node
-            .process
-            .wait(Duration::from_secs(15))
-            .expect("nothing is in flight");
+        let status = node.process.wait(SOON).expect("nothing is in flight");
         assert!(status.success(), "SIG{signal}: {status}");
         assert_eq!(node.records().len(), 1);
     }
@@ -402,7 +394,7 @@ fn a_bad_configuration_does_not_start() {
     let upstream = Upstream::chat();
     let conf = Conf::for_upstream(upstream.address).server("no_such_field: 1");
     let mut node = Node::launch(&conf);
-    let status = node.process.wait(Duration::from_secs(15)).expect("it ends");
+    let status = node.process.wait(SOON).expect("it ends");
     assert!(!status.success());
     let log = node.process.log();
     assert!(

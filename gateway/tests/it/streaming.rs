@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::harness::events::{End, Event, Events};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::upstream::{chat_chunk, chat_end};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Exchange, Mock, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -114,7 +116,7 @@ fn half_an_event_never_leaves() {
     drop(events);
     connection.patience(Duration::from_millis(300));
     assert!(connection.piece().is_err(), "half an event stays here");
-    connection.patience(Duration::from_secs(10));
+    connection.patience(SOON);
     next.send(()).expect("the provider waits");
     let mut events = Events::of(&mut connection);
     assert_eq!(events.data().expect("the second").data, chat_chunk("whole"));
@@ -253,11 +255,9 @@ type Left = Receiver<Option<Instant>>;
 fn leaves_at_once(connection: Connection, left: &Left) {
     let gone = Instant::now();
     connection.leave();
-    let seen = left
-        .recv_timeout(Duration::from_secs(25))
-        .expect("the provider tells");
+    let seen = left.recv_timeout(SOON).expect("the provider tells");
     let seen = seen.expect("the provider's connection is closed");
-    assert!(
+    assert_timing!(
         seen.duration_since(gone) < Duration::from_secs(1),
         "{:?}",
         seen.duration_since(gone)
@@ -516,3 +516,9 @@ fn streams_run_over_http_2_too() {
     }
     node.records_exactly(20);
 }
+
+also_timed!(
+    a_client_that_leaves_cancels_the_provider_within_a_second,
+    a_client_that_leaves_before_any_event_cancels_too,
+    a_client_that_leaves_before_the_head_cancels_too
+);

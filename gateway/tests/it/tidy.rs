@@ -400,6 +400,21 @@ fn tests_do_not_sleep() {
 }
 
 #[test]
+fn timed_assertions_have_a_timed_run() {
+    let findings = rust_files()
+        .iter()
+        .filter(|source| {
+            source.code.contains("assert_timing!") && !source.code.contains("also_timed!")
+        })
+        .map(|source| source.path.clone())
+        .collect();
+    none(
+        "`also_timed!` names each test with `assert_timing!`",
+        findings,
+    );
+}
+
+#[test]
 fn main_and_the_request_phases_stay_thin() {
     let main = fs::read_to_string(root().join("gateway/src/main.rs")).expect("main.rs");
     assert!(

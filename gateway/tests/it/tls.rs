@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use http::Version;
 use serde_json::json;
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 use crate::harness::conf::OPENAI_SECRET;
 use crate::harness::tls::{Authority, Identity, Session, TlsProvider};
 use crate::harness::upstream::{chat_chunk, chat_end};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -139,7 +139,7 @@ fn plain_text_on_the_tls_port_is_not_served() {
     let served = Served::start();
     let mut connection = Connection::open(served.node.data);
     connection.ask(&chat());
-    connection.patience(Duration::from_secs(15));
+    connection.patience(SOON);
     let status = connection.try_answer().map(|answer| answer.status());
     assert_eq!(status.unwrap_or(0), 0, "no answer in the clear");
     assert_eq!(served.upstream.count(), 0);

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
 use crate::harness::api::ENCRYPTION;
 use crate::harness::store::{Sqlite, Store};
+use crate::harness::wait::SOON;
 use crate::harness::{Conf, Node, Upstream, tyr_binary};
 
 const SECRET: &str = "credential-for-the-trail-0001";
@@ -246,7 +246,7 @@ fn with_a_trail(upstream: &Upstream, more: &str) -> Node {
         "also beside a running node: {beside}"
     );
     node.process.signal("TERM");
-    node.process.wait(Duration::from_secs(30)).expect("it ends");
+    node.process.wait(SOON).expect("it ends");
     node
 }
 

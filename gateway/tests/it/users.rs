@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::KEY;
 use crate::harness::issuer::Issuer;
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
 const CHAT: &str = "/v1/chat/completions";
@@ -184,9 +184,7 @@ fn keys_of_an_address_are_fetched_beside_requests() {
         assert_eq!(fetched, 1, "not at once again");
     }
     // The unknown key asked for a fresh set, ten seconds after the first.
-    let fetched = within(Duration::from_secs(30), || {
-        (with(&two) == 200).then_some(())
-    });
+    let fetched = within(SOON, || (with(&two) == 200).then_some(()));
     assert!(fetched.is_some(), "the second set is there");
     assert_eq!(web.count(), 2);
     assert_eq!(web.seen()[0].path, "/keys");
@@ -256,7 +254,12 @@ fn a_caller_sees_where_it_stands_and_takes_nothing_by_it() {
     }
     let other = node.ask(&Ask::get("/v1/usage").bearer(crate::harness::conf::OTHER_KEY));
     assert!(!other.text().contains("demo"), "{}", other.text());
-    let head = node.ask(&Ask::new("HEAD", "/v1/usage").bearer(KEY));
+    // The client reads until the announced length, or the end of the connection.
+    let head = node.ask(
+        &Ask::new("HEAD", "/v1/usage")
+            .bearer(KEY)
+            .header("connection", "close"),
+    );
     assert_eq!((head.status(), head.body.len()), (200, 0));
     assert_eq!(node.ask(&Ask::post("/v1/usage", &json!({}))).status(), 405);
     let stranger = node.ask(&Ask::get("/anthropic/v1/usage"));

@@ -9,6 +9,8 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message, WebSocket};
 
 use crate::harness::conf::KEY;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Connection, Mock, Node, eventually};
 
 const MODEL: &str = "gpt-4o-mini";
@@ -234,7 +236,9 @@ fn a_shutdown_lets_responses_end() {
     assert_eq!(busy.last_event()["type"], "response.completed");
     assert_eq!(busy.event(), Err(Some(1001)));
     drop((idle, busy));
-    let ended = node.process.wait(Duration::from_secs(10));
+    let ended = node.process.wait(SOON);
     assert!(ended.is_some_and(|status| status.success()));
-    assert!(start.elapsed() < Duration::from_secs(8));
+    assert_timing!(start.elapsed() < Duration::from_secs(8));
 }
+
+also_timed!(a_shutdown_lets_responses_end);

@@ -36,7 +36,7 @@ def binary(variable, name):
     return path
 
 
-def eventually(what, condition, seconds=15):
+def eventually(what, condition, seconds=60):
     """Polls until `condition` gives something true, and returns that."""
     deadline = time.monotonic() + seconds
     while True:
@@ -49,7 +49,7 @@ def eventually(what, condition, seconds=15):
 
 def status_of(url):
     try:
-        with urllib.request.urlopen(url, timeout=2) as answer:
+        with urllib.request.urlopen(url, timeout=60) as answer:
             return answer.status
     except urllib.error.HTTPError as error:
         return error.code
@@ -81,7 +81,7 @@ class Process:
             assert self.alive(), f"{self.name} ended:\n{self.log.read_text(errors='replace')}"
             return status_of(url) == 200
 
-        eventually(f"{self.name} is ready", ready, 30)
+        eventually(f"{self.name} is ready", ready, 60)
 
 
 class Mock:
@@ -95,7 +95,7 @@ class Mock:
         self.process.await_ready(f"{self.url}/mock/stats")
 
     def stats(self):
-        with urllib.request.urlopen(f"{self.url}/mock/stats", timeout=5) as answer:
+        with urllib.request.urlopen(f"{self.url}/mock/stats", timeout=60) as answer:
             return json.load(answer)
 
     def requests(self):
@@ -121,7 +121,7 @@ class Tyr:
 
     def records(self):
         """All usage records, oldest first."""
-        connection = sqlite3.connect(f"file:{self.folder}/tyr.db?mode=ro", uri=True, timeout=5)
+        connection = sqlite3.connect(f"file:{self.folder}/tyr.db?mode=ro", uri=True, timeout=60)
         try:
             connection.row_factory = sqlite3.Row
             rows = connection.execute("SELECT * FROM usage_record ORDER BY request_id")
@@ -139,6 +139,7 @@ server:
   data_dir: {tyr.folder}/data
   drain_grace: 5s
   shutdown_delay: 0s
+  max_thread_delay: 10m
 admin:
   tokens: [{{name: sdk, role: admin, value: {ADMIN}}}]
 store:

@@ -8,7 +8,6 @@ pub mod world;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -17,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use self::search::{files, hits};
 use self::world::{CHAT, GIVEN, Node, command, given, provider};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Connection, Upstream, eventually};
 
 /// What the API is given.
@@ -249,7 +249,7 @@ fn no_secret_is_seen_anywhere() {
         }
         if round == "running" {
             node.process.signal("TERM");
-            let ended = node.process.wait(Duration::from_secs(30));
+            let ended = node.process.wait(SOON);
             assert!(ended.is_some(), "it ends");
         }
     }

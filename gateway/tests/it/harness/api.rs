@@ -104,7 +104,8 @@ pub fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).expect("before the year 500,000,000")
 }
 
-fn request(method: &str, path: &str, body: &Value) -> Ask {
+/// A request without credentials, and without a body if that is null.
+pub fn request(method: &str, path: &str, body: &Value) -> Ask {
     let mut ask = Ask::new(method, path);
     if !body.is_null() {
         ask = ask.header("content-type", "application/json");

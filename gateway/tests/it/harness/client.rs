@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// Longest silence a read bears.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = super::wait::SOON;
 
 /// One request, with headers in their order.
 #[derive(Clone)]

@@ -68,7 +68,10 @@ impl Conf {
         Self {
             server: vec![
                 "max_body: 32MiB".into(),
-                "drain_grace: 20s".into(),
+                // Longer than any test waits, so that no timeout ends what Tyr should end at once.
+                "drain_grace: 5m".into(),
+                "header_timeout: 5m".into(),
+                "idle_timeout: 5m".into(),
                 "shutdown_delay: 1s".into(),
                 // A debug build on a busy machine would refuse a burst of requests.
                 "max_thread_delay: 10m".into(),
@@ -96,6 +99,17 @@ impl Conf {
     /// The same with the demo key limited by `lines`, such as `rate_limits: [...]`.
     pub fn limited(mut self, lines: &str) -> Self {
         self.keys = key("demo", KEY, lines) + &key("other", OTHER_KEY, "");
+        self
+    }
+
+    /// The same with these timeouts at one provider. Give short ones only to a provider that hangs,
+    /// because any other would miss them on a busy machine.
+    pub fn timeouts(mut self, provider: &str, timeouts: &str) -> Self {
+        let name = format!("  - name: {provider}\n");
+        assert!(self.providers.contains(&name), "no provider {provider}");
+        self.providers = self
+            .providers
+            .replace(&name, &format!("{name}    timeouts: {{{timeouts}}}\n"));
         self
     }
 

@@ -22,6 +22,7 @@ pub mod sigv4;
 pub mod soak;
 pub mod source;
 pub mod store;
+pub mod timing;
 pub mod tls;
 pub mod upstream;
 pub mod wait;

@@ -18,7 +18,7 @@ use super::wait::{eventually, within};
 use super::{ports, tyr_binary};
 
 /// Longest start: the binary may be a debug build on a busy machine.
-const START: Duration = Duration::from_secs(30);
+const START: Duration = super::wait::SOON;
 
 /// One gateway process; ends with its value.
 pub struct Node {
@@ -34,6 +34,8 @@ pub struct Node {
 pub struct Place {
     /// The network namespace; `None`: that of the tests.
     pub network: Option<String>,
+    /// The address of the DNS server in that namespace; `None`: that of the tests.
+    pub dns_server: Option<std::net::Ipv4Addr>,
     /// How far its wall clock is ahead, in milliseconds.
     pub clock_ahead_ms: i64,
     /// The program; `None`: the one under test.
@@ -303,7 +305,15 @@ fn serve_into(folder: &Path, place: &Place, arguments: &[&str], log: &str) -> Pr
         // It becomes the program, so its id is the node's.
         Some(network) => {
             let mut command = Command::new("ip");
-            command.args(["netns", "exec", network]).arg(program);
+            command.args(["netns", "exec", network]);
+            if let Some(server) = place.dns_server {
+                // `ip` gives it mounts of its own. Only root could write to `/etc/netns`.
+                fs::write(folder.join("resolv.conf"), format!("nameserver {server}\n"))
+                    .expect("the folder is writable");
+                let script = r#"mount --bind resolv.conf /etc/resolv.conf && exec "$@""#;
+                command.args(["sh", "-c", script, "sh"]);
+            }
+            command.arg(program);
             command
         }
     };

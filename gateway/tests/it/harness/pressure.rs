@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -21,20 +21,21 @@ pub struct Heard {
 
 /// Clients at work.
 pub struct Pressure {
-    stop: Arc<AtomicBool>,
+    /// The number of responses after which a client ends.
+    goal: Arc<AtomicUsize>,
     threads: Vec<JoinHandle<Vec<Heard>>>,
 }
 
 impl Pressure {
     /// For each target one client that asks once in `pace`.
     pub fn start(targets: &[SocketAddr], ask: &Ask, pace: Duration) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
+        let goal = Arc::new(AtomicUsize::new(usize::MAX));
         let clients = targets.iter().map(|to| {
-            let (stop, to, ask) = (Arc::clone(&stop), *to, ask.clone());
-            std::thread::spawn(move || client(&stop, to, &ask, pace))
+            let (goal, to, ask) = (Arc::clone(&goal), *to, ask.clone());
+            std::thread::spawn(move || client(&goal, to, &ask, pace))
         });
         let threads = clients.collect();
-        Self { stop, threads }
+        Self { goal, threads }
     }
 
     /// So many requests a second in all, from clients that ask a hundred times a second each.
@@ -46,28 +47,28 @@ impl Pressure {
 
     /// Ends the clients; what each heard.
     pub fn stop(self) -> Vec<Vec<Heard>> {
-        self.stop.store(true, Ordering::SeqCst);
+        self.after(0)
+    }
+
+    /// Ends each client once it has sent at least so many requests, however long that takes.
+    pub fn after(self, requests: u64) -> Vec<Vec<Heard>> {
+        self.goal.store(requests as usize, Ordering::SeqCst);
         let clients = self.threads.into_iter();
         clients
             .map(|client| client.join().expect("a client"))
             .collect()
     }
-
-    /// Lets the clients work for this long, and ends them.
-    pub fn for_a(self, time: Duration) -> Vec<Vec<Heard>> {
-        within(time, || None::<()>);
-        self.stop()
-    }
 }
 
-fn client(stop: &AtomicBool, to: SocketAddr, ask: &Ask, pace: Duration) -> Vec<Heard> {
+fn client(goal: &AtomicUsize, to: SocketAddr, ask: &Ask, pace: Duration) -> Vec<Heard> {
     let mut heard = Vec::new();
     let mut connection: Option<Connection> = None;
     let begun = Instant::now();
     let mut next = Duration::ZERO;
-    while !stop.load(Ordering::SeqCst) {
+    let is_done = |sent: usize| sent >= goal.load(Ordering::SeqCst);
+    while !is_done(heard.len()) {
         let wait = next.saturating_sub(begun.elapsed());
-        within(wait, || stop.load(Ordering::SeqCst).then_some(()));
+        within(wait, || is_done(heard.len()).then_some(()));
         next += pace;
         let asked = Instant::now();
         let open = connection.take().or_else(|| Connection::try_open(to).ok());
@@ -111,22 +112,20 @@ pub fn p99(heard: &[Vec<Heard>], period: Range<Instant>) -> Duration {
     found.copied().unwrap_or_default()
 }
 
-/// The most good answers of all clients together in any interval of this length.
+/// The most requests that were both sent and served within an interval of this length. Responses
+/// alone would bunch up after a pause of the machine.
 pub fn most_within(heard: &[Vec<Heard>], length: Duration) -> u64 {
-    let mut good: Vec<Instant> = heard
-        .iter()
-        .flatten()
-        .filter(|one| one.status == 200)
-        .map(|one| one.at)
-        .collect();
-    good.sort_unstable();
-    let mut first = 0;
-    let mut most = 0;
-    for (last, at) in good.iter().enumerate() {
-        while at.duration_since(good[first]) >= length {
-            first += 1;
-        }
-        most = most.max(last + 1 - first);
-    }
-    most as u64
+    let good = Vec::from_iter(
+        heard
+            .iter()
+            .flatten()
+            .filter(|one| one.status == 200)
+            .map(|one| one.at - one.took..one.at),
+    );
+    let from = |start: Instant| {
+        good.iter()
+            .filter(|one| one.start >= start && one.end < start + length)
+            .count()
+    };
+    good.iter().map(|one| from(one.start)).max().unwrap_or(0) as u64
 }

@@ -1,6 +1,6 @@
 //! The size of tests that exist in two lengths, and their figures.
 //!
-//! `make test` runs them with short times and low rates. `TYR_SOAK=1` runs them at full length.
+//! Their tiers run them with short times and low rates. `TYR_SOAK=1` runs them at full length.
 
 // Figures of a run at full length are read off its output.
 #![allow(clippy::print_stdout)]
@@ -51,7 +51,7 @@ pub struct Scale {
     /// Reloads of the configuration, and its virtual keys.
     pub reloads: usize,
     pub keys: usize,
-    /// How many times what is promised something may take: a build's machine does much besides.
+    /// The factor by which a timed run may exceed a promised time, because a debug build is slower.
     pub patience: u32,
 }
 
@@ -109,11 +109,12 @@ const FULL: Scale = Scale {
     patience: 1,
 };
 
+pub fn is_soak() -> bool {
+    std::env::var_os("TYR_SOAK").is_some()
+}
+
 pub fn scale() -> &'static Scale {
-    match std::env::var_os("TYR_SOAK") {
-        Some(_) => &FULL,
-        None => &SHORT,
-    }
+    if is_soak() { &FULL } else { &SHORT }
 }
 
 /// One of the checks that are promised.

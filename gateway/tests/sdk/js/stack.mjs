@@ -33,7 +33,7 @@ export async function startStack() {
 }
 
 /** Polls until `condition` gives something true, and returns that. */
-export async function eventually(what, condition, seconds = 15) {
+export async function eventually(what, condition, seconds = 60) {
   const deadline = Date.now() + seconds * 1000;
   for (;;) {
     const value = await condition();
@@ -47,8 +47,11 @@ export async function eventually(what, condition, seconds = 15) {
 export function countingFetch() {
   const counting = async (...args) => {
     counting.count += 1;
-    return fetch(...args);
+    const response = await fetch(...args);
+    counting.responses.push(response);
+    return response;
   };
   counting.count = 0;
+  counting.responses = [];
   return counting;
 }

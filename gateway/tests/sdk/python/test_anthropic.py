@@ -225,4 +225,4 @@ def test_cancel_in_the_middle_leaves_one_record(client, stack):
     record = one_record(stack)
     assert (record["end_reason"], record["basis"]) == ("client_gone", "partial_estimate")
     assert 0 < record["output_tokens"] < 100 and record["input_tokens"] > 0
-    eventually("the provider is cancelled", lambda: stack.mock.stats()["cancelled"] == 1, 2)
+    eventually("the provider is cancelled", lambda: stack.mock.stats()["cancelled"] == 1)

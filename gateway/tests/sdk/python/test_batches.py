@@ -33,7 +33,7 @@ def anthropic_client(stack, key=KEY):
 def complete(stack):
     """Lets the provider complete all batches; returns their number."""
     request = urllib.request.Request(f"{stack.mock.url}/mock/batches", method="POST")
-    with urllib.request.urlopen(request, timeout=5) as answer:
+    with urllib.request.urlopen(request, timeout=60) as answer:
         return json.load(answer)
 
 

@@ -68,6 +68,7 @@ def configuration(
             "admin_listen": f"127.0.0.1:{ports[1]}",
             "data_dir": f"{folder}/data",
             "keep_alive": keep_alive,
+            "max_thread_delay": "10m",
         },
         "admin": {"tokens": [{"name": "sdk", "role": "admin", "value": ADMIN}]},
         "store": {"type": "sqlite", "path": f"{folder}/tyr.db"},

@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::harness::ports;
-use crate::harness::wait::within;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, within};
 
 #[test]
 fn sigterm_ends_a_start_also_in_a_container() {
@@ -33,9 +34,11 @@ fn sigterm_ends_a_start_also_in_a_container() {
     let node = children.expect("its child").trim().to_owned();
     let sent = Command::new("kill").args(["-TERM", &node]).status();
     assert!(sent.expect("kill runs").success());
-    let ended = within(Duration::from_secs(5), || {
-        container.try_wait().expect("it ran")
-    });
+    let begun = std::time::Instant::now();
+    let ended = within(SOON, || container.try_wait().expect("it ran"));
     container.kill().ok();
+    assert_timing!(begun.elapsed() < Duration::from_secs(5));
     assert!(ended.is_some_and(|status| status.success()), "{ended:?}");
 }
+
+also_timed!(sigterm_ends_a_start_also_in_a_container);

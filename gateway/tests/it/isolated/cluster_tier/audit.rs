@@ -9,6 +9,7 @@ use super::Check;
 use crate::harness::client::chat;
 use crate::harness::conf::ADMIN;
 use crate::harness::pressure::{Pressure, count};
+use crate::harness::wait::SOON;
 use crate::harness::{Node, tyr_binary};
 use crate::isolated::harness::fleet::{Fleet, Plan, TEAM};
 
@@ -47,7 +48,7 @@ fn an_audit_explains_everything_but_changed_records() {
     assert_explained(&fleet.nodes[1], &["--key", "demo"]);
     let good = count(&load.stop(), 200);
     assert!(good > 0);
-    assert_eq!(fleet.agree(Duration::from_secs(30)).on.requests, good);
+    assert_eq!(fleet.agree(SOON).on.requests, good);
 
     let text = assert_explained(&fleet.nodes[2], &["--json", "--team", TEAM]);
     let answer: Value = serde_json::from_str(&text).expect("JSON");

@@ -14,7 +14,7 @@ use crate::harness::client::chat;
 use crate::harness::pressure::{Pressure, count};
 use crate::harness::process::Process;
 use crate::harness::tyr_binary;
-use crate::harness::wait::look_for;
+use crate::harness::wait::{SOON, look_for};
 use crate::isolated::harness::fleet::{Fleet, Plan, up_in};
 use crate::isolated::harness::tinyproxy::Tinyproxy;
 
@@ -84,7 +84,7 @@ fn a_broker_that_is_killed_under_load_loses_no_count() {
     }
     let heard = pressure.stop();
     let good = count(&heard, 200);
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     check.measured(format!("{good} counted through two brokers"), "all");
     assert_eq!(good, heard.iter().flatten().count() as u64);
     assert_eq!(agreed.on.requests, good);

@@ -12,8 +12,9 @@ use super::{Check, scale};
 use crate::harness::client::chat;
 use crate::harness::node::readiness;
 use crate::harness::pressure::{Pressure, count};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::tls::Authority;
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Node, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, SECRET, TEAM, WHOLE, state_of};
 
@@ -122,7 +123,7 @@ fn only_nodes_of_the_operators_authority_have_streams() {
     let bound = super::bound(&fleet.nodes[0], "requests");
     assert!(bound <= LIMIT / 4, "{bound}");
     assert!(good <= LIMIT + bound, "{good} of {LIMIT} and {bound}");
-    fleet.agree(Duration::from_secs(30));
+    fleet.agree(SOON);
 
     // It has the secret, and all but its certificate is right: gossip takes it, no stream does.
     files.issue(3, "n4", &theirs);
@@ -158,10 +159,10 @@ fn only_nodes_of_the_operators_authority_have_streams() {
         format!("{good} of one limit on three nodes; a fourth of another authority had no stream, and with a certificate of theirs after {took:?}"),
         format!("{LIMIT} + {bound}; {:?}", LOOK + LINKED),
     );
-    assert!(took < (LOOK + LINKED) * scale().patience, "{took:?}");
+    assert_timing!(took < (LOOK + LINKED) * scale().patience, "{took:?}");
     let made = fleet.nodes[3].call("POST", "/api/customers", &json!({"name": "c"}));
     assert_eq!(made.json()["applied_on"], "4/4", "{}", made.text());
-    fleet.agree(Duration::from_secs(30));
+    fleet.agree(SOON);
 }
 
 #[test]
@@ -183,7 +184,7 @@ fn a_node_does_not_start_with_the_certificate_of_another() {
 #[track_caller]
 fn await_read(nodes: &[Node], times: usize) {
     let read = |node: &Node| node.process.log().matches(READ_AGAIN).count();
-    let all = within(LOOK * 3, || {
+    let all = within(SOON, || {
         nodes.iter().all(|node| read(node) == times).then_some(())
     });
     let counts: Vec<usize> = nodes.iter().map(read).collect();
@@ -220,13 +221,13 @@ fn the_operators_authority_changes_without_a_restart() {
     let took = begun.elapsed();
     let heard = pressure.stop();
     let (asked, good) = (heard.iter().flatten().count() as u64, count(&heard, 200));
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!("{} of {asked} failed while the authority changed; the last node is back {took:?} after its certificate is there", asked - good),
         format!("0 failed; {:?}", LOOK + LINKED),
     );
     assert_eq!(good, asked, "requests failed");
-    assert!(took < (LOOK + LINKED) * scale().patience, "{took:?}");
+    assert_timing!(took < (LOOK + LINKED) * scale().patience, "{took:?}");
     assert_eq!(agreed.on.requests, good);
 }
 
@@ -252,3 +253,8 @@ fn a_node_reports_that_its_certificate_has_expired() {
     files.issue(0, "n1", &authority);
     await_expiry(false);
 }
+
+also_timed!(
+    only_nodes_of_the_operators_authority_have_streams,
+    the_operators_authority_changes_without_a_restart
+);

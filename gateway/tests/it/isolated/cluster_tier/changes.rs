@@ -8,7 +8,8 @@ use super::{Check, scale};
 use crate::harness::client::chat;
 use crate::harness::eventually;
 use crate::harness::pressure::{Pressure, count};
-use crate::harness::wait::within;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, within};
 use crate::isolated::harness::fleet::{Fleet, Plan, TEAM, counting, members};
 
 /// How long a change takes to be in force everywhere, and where nodes reach the store alone.
@@ -69,9 +70,9 @@ fn a_change_on_one_node_is_in_force_on_all() {
         format!("{IN_FORCE:?}"),
     );
     let most = IN_FORCE * scale().patience;
-    assert!(made < most && gone < most, "{made:?}, {gone:?}");
+    assert_timing!(made < most && gone < most, "{made:?}, {gone:?}");
     assert_eq!(count(&heard, 200), heard.iter().flatten().count() as u64);
-    fleet.agree(Duration::from_secs(30));
+    fleet.agree(SOON);
 }
 
 /// Nodes that cannot speak to each other learn of it from the store.
@@ -91,7 +92,7 @@ fn what_no_stream_tells_the_store_does() {
     let answer = fleet.nodes[0].call("POST", "/api/virtual-keys/leaked/revoke", &json!({}));
     assert_eq!(answer.status(), 200, "{}", answer.text());
     assert_eq!(answer.json()["persisted"], true, "{}", answer.text());
-    let refused = within(BY_STORE * 4, || {
+    let refused = within(SOON, || {
         let mut nodes = fleet.nodes.iter();
         nodes
             .all(|node| node.ask(&chat(1).bearer(&value)).status() == 401)
@@ -101,10 +102,8 @@ fn what_no_stream_tells_the_store_does() {
         format!("revoked while nodes reach Postgres alone: refused by all after {refused:?}"),
         format!("{BY_STORE:?}"),
     );
-    assert!(
-        refused.is_some_and(|took| took < BY_STORE * scale().patience),
-        "{refused:?}"
-    );
+    let refused = refused.expect("all nodes refuse the key");
+    assert_timing!(refused < BY_STORE * scale().patience, "{refused:?}");
 }
 
 #[test]
@@ -134,7 +133,7 @@ fn different_files_are_told_and_not_merged() {
     let begun = Instant::now();
     let answer = fleet.nodes[2].call("POST", "/api/reload", &json!({}));
     assert_eq!(answer.status(), 200, "{}", answer.text());
-    let told = within(BY_STORE, || {
+    let told = within(SOON, || {
         let mut nodes = fleet.nodes.iter();
         nodes
             .all(|node| node.metric("tyr_cluster_config_mismatch", "") == 1.0)
@@ -145,6 +144,7 @@ fn different_files_are_told_and_not_merged() {
         format!("{BY_STORE:?}; nothing is merged"),
     );
     assert!(told.is_some(), "{}", fleet.nodes[0].shown("/api/cluster"));
+    assert_timing!(told < Some(BY_STORE), "{told:?}");
     for node in &fleet.nodes {
         let degraded = node.shown("/api/cluster")["degraded"].to_string();
         assert!(degraded.contains("configuration_mismatch"), "{degraded}");
@@ -162,3 +162,9 @@ fn different_files_are_told_and_not_merged() {
         (fleet.nodes[0].metric("tyr_cluster_config_mismatch", "") == 0.0).then_some(())
     });
 }
+
+also_timed!(
+    a_change_on_one_node_is_in_force_on_all,
+    what_no_stream_tells_the_store_does,
+    different_files_are_told_and_not_merged
+);

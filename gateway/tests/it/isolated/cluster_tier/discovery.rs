@@ -1,58 +1,20 @@
 //! Nodes without `peers` find each other through dnsmasq, etcd, Consul, and broadcasts and multicasts
 //! on a bridge. `tests/kubernetes` covers Kubernetes.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::json;
 
 use super::Check;
 use crate::harness::client::chat;
 use crate::harness::process::Process;
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Ask, Connection};
 use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE, up_in};
 
 /// Requests that the three nodes allow together.
 const LIMIT: u64 = 30;
-
-/// Files that exist while this does: those of the nodes' namespaces.
-struct Files(Vec<PathBuf>);
-
-impl Files {
-    fn write(files: &[(PathBuf, String)]) -> Self {
-        for (path, text) in files {
-            let folder = path.parent().expect("a folder");
-            fs::create_dir_all(folder).expect("root may write there");
-            fs::write(path, text).expect("root may write there");
-        }
-        Self(files.iter().map(|(path, _)| path.clone()).collect())
-    }
-
-    /// `ip netns exec` shows these in place of the files in `/etc`.
-    fn of_nodes(fleet: &Fleet, name: &str, text: &str) -> Self {
-        let nodes = 0..fleet.network.len();
-        let path = |node| {
-            Path::new("/etc/netns")
-                .join(fleet.network.name(node))
-                .join(name)
-        };
-        let files: Vec<_> = nodes.map(|node| (path(node), text.to_owned())).collect();
-        Self::write(&files)
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        for path in &self.0 {
-            fs::remove_file(path).ok();
-            // Fails unless it is empty.
-            path.parent().map(fs::remove_dir);
-        }
-    }
-}
 
 /// Three nodes that are configured with this discovery.
 fn prepared(discovery: &str) -> Fleet {
@@ -84,7 +46,7 @@ fn judge(
     if let Some(registry) = &mut running {
         registry.kill();
         fleet.nodes[2].process.signal("TERM");
-        let ended = fleet.nodes[2].process.wait(Duration::from_secs(30));
+        let ended = fleet.nodes[2].process.wait(SOON);
         assert!(ended.is_some(), "it ends");
         fleet.nodes[2].launch_again();
         let ready = within(WHOLE, || {
@@ -132,9 +94,9 @@ fn registry(folder: &Path, name: &'static str, command: &mut Command) -> Process
 #[test]
 fn dns_records_name_the_nodes() {
     let _check = Check::begin("discovery");
-    let fleet = prepared("type: dns, dns_names: [_tyr._tcp.test, n3.test]");
+    let mut fleet = prepared("type: dns, dns_names: [_tyr._tcp.test, n3.test]");
     let outside = fleet.network.outside();
-    let _files = Files::of_nodes(&fleet, "resolv.conf", &format!("nameserver {outside}\n"));
+    fleet.plan.has_dns_server = true;
     let folder = tempfile::tempdir().expect("a folder");
     judge("by-dns", fleet, |fleet| {
         let mut command = Command::new("dnsmasq");

@@ -1,12 +1,11 @@
 //! Faults that come one after the other, or from outside: the fleet goes on, and heals by itself.
 
-use std::time::Duration;
-
 use serde_json::json;
 
 use super::Check;
 use crate::harness::api::now_ms;
 use crate::harness::client::chat;
+use crate::harness::wait::SOON;
 use crate::harness::{Node, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, state_of};
 
@@ -82,7 +81,7 @@ fn a_reset_that_is_repeated_after_a_restore_counts_from_zero() {
     reset_and_use(&fleet);
     for node in &mut fleet.nodes {
         node.process.signal("INT");
-        assert!(node.process.wait(Duration::from_secs(30)).is_some());
+        assert!(node.process.wait(SOON).is_some());
     }
     let lost = "DELETE FROM entity WHERE kind = 'limit_reset' RETURNING 1";
     assert_eq!(fleet.database.rows(lost), "1");
@@ -122,7 +121,7 @@ fn a_node_comes_back_after_a_run_with_its_clock_ahead_and_without_its_folder() {
     let mut fleet = Fleet::start(3, plan);
     let mut ahead = fleet.nodes.pop().expect("the third node");
     ahead.process.signal("INT");
-    let ended = ahead.process.wait(Duration::from_secs(30));
+    let ended = ahead.process.wait(SOON);
     assert!(ended.is_some_and(|status| status.success()));
     // Its folder goes with it.
     drop(ahead);

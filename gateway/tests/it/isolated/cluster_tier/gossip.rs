@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use super::{Check, bound, limits, scale};
 use crate::harness::client::{ask, chat};
 use crate::harness::pressure::{Pressure, count, most_within};
-use crate::harness::wait::{look_for, within};
-use crate::harness::{Ask, Conf};
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for, within};
+use crate::harness::{Ask, Conf, eventually};
 use crate::isolated::harness::fault::Weather;
 use crate::isolated::harness::fleet::{Fleet, Plan, SECRET, members, up_in};
 use crate::isolated::harness::load::Load;
@@ -58,8 +59,8 @@ fn lost_and_late_datagrams_evict_nobody() {
         ),
         format!("{EVICTED:?}, 1 a second"),
     );
-    assert!(longest <= EVICTED * scale().patience, "{longest:?}");
-    assert!(rate < 1.0, "{rate} changes a second");
+    assert_timing!(longest <= EVICTED * scale().patience, "{longest:?}");
+    assert_timing!(rate < 1.0, "{rate} changes a second");
     let good = count(&heard, 200);
     assert_eq!(
         good,
@@ -68,7 +69,7 @@ fn lost_and_late_datagrams_evict_nobody() {
     );
     fleet.set_weather(Weather::default());
     fleet.await_whole();
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     assert_eq!(agreed.on.requests, good);
 }
 
@@ -97,9 +98,14 @@ fn streams_that_stand_still_and_break_lose_nothing_and_hold_the_limit() {
     let pace = Duration::from_secs_f64(targets.len() as f64 / offered);
     let pressure = Pressure::start(&targets, &chat(2), pace);
     let mut bounds = Vec::new();
-    look_for(scale.storm, || {
+    let mut note_bound = || {
         let of_each = fleet.nodes.iter().map(|node| bound(node, "requests"));
         bounds.extend(of_each.max());
+    };
+    look_for(scale.storm, &mut note_bound);
+    eventually("ten links were lost", || {
+        note_bound();
+        (links_lost() - before >= 10.0).then_some(())
     });
     bounds.sort_unstable();
     // A link that is down raises the bound for a moment, the more so on a busy machine.
@@ -110,7 +116,7 @@ fn streams_that_stand_still_and_break_lose_nothing_and_hold_the_limit() {
     let (good, refused) = (count(&heard, 200), count(&heard, 429));
     fleet.set_weather(Weather::default());
     fleet.await_whole();
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "each piece up to 60 ms late, 1 % of pieces break their connection, for {:?}: {lost} links lost; {most} in the fullest {}, {good} good, {refused} refused; all agree after {:?}",
@@ -118,14 +124,14 @@ fn streams_that_stand_still_and_break_lose_nothing_and_hold_the_limit() {
         ),
         format!("{} + {told}", scale.limit),
     );
-    assert!(lost >= 10.0, "{lost} links were lost");
+
     assert_eq!(good + refused, heard.iter().flatten().count() as u64);
     assert_eq!(agreed.on.requests, good, "what the provider served");
     assert!(
         most <= scale.limit + told,
         "{most} in a window, bound {told}"
     );
-    assert!(
+    assert_timing!(
         usual <= scale.limit / 2,
         "a bound of {usual} promises little"
     );
@@ -141,7 +147,7 @@ fn blocked_streams_are_loud() {
         sky.block_streams();
     }
     for node in &fleet.nodes {
-        let told = within(Duration::from_secs(15), || {
+        let told = within(SOON, || {
             let answer = ask(node.admin, &Ask::get("/readyz"));
             let parts = answer.json()["degraded"].to_string();
             (answer.status() == 200 && parts.contains("streams")).then_some(())
@@ -186,7 +192,7 @@ fn the_secret_changes_without_a_restart() {
     }
     let end = |fleet: &mut Fleet| {
         fleet.nodes[2].process.signal("TERM");
-        let ended = fleet.nodes[2].process.wait(Duration::from_secs(30));
+        let ended = fleet.nodes[2].process.wait(SOON);
         assert!(ended.is_some(), "it ends");
     };
     // Who has the old one alone stays outside: it sees nobody, and nobody sees it.
@@ -211,7 +217,7 @@ fn the_secret_changes_without_a_restart() {
         served += diary.served.len();
         faults.extend(diary.fault);
     }
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!("{} of {served} failed while the secret changed; the old one is refused, the new one comes in", faults.len()),
         "0 failed",
@@ -219,3 +225,8 @@ fn the_secret_changes_without_a_restart() {
     assert!(faults.is_empty(), "{faults:?}");
     assert_eq!(agreed.on.requests, served as u64);
 }
+
+also_timed!(
+    lost_and_late_datagrams_evict_nobody,
+    streams_that_stand_still_and_break_lose_nothing_and_hold_the_limit
+);

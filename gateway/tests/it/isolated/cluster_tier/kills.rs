@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::{Check, scale};
 use crate::harness::client::chat;
-use crate::harness::wait::within;
+use crate::harness::eventually;
+use crate::harness::timing::{also_timed, assert_timing, is_timed};
+use crate::harness::wait::{SOON, within};
 use crate::isolated::harness::counted::Counted;
 use crate::isolated::harness::fleet::{Fleet, Plan, state_of};
 use crate::isolated::harness::load::{Diary, Load};
@@ -26,8 +28,12 @@ fn a_kill_costs_the_others_no_request_and_no_count() {
     let check = Check::begin("node killed");
     let mut fleet = Fleet::start(3, Plan::limited(""));
     let of = |node: usize| Load::start(fleet.nodes[node].data, vec![chat(3), chat(4)]);
-    let (doomed, others) = (of(0), [of(1), of(2)]);
+    let early = of(0);
+    eventually("traffic", || (early.served() > 50).then_some(()));
+    let early = early.stop();
+    fleet.agree(SOON);
     let begun = Instant::now();
+    let (doomed, others) = (of(0), [of(1), of(2)]);
     within(Duration::from_secs(60), || {
         (doomed.served() > u64::from(scale().rate)).then_some(())
     })
@@ -37,19 +43,18 @@ fn a_kill_costs_the_others_no_request_and_no_count() {
     let killed = Instant::now();
     fleet.nodes[0].process.kill();
     let down = |node: usize| state_of(&fleet.nodes[node], "n1").as_deref() == Some("down");
-    let took = within(AGREED * 6, || {
-        (down(1) && down(2)).then(|| killed.elapsed())
-    });
+    let took = within(SOON, || (down(1) && down(2)).then(|| killed.elapsed()));
     let goal = others[0].served() + 100;
-    within(Duration::from_secs(30), || {
-        (others[0].served() > goal).then_some(())
-    })
-    .expect("traffic goes on");
+    within(SOON, || (others[0].served() > goal).then_some(())).expect("traffic goes on");
     let others: Vec<Diary> = others.into_iter().flat_map(Load::stop).collect();
     for diary in &others {
         assert!(diary.fault.is_none(), "{:?}", diary.fault);
     }
-    let doomed = doomed.stop();
+    let mut doomed = doomed.stop();
+    let in_flight = doomed.len() as u64;
+    doomed.extend(early);
+    // On a slow machine, only what all nodes had counted is certain.
+    let safe_before = if is_timed() { killed - AT_RISK } else { begun };
     check.measured(
         format!(
             "a kill at {rate:.0} requests a second: 0 of {} failed on the other two; they agree after {took:?}",
@@ -57,19 +62,16 @@ fn a_kill_costs_the_others_no_request_and_no_count() {
         ),
         format!("0; {AGREED:?}"),
     );
-    assert!(
-        took.is_some_and(|took| took < AGREED * scale().patience),
-        "{took:?}"
-    );
+    let took = took.expect("the others notice the kill");
+    assert_timing!(took < AGREED * scale().patience, "{took:?}");
     let safe = |diary: &Diary| {
         let safe = diary.served.iter();
-        let safe = safe.filter(|one| killed.duration_since(one.at) > AT_RISK);
+        let safe = safe.filter(|one| one.at < safe_before);
         safe.map(|one| one.request_id.clone()).collect::<Vec<_>>()
     };
     let kept: BTreeSet<String> = doomed.iter().flat_map(safe).collect();
     let at_risk = served(&doomed) - kept.len() as u64;
-    // In flight: one request of each client.
-    let most = at_risk + doomed.len() as u64;
+    let most = at_risk + in_flight;
     lives_on(&fleet, served(&others) + served(&doomed), at_risk);
     fleet.nodes[0].start_again();
     fleet.await_whole();
@@ -133,3 +135,5 @@ fn lives_on(fleet: &Fleet, served: u64, at_risk: u64) {
         "{lost} counts of {served} are lost, at risk {at_risk}"
     );
 }
+
+also_timed!(a_kill_costs_the_others_no_request_and_no_count);

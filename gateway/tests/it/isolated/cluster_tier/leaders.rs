@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::{Check, scale};
 use crate::harness::conf::{KEY, model};
-use crate::harness::wait::{look_for, within};
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for, within};
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan};
 
@@ -43,7 +44,7 @@ fn priced() -> (Upstream, Fleet) {
     };
     let fleet = Fleet::start(3, plan);
     for node in &fleet.nodes {
-        let known = within(Duration::from_secs(20), || {
+        let known = within(2 * SOON, || {
             (node.shown("/api/catalogue")["models"] == 2).then_some(())
         });
         assert!(known.is_some(), "{}", node.shown("/api/catalogue"));
@@ -80,10 +81,13 @@ fn one_node_fetches_prices_for_all_and_another_takes_over() {
     let (web, mut fleet) = priced();
     let (begun, before) = (Instant::now(), web.count() as u64);
     look_for(EVERY * 5, || {});
+    eventually("two fetches", || {
+        (web.count() as u64 >= before + 2).then_some(())
+    });
     let fetches = web.count() as u64 - before;
     let most = at_most(begun.elapsed());
     assert!(
-        (2..=most).contains(&fetches),
+        fetches <= most,
         "{fetches} fetches by three nodes, not more than {most}"
     );
     let terms: Vec<u64> = fleet.nodes.iter().map(term).collect();
@@ -98,14 +102,13 @@ fn one_node_fetches_prices_for_all_and_another_takes_over() {
     }
     // The dead node's lease has to pass first.
     let after = web.count();
-    let went_on = within(Duration::from_secs(40), || {
-        (web.count() > after).then(|| killed.elapsed())
-    });
+    let went_on = within(2 * SOON, || (web.count() > after).then(|| killed.elapsed()));
     check.measured(
         format!("{fetches} fetches by three nodes in {:?}; another goes on {went_on:?} after the leader's end", EVERY * 5),
         format!("{most}; 40 s"),
     );
     assert!(went_on.is_some(), "nobody fetches after the leader's end");
+    assert_timing!(went_on < Some(Duration::from_secs(40)), "{went_on:?}");
     let taken = term(&fleet.nodes[1]);
     assert!(taken > terms[0], "the term grows: {terms:?}, {taken}");
     // Each node reads the heartbeats at its own time. Until then, the dead node may be cut off, and counts.
@@ -142,11 +145,14 @@ fn a_leader_that_was_stopped_does_nothing_twice() {
     let (begun, before) = (Instant::now(), web.count() as u64);
     fleet.nodes[0].process.signal("STOP");
     // Its lease of 20 s has to pass.
-    look_for(scale().pause + Duration::from_secs(10), || note(&[1, 2]));
-    let second = term(&fleet.nodes[1]);
+    look_for(scale().pause, || note(&[1, 2]));
+    let second = eventually("the next node has a term", || {
+        note(&[1, 2]);
+        Some(term(&fleet.nodes[1])).filter(|term| *term > 0)
+    });
     fleet.nodes[0].process.signal("CONT");
     let went_on = Instant::now();
-    let again = within(Duration::from_secs(60), || {
+    let again = within(2 * SOON, || {
         note(&[0, 1, 2]);
         Some(term(&fleet.nodes[0])).filter(|term| *term > first)
     });
@@ -167,3 +173,5 @@ fn a_leader_that_was_stopped_does_nothing_twice() {
     assert!(held.values().all(|holders| holders.len() == 1), "{held:?}");
     assert!(fetches <= most, "{fetches} fetches, not more than {most}");
 }
+
+also_timed!(one_node_fetches_prices_for_all_and_another_takes_over);

@@ -6,11 +6,9 @@ use std::time::Duration;
 use super::{Check, bound, limits, scale};
 use crate::harness::client::chat;
 use crate::harness::pressure::{Pressure, count, most_within};
-use crate::harness::wait::look_for;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for};
 use crate::isolated::harness::fleet::{Fleet, Plan, members};
-
-/// How long all may take to agree once nothing is asked any more.
-const AGREED: Duration = Duration::from_secs(30);
 
 /// Five times the limit, offered to these targets evenly.
 fn pace(targets: usize) -> Duration {
@@ -33,10 +31,10 @@ fn press(check: &Check, name: &str, clients: &[usize], clocks: Vec<i64>) -> Flee
         let bounds = fleet.nodes.iter().map(|node| bound(node, "requests"));
         told = told.max(bounds.max().unwrap_or(0));
     });
-    let heard = pressure.stop();
+    let heard = pressure.after(scale.limit);
     let most = most_within(&heard, scale.window_length);
     let (good, refused) = (count(&heard, 200), count(&heard, 429));
-    let agreed = fleet.agree(AGREED);
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "{name}: {most} in the fullest {}, {good} good, {refused} refused; all agree after {:?}",
@@ -46,13 +44,14 @@ fn press(check: &Check, name: &str, clients: &[usize], clocks: Vec<i64>) -> Flee
     );
     assert_eq!(count(&heard, 0), 0, "every request has an answer");
     assert_eq!(agreed.on.requests, good, "what the provider served");
-    assert!(
+    assert_timing!(
         refused > good,
         "{name}: it was more than the limit: {good} good, {refused} refused"
     );
+    assert!(good >= scale.limit, "{name}: only {good} were served");
     // A bound that allows anything promises nothing, but for a clock that is not known yet.
     if fleet.plan.clocks.is_empty() {
-        told = told.min(scale.limit / 4);
+        assert_timing!(most <= scale.limit + scale.limit / 4, "{name}: {most}");
     }
     assert!(
         most <= scale.limit + told,
@@ -60,7 +59,7 @@ fn press(check: &Check, name: &str, clients: &[usize], clocks: Vec<i64>) -> Flee
         scale.limit
     );
     // The window slides by thirtieths, so up to a thirtieth is never used.
-    assert!(
+    assert_timing!(
         most >= scale.limit * 8 / 10,
         "{name}: only {most} of {} were let through",
         scale.limit
@@ -112,3 +111,10 @@ fn a_node_whose_clock_is_ahead_counts_like_the_others() {
 fn a_node_whose_clock_is_behind_counts_like_the_others() {
     press_with_clock("5 min behind", -300_000);
 }
+
+also_timed!(
+    three_nodes_share_one_limit,
+    one_node_may_use_all_of_it,
+    a_node_whose_clock_is_ahead_counts_like_the_others,
+    a_node_whose_clock_is_behind_counts_like_the_others
+);

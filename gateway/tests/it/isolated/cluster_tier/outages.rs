@@ -9,6 +9,7 @@ use super::{Check, scale};
 use crate::harness::client::chat;
 use crate::harness::node::readiness;
 use crate::harness::pressure::{Pressure, count};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::wait::look_for;
 use crate::harness::{Ask, eventually};
 use crate::isolated::harness::counted::Counted;
@@ -27,7 +28,9 @@ fn postgres_may_go_and_a_node_may_join_meanwhile() {
         Pressure::start(&[fleet.nodes[node].data; 2], &chat(3), scale().pace)
     };
     let mut loads = vec![of(&fleet, 0), of(&fleet, 1)];
-    look_for(Duration::from_secs(2), || {});
+    eventually("there is traffic", || {
+        (counted(&fleet, 0) >= 100).then_some(())
+    });
     fleet.database.server.crash();
     let gone = Instant::now();
     for node in &fleet.nodes {
@@ -112,6 +115,8 @@ fn revoke(fleet: &Fleet, key: &str) -> Duration {
         );
     }
     let took = begun.elapsed();
-    assert!(took < REVOKED * scale().patience, "{took:?}");
+    assert_timing!(took < REVOKED * scale().patience, "{took:?}");
     took
 }
+
+also_timed!(postgres_may_go_and_a_node_may_join_meanwhile);

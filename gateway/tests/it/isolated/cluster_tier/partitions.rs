@@ -10,7 +10,8 @@ use crate::harness::client::chat;
 use crate::harness::eventually;
 use crate::harness::node::readiness;
 use crate::harness::pressure::{Pressure, count, most_within};
-use crate::harness::wait::look_for;
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for};
 use crate::isolated::harness::fleet::{Fleet, Plan};
 use crate::isolated::harness::network::Network;
 
@@ -47,7 +48,7 @@ fn part(name: &str, cut: impl Fn(&Network)) {
     let heard = pressure.stop();
     fleet.await_whole();
     let most = most_within(&heard, scale.window_length);
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "{name} for {:?}: {most} in the fullest {}",
@@ -98,10 +99,10 @@ fn totals_agree_soon_after_a_partition() {
     let fleet = Fleet::start(3, Plan::limited(""));
     let targets: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.data).collect();
     fleet.network.cut(&[2]);
-    let heard =
-        Pressure::start(&targets, &chat(2), Duration::from_millis(20)).for_a(scale().partition);
+    let heard = Pressure::start(&targets, &chat(2), Duration::from_millis(20))
+        .after(50 * scale().partition.as_secs());
     fleet.network.heal();
-    let agreed = fleet.agree(AGREED * 6);
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "{} requests on two sides; all agree {:?} after the healing",
@@ -110,7 +111,7 @@ fn totals_agree_soon_after_a_partition() {
         format!("{AGREED:?}"),
     );
     assert_eq!(agreed.on.requests, count(&heard, 200));
-    assert!(
+    assert_timing!(
         agreed.nodes < AGREED * scale().patience,
         "{:?}",
         agreed.nodes
@@ -142,7 +143,7 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     for round in 0..BEFORE as usize {
         assert_eq!(fleet.nodes[round % 3].ask(&chat(1)).status(), 200);
     }
-    fleet.agree(AGREED * scale().patience);
+    fleet.agree(SOON);
     fleet.network.cut(&[2]);
     for node in &fleet.nodes {
         let parted = || readiness(node).1.iter().any(|part| part == "partition");
@@ -165,12 +166,12 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     });
     let bounds = || [0, 1, 2].map(|node| bound(&fleet.nodes[node], "requests"));
     let told = bounds();
-    let [larger, smaller] = sides.map(|side| count(&side.stop(), 200));
+    let [larger, smaller] = sides.map(|side| count(&side.after(LIMIT), 200));
     let both = BEFORE + larger + smaller;
     fleet.database.server.resume();
     fleet.network.heal();
     fleet.await_whole();
-    let agreed = fleet.agree(AGREED * scale().patience);
+    let agreed = fleet.agree(SOON);
     let after = bounds();
     check.measured(
         format!("available: {BEFORE} before the cut, then two nodes {larger} and one {smaller}: {both} of {LIMIT}, {told:?} told as what may pass it, {after:?} after the healing; modes {modes:?}; all agree after {:?}", agreed.nodes),
@@ -180,7 +181,8 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     // The two of a side pass the limit by what may be under way at most.
     let rest = LIMIT - BEFORE;
     assert_eq!(smaller, rest);
-    assert!((rest..=rest + 10).contains(&larger), "{larger} of {rest}");
+    assert!(larger >= rest, "{larger} of {rest}");
+    assert_timing!(larger <= rest + 10, "{larger} of {rest}");
     assert!(
         modes
             .iter()
@@ -201,3 +203,8 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
         assert_eq!(node.ask(&chat(1)).status(), 429, "it is one limit again");
     }
 }
+
+also_timed!(
+    totals_agree_soon_after_a_partition,
+    without_postgres_each_side_goes_on_with_what_was_left
+);

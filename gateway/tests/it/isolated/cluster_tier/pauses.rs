@@ -8,7 +8,8 @@ use super::{Check, scale};
 use crate::harness::client::chat;
 use crate::harness::eventually;
 use crate::harness::pressure::{Pressure, count};
-use crate::harness::wait::{look_for, within};
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for, within};
 use crate::isolated::harness::fleet::{Fleet, Plan, state_of};
 
 /// How long until a silent node is down, and until one that goes on is up again.
@@ -30,11 +31,11 @@ fn a_stopped_node_is_left_and_comes_back() {
     };
     let stopped = Instant::now();
     fleet.nodes[2].process.signal("STOP");
-    let down = within(LEFT * 4, || seen("down").then(|| stopped.elapsed()));
+    let down = within(SOON, || seen("down").then(|| stopped.elapsed()));
     look_for(scale().pause.saturating_sub(stopped.elapsed()), || {});
     fleet.nodes[2].process.signal("CONT");
     let went_on = Instant::now();
-    let up = within(BACK * 4, || seen("up").then(|| went_on.elapsed()));
+    let up = within(SOON, || seen("up").then(|| went_on.elapsed()));
     let heard = pressure.stop();
     check.measured(
         format!(
@@ -49,11 +50,9 @@ fn a_stopped_node_is_left_and_comes_back() {
         heard.iter().flatten().count() as u64,
         "the others serve everything"
     );
-    assert!(
-        down.is_some_and(|down| down < LEFT * scale().patience),
-        "{down:?}"
-    );
-    assert!(up.is_some_and(|up| up < BACK * scale().patience), "{up:?}");
+    let (down, up) = (down.expect("it is down"), up.expect("it is up again"));
+    assert_timing!(down < LEFT * scale().patience, "{down:?}");
+    assert_timing!(up < BACK * scale().patience, "{up:?}");
     fleet.await_whole();
     let body = json!({"name": "late", "team": "all", "providers": [{"name": "openai"}]});
     let made = fleet.nodes[2].made_key(&body);
@@ -62,6 +61,8 @@ fn a_stopped_node_is_left_and_comes_back() {
             (node.ask(&chat(1).bearer(&made)).status() == 200).then_some(())
         });
     }
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     assert!(agreed.on.requests >= good + 3);
 }
+
+also_timed!(a_stopped_node_is_left_and_comes_back);

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use serde_json::json;
 
@@ -13,6 +12,7 @@ use super::Check;
 use crate::harness::client::chat;
 use crate::harness::conf::{KEY, model, provider};
 use crate::harness::upstream::chat_completion;
+use crate::harness::wait::SOON;
 use crate::harness::{Conf, Node, Upstream, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, members};
 
@@ -164,9 +164,6 @@ fn each_region_has_a_leader_and_goes_to_its_own_provider_first() {
     // With the first the cluster and one region have another leader, and the other region has not.
     let mut gone = fleet.nodes.remove(0);
     gone.process.signal("TERM");
-    assert!(
-        gone.process.wait(Duration::from_secs(30)).is_some(),
-        "it ends"
-    );
+    assert!(gone.process.wait(SOON).is_some(), "it ends");
     await_leaders(&fleet.nodes, ["n2", "n2", "n3"]);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Check, scale};
 use crate::harness::client::{Ask, chat};
 use crate::harness::conf::OTHER_KEY;
-use crate::harness::wait::within;
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Conf, eventually, previous_binary};
 use crate::isolated::harness::balanced::Balanced;
 use crate::isolated::harness::fleet::{Fleet, Plan, counting, members};
@@ -71,11 +71,18 @@ fn roll_under_load(check: &Check, name: &str, fleet: &mut Fleet) {
     let reached = reached.expect("the limit is reached");
     let streams = Balanced::start(fleet, scale().streams * 3, &stream());
     roll(fleet);
+    eventually(
+        "the limit is used up, and clients have begun further streams",
+        || {
+            (unary.heard()[0] >= LIMIT && streams.heard()[0] as usize > scale().streams * 3)
+                .then_some(())
+        },
+    );
     let (unary, streams) = (unary.stop(), streams.stop());
     // A fresh budget would be a third of it or more; by how little a limit may be passed is judged
     // elsewhere. While little is left, nodes have parts of it: the last may be given out late.
     let most = LIMIT + LIMIT / 10;
-    let agreed = fleet.agree(Duration::from_secs(60));
+    let agreed = fleet.agree(SOON);
     let faults: Vec<&String> = unary.faults.iter().chain(&streams.faults).collect();
     check.measured(
         format!(
@@ -94,7 +101,7 @@ fn roll_under_load(check: &Check, name: &str, fleet: &mut Fleet) {
         (LIMIT..=most).contains(&unary.good),
         "{unary:?}, at most {most}"
     );
-    assert!(streams.good as usize > scale().streams * 3, "{streams:?}");
+
     assert_eq!(agreed.on.requests, unary.good + streams.good);
 }
 

@@ -10,7 +10,8 @@ use crate::harness::Node;
 use crate::harness::client::chat;
 use crate::harness::node::readiness;
 use crate::harness::pressure::{Pressure, count};
-use crate::harness::wait::{look_for, within};
+use crate::harness::timing::{also_timed, assert_timing};
+use crate::harness::wait::{SOON, look_for, within};
 use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE, up_in};
 
 /// How long nodes may take to see who has a row and is no member: rows are read every 5 s, and one
@@ -62,7 +63,7 @@ fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
             .then(|| begun.elapsed())
     });
     let told = told.unwrap_or_else(|| panic!("{}", fleet.nodes[0].shown("/api/cluster")));
-    assert!(told < TOLD * scale().patience, "{told:?}");
+    assert_timing!(told < TOLD * scale().patience, "{told:?}");
     for node in &fleet.nodes {
         let (status, parts) = readiness(node);
         assert!(
@@ -84,14 +85,14 @@ fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
         .iter()
         .map(|node| bound(node, "requests"))
         .collect();
-    let good = pairs.map(|pair| count(&pair.stop(), 200));
+    let good = pairs.map(|pair| count(&pair.after(LIMIT), 200));
     // One node that lists all of them, in place of one that did not; the others go on.
     let boots = |fleet: &Fleet| [0, 2, 3].map(|node| fleet.nodes[node].process.id());
     let before = boots(&fleet);
     fleet.plan.seeds[1] = vec![0, 2, 3];
     fleet.nodes[1].write_conf(&fleet.conf_of(1));
     fleet.nodes[1].process.signal("TERM");
-    let ended = fleet.nodes[1].process.wait(Duration::from_secs(30));
+    let ended = fleet.nodes[1].process.wait(SOON);
     assert!(ended.is_some(), "it ends");
     let again = Instant::now();
     fleet.nodes[1].start_again();
@@ -107,8 +108,8 @@ fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
         &chat(2),
         Duration::from_millis(20),
     )
-    .for_a(Duration::from_secs(2));
-    let agreed = fleet.agree(Duration::from_secs(30));
+    .after(100);
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "two pairs that do not know each other: told after {told:?}; of {LIMIT} they give {good:?}, bounds {bounds:?}; \
@@ -131,3 +132,5 @@ fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
     assert_eq!(agreed.on.requests, good[0] + good[1] + count(&late, 200));
     assert!(agreed.on.requests <= LIMIT + 8, "{:?}", agreed.on);
 }
+
+also_timed!(seed_lists_that_do_not_meet_are_told_and_one_node_heals_them);

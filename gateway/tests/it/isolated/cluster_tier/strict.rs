@@ -72,7 +72,7 @@ fn a_strict_limit_is_never_passed() {
     };
     let parts = [0, 1, 2].map(press);
     within(scale().partition, || None::<()>);
-    let good = parts.map(|part| count(&part.stop(), 200));
+    let good = parts.map(|part| count(&part.after(LIMIT), 200));
     fleet.network.heal();
     fleet.await_whole();
     let late = Pressure::start(
@@ -80,8 +80,8 @@ fn a_strict_limit_is_never_passed() {
         &chat(2),
         Duration::from_millis(10),
     )
-    .for_a(Duration::from_secs(1));
-    let agreed = fleet.agree(Duration::from_secs(30));
+    .after(100);
+    let agreed = fleet.agree(SOON);
     check.measured(
         format!(
             "strict, two and one: {good:?}, {} after the healing",
@@ -118,14 +118,14 @@ fn a_strict_budget_is_never_passed() {
         let refused = |node: &Node| node.metric("tyr_limit_refusals_total", "unit=\"usd\"") > 0.0;
         fleet.nodes.iter().all(refused).then_some(())
     });
-    within(Duration::from_secs(2), || None::<()>);
+
     let (mut good, mut refused) = (0, 0);
     for part in parts {
-        let heard = part.stop();
+        let heard = part.after(200);
         good += count(&heard, 200);
         refused += count(&heard, 429);
     }
-    let agreed = fleet.agree(Duration::from_secs(30));
+    let agreed = fleet.agree(SOON);
     let spent = agreed.on.nano_usd;
     check.measured(
         format!("strict budget, 18 clients at once: {spent} of {LIMIT} nano-dollars, {good} good, {refused} refused"),
@@ -165,7 +165,8 @@ fn a_killed_node_does_not_use_its_lease_twice() {
     within(SOON, || {
         (fleet.mock.requests() >= LIMIT * 9 / 10).then_some(())
     });
-    drop(pressure.for_a(Duration::from_secs(4)));
+    within(Duration::from_secs(4), || None::<()>);
+    drop(pressure.stop());
     let served = fleet.mock.requests();
     check.measured(
         format!("strict, a node under load killed and started again: {served} served"),

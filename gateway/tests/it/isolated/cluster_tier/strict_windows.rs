@@ -7,6 +7,7 @@ use super::{Check, Scale, scale};
 use crate::harness::api::now_ms;
 use crate::harness::client::chat;
 use crate::harness::pressure::{Pressure, count};
+use crate::harness::timing::{also_timed, assert_timing};
 
 /// Offers five times the limit to these nodes. The provider counts what each window admitted.
 #[track_caller]
@@ -23,7 +24,7 @@ fn press(name: &str, clients: &[usize]) {
     let length = scale.window_length.as_millis() as u64;
     let first = now_ms() / length + 1;
     let pressure = Pressure::start(&targets, &chat(5), pace);
-    let heard = pressure.for_a(scale.window_length * (scale.windows + 1));
+    let heard = pressure.after(5 * limit * u64::from(scale.windows + 1) / clients.len() as u64);
     let arrived = arrived.lock().expect("no panic while it is held");
     let admitted: Vec<u64> = (first..first + u64::from(scale.windows))
         .map(|window| arrived.iter().filter(|at| **at / length == window).count() as u64)
@@ -36,6 +37,11 @@ fn press(name: &str, clients: &[usize]) {
     );
     assert_eq!(count(&heard, 0), 0, "every request has an answer");
     assert!(
+        admitted.iter().all(|it| it <= allowed.end()),
+        "{admitted:?}"
+    );
+    assert!(count(&heard, 200) > limit, "no new window has begun");
+    assert_timing!(
         admitted.iter().all(|it| allowed.contains(it)),
         "{admitted:?}"
     );
@@ -50,3 +56,5 @@ fn three_nodes_use_each_window() {
 fn one_node_uses_each_window() {
     press("one node", &[1, 1, 1]);
 }
+
+also_timed!(three_nodes_use_each_window, one_node_uses_each_window);

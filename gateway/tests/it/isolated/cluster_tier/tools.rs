@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Check, scale};
 use crate::harness::mcp::{self, request};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::{Conf, Node, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, counting};
 
@@ -93,5 +94,7 @@ fn a_revoked_tool_is_gone_on_all_nodes_within_a_second() {
     });
     let took = last.saturating_duration_since(revoked);
     check.measured(format!("a revoked tool was served for {took:?}"), "1 s");
-    assert!(took < Duration::from_secs(1) * scale().patience, "{took:?}");
+    assert_timing!(took < Duration::from_secs(1) * scale().patience, "{took:?}");
 }
+
+also_timed!(a_revoked_tool_is_gone_on_all_nodes_within_a_second);

@@ -14,6 +14,7 @@ use crate::harness::client::chat;
 use crate::harness::conf::{KEY, model, provider};
 use crate::harness::node::number;
 use crate::harness::pressure::{Pressure, count};
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::upstream::chat_completion;
 use crate::harness::wait::look_for;
 use crate::harness::{Conf, Upstream};
@@ -104,7 +105,7 @@ fn press(case: Case) {
             }
         }
     });
-    let heard = pressure.stop();
+    let heard = pressure.after(scale.limit);
     let arrived = arrived.lock().expect("no panic while it is held").clone();
     let windows: Vec<(u64, u64)> = (first..first + u64::from(scale.windows))
         .map(|window| {
@@ -125,18 +126,17 @@ fn press(case: Case) {
         format!("{} + the bound; each window is used", scale.limit),
     );
     assert_eq!(arrived.len() as u64, count(&heard, 200));
+    assert!(count(&heard, 200) > scale.limit, "no new window has begun");
     for (admitted, bound) in &windows {
-        assert!(
+        assert_timing!(
             *bound <= scale.limit / 2,
             "a bound that allows anything: {windows:?}"
         );
         let most = scale.limit + bound + CLIENTS;
-        assert!(
-            (scale.limit * 8 / 10..=most).contains(admitted),
-            "{windows:?}"
-        );
+        assert!(*admitted <= most, "{windows:?}");
+        assert_timing!(*admitted >= scale.limit * 8 / 10, "{windows:?}");
     }
-    assert!(
+    assert_timing!(
         count(&heard, 429) > count(&heard, 200),
         "it was more than the limit"
     );
@@ -170,3 +170,8 @@ fn periods_of_a_budget_begin_once_whatever_the_clocks_say() {
         requests_in_one: REQUESTS_IN_A_DOLLAR,
     });
 }
+
+also_timed!(
+    windows_of_requests_begin_once_whatever_the_clocks_say,
+    periods_of_a_budget_begin_once_whatever_the_clocks_say
+);

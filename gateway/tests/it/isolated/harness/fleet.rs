@@ -56,6 +56,8 @@ pub struct Plan {
     pub mock: Vec<&'static str>,
     /// How far the wall clock of each node is ahead, in milliseconds; nodes beyond the list: not.
     pub clocks: Vec<i64>,
+    /// Whether nodes resolve names with a DNS server at [`Network::outside`].
+    pub has_dns_server: bool,
     /// What nodes run at first; `None`: the program under test.
     pub program: Option<PathBuf>,
 }
@@ -77,6 +79,7 @@ impl Plan {
             seed: 1,
             mock: vec!["--no-record"],
             clocks: Vec::new(),
+            has_dns_server: false,
             program: None,
         }
     }
@@ -144,6 +147,7 @@ impl Fleet {
             (own, ADMIN).into(),
             Place {
                 network: Some(self.network.name(node)),
+                dns_server: self.plan.has_dns_server.then(|| self.network.outside()),
                 clock_ahead_ms: self.plan.clocks.get(node).copied().unwrap_or(0),
                 program: self.plan.program.clone(),
                 ..Place::default()

@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::harness::client::{Ask, Connection};
+use crate::harness::soak::is_soak;
+use crate::harness::wait::look_for;
 
 /// One good answer.
 #[derive(Clone, Debug)]
@@ -74,6 +76,10 @@ impl Signs {
         let mut diary = Diary::default();
         let mut connection = None;
         while !self.stop.load(Ordering::SeqCst) {
+            // Other fleets run beside this one, except in a soak.
+            if !is_soak() {
+                look_for(Duration::from_millis(20), || {});
+            }
             match call(&mut connection, to, ask) {
                 Ok(served) => {
                     diary.served.push(served);

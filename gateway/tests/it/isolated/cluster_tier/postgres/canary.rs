@@ -1,9 +1,5 @@
 //! The password of the database appears in no output.
 
-use std::io::Read;
-
-use sha2::Digest;
-
 use crate::canary::search::{files, hits};
 use crate::canary::world::{GIVEN, Node, given, tyr};
 use crate::canary::{KEY_OF_API, OF_API, REPLACED, TOKEN_OF_API, reads, writes};

@@ -1,12 +1,11 @@
 //! Nodes that start without their store, and nodes that share one.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use crate::harness::conf::{KEY, OTHER_KEY, key};
 use crate::harness::node::{number, readiness, used};
 use crate::harness::upstream::chat_completion;
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 use crate::isolated::harness::database::Database;
 
@@ -108,7 +107,7 @@ fn a_node_that_starts_without_the_store_goes_on_from_its_own_files() {
     assert_eq!(call(&node, &free), 200);
     of_team_settled(&node, 5);
     node.process.signal("TERM");
-    node.process.wait(Duration::from_secs(20)).expect("it ends");
+    node.process.wait(SOON).expect("it ends");
 
     node.start_again();
     assert!(without_store(&node), "{:?}", readiness(&node));
@@ -165,7 +164,7 @@ fn what_others_did_meanwhile_is_learnt_without_a_restart() {
     assert_eq!([&kept, &dropped].map(|key| call(&here, key)), [200, 200]);
     bench.await_stored(2);
     here.process.signal("TERM");
-    here.process.wait(Duration::from_secs(20)).expect("it ends");
+    here.process.wait(SOON).expect("it ends");
 
     let mut there = Node::start(&bench.conf());
     let theirs = there.made_key(&body("theirs", &json!({})));
@@ -177,10 +176,7 @@ fn what_others_did_meanwhile_is_learnt_without_a_restart() {
     );
     bench.await_stored(5);
     there.process.signal("TERM");
-    there
-        .process
-        .wait(Duration::from_secs(20))
-        .expect("it ends");
+    there.process.wait(SOON).expect("it ends");
 
     bench.database.server.stop();
     here.start_again();
@@ -208,7 +204,7 @@ fn the_first_start_of_all_needs_the_store() {
     let mut bench = Bench::new();
     bench.database.server.stop();
     let mut node = Node::launch(&bench.conf());
-    let status = node.process.wait(Duration::from_secs(30)).expect("it ends");
+    let status = node.process.wait(SOON).expect("it ends");
     assert_eq!(status.code(), Some(1));
     let log = node.process.log();
     let last = log.lines().last().expect("a last line");
@@ -291,7 +287,7 @@ fn a_process_that_takes_over_knows_what_the_old_one_wrote_to_the_last() {
     assert_eq!(deleted.status(), 204, "{}", deleted.text());
     let mut old = std::mem::replace(&mut node.process, new);
     old.signal("QUIT");
-    let status = old.wait(Duration::from_secs(30)).expect("the old one ends");
+    let status = old.wait(SOON).expect("the old one ends");
     assert!(status.success(), "{status}");
     let statuses = [&late, &early].map(|key| call(&node, key));
     assert_eq!(statuses, [200, 401]);

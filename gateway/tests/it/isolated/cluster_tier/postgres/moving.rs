@@ -1,11 +1,11 @@
 //! A single node goes from its SQLite file to Postgres, with all that it has.
 
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use serde_json::json;
 
 use crate::harness::api::{ENCRYPTION, chat};
+use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, tyr_binary};
 use crate::isolated::harness::database::Database;
 
@@ -29,7 +29,7 @@ fn keys_budgets_and_the_audit_log_go_over_to_postgres() {
     let before = node.limits_at_rest();
     let records = node.records_exactly(1);
     node.process.signal("INT");
-    let ended = node.process.wait(Duration::from_secs(30));
+    let ended = node.process.wait(SOON);
     assert!(ended.is_some_and(|status| status.success()));
 
     let database = Database::start();

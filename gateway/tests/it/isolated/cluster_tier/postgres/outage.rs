@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::{KEY, key};
 use crate::harness::node::{readiness, used};
-use crate::harness::wait::within;
+use crate::harness::timing::{also_timed, is_timed};
+use crate::harness::wait::{SOON, within};
 use crate::harness::{Ask, Conf, Mock, Node, eventually};
 use crate::isolated::harness::database::{Database, Sums};
 use crate::isolated::harness::load::{Diary, Load, Served};
@@ -28,7 +29,7 @@ const OUTPUT_NANOS: u64 = 600;
 const AT_RISK: Duration = Duration::from_millis(100 + 200);
 
 /// How long the store may take to catch up, besides a tenth of the outage.
-const CATCH_UP: Duration = Duration::from_secs(30);
+const CATCH_UP: Duration = SOON;
 
 fn outage() -> Duration {
     let told = std::env::var("TYR_OUTAGE_SECONDS").ok();
@@ -283,7 +284,20 @@ fn a_kill_in_an_outage_takes_nothing_older_than_a_commit() {
     });
     within(outage() / 4, || load.is_disturbed().then_some(()));
     assert!(!load.is_disturbed());
+    // On a slow machine, only what later commits have followed is certain.
+    let committed = Instant::now();
+    for _ in 0..3 {
+        let written = || bench.node.metric("tyr_usage_waiting_bytes", "");
+        assert_served(&load, 20);
+        let before = written();
+        eventually("the file grows", || (written() > before).then_some(()));
+    }
     let killed = Instant::now();
+    let safe_before = if is_timed() {
+        killed - AT_RISK
+    } else {
+        committed
+    };
     bench.node.process.kill();
     let first = served_by(&load.stop());
 
@@ -302,7 +316,7 @@ fn a_kill_in_an_outage_takes_nothing_older_than_a_commit() {
 
     let safe: BTreeSet<&str> = first
         .iter()
-        .filter(|one| one.at + AT_RISK < killed)
+        .filter(|one| one.at < safe_before)
         .chain(&second)
         .map(|one| one.request_id.as_str())
         .collect();
@@ -356,3 +370,5 @@ fn assert_counted_at_once(
         assert!(in_the_end[id] >= *amount, "{id}: {amount}, {in_the_end:?}");
     }
 }
+
+also_timed!(a_kill_in_an_outage_takes_nothing_older_than_a_commit);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::conf::{ADMIN, KEY, key};
 use crate::harness::node::readiness;
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
 use crate::isolated::harness::database::Database;
@@ -164,8 +165,6 @@ fn requests_cause_no_statements() {
 
 #[test]
 fn requests_do_not_wait_for_a_store_that_hangs() {
-    /// How long nothing in the database can be read or written.
-    const HANG: u64 = 20;
     let database = Database::start();
     let upstream = provider();
     let (node, made) = node(&database, &upstream);
@@ -178,10 +177,11 @@ fn requests_do_not_wait_for_a_store_that_hangs() {
     });
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            database.rows(&format!(
+            database.rows(
                 "BEGIN; LOCK TABLE usage_record, counter_cells, entity, entity_revision, audit_log
-                    IN ACCESS EXCLUSIVE MODE; SELECT pg_sleep({HANG}); COMMIT"
-            ))
+                    IN ACCESS EXCLUSIVE MODE;
+                DO 'BEGIN PERFORM pg_sleep(300); EXCEPTION WHEN query_canceled THEN END'; COMMIT",
+            )
         });
         eventually("everything is locked", || {
             let held =
@@ -189,7 +189,6 @@ fn requests_do_not_wait_for_a_store_that_hangs() {
                 AND relation = 'audit_log'::regclass";
             (database.rows(held) == "1").then_some(())
         });
-        let start = Instant::now();
         ask_all(&node, &[KEY, &made], 200);
         ask_all(&node, &[UNKNOWN], 401);
         let reads = ["/api/virtual-keys", "/api/limits", "/api/config"];
@@ -212,11 +211,10 @@ fn requests_do_not_wait_for_a_store_that_hangs() {
             (refused.status() == 401).then_some(())
         });
         let applied = asked.elapsed();
-        assert!(
-            start.elapsed() < Duration::from_secs(HANG),
-            "the machine is too slow for this"
-        );
-        assert!(
+        let unlock =
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        assert_eq!(database.rows(unlock), "t", "the store has hung until now");
+        assert_timing!(
             applied < Duration::from_secs(1),
             "refused after {applied:?}"
         );
@@ -231,3 +229,5 @@ fn requests_do_not_wait_for_a_store_that_hangs() {
         (node.call("POST", "/api/virtual-keys", &late).status() == 201).then_some(())
     });
 }
+
+also_timed!(requests_do_not_wait_for_a_store_that_hangs);

@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use crate::harness::store::Store;
 use crate::isolated::harness::database::SharedPostgres;
 use crate::retention::History;
 
