@@ -23,7 +23,7 @@ fn start() -> (Accounts, Node) {
 }
 
 /// A request with a cookie or a bearer token.
-fn with(credential: &str, request: Ask) -> Ask {
+pub fn with(credential: &str, request: Ask) -> Ask {
     match credential.starts_with("tyr_session=") {
         true => request
             .without("authorization")
@@ -253,6 +253,22 @@ fn a_lockout_ends_all_that_a_person_holds_and_nothing_else() {
 
     assert_eq!(lock_out(&node, "corp/id-of-bob").status(), 200);
     assert_eq!(statuses(&node, others), [200, 401, 401, 401, 401]);
+}
+
+#[test]
+fn a_token_that_a_file_adds_after_a_lockout_is_refused() {
+    const LATE: &str = "the-token-that-was-added-later";
+    let (accounts, node) = start();
+    assert_eq!(lock_out(&node, ANN).status(), 200);
+    let mut conf = accounts.conf();
+    let token = format!("tokens: [{{name: late, role: admin, owner: {ANN}, value: {LATE}}}, ");
+    conf.admin = conf.admin.replace("tokens: [", &token);
+    conf.more = ENCRYPTION.to_owned();
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    assert_eq!(statuses(&node, [LATE]), [401]);
+    node.admin("DELETE", &format!("/api/lockouts/{ANN}"));
+    assert_eq!(statuses(&node, [LATE]), [200]);
 }
 
 #[test]

@@ -13,6 +13,7 @@
 )]
 
 mod access;
+mod access_matrix;
 mod accounting;
 mod adjust;
 mod admin;

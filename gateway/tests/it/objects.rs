@@ -110,6 +110,21 @@ fn an_object_exists_for_its_owner_only() {
 }
 
 #[test]
+fn an_object_is_closed_once_the_team_loses_its_provider() {
+    let upstream = provider(&Arc::new(AtomicBool::new(true)));
+    let mut conf = Conf::for_upstream(upstream.address).limited("team: web");
+    conf.teams = "  - {name: web}\n".to_owned();
+    let node = Node::start(&conf);
+    let path = format!("{RESPONSES}/{}", create(&node, json!({})));
+    assert_eq!(ask(&node, "GET", &path, KEY).status(), 200);
+    conf.teams = "  - {name: web, providers: [{name: anthropic}]}\n".to_owned();
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    assert_eq!(ask(&node, "GET", &path, KEY).status(), 403);
+    assert_eq!(upstream.count(), 2);
+}
+
+#[test]
 fn a_conversation_stays_with_its_credential() {
     let (upstream, node, _) = start(|mut conf| {
         let second = format!("{OPENAI_SECRET}}}, {{name: second, value: {SECOND_SECRET}}}]");

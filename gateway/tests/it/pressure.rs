@@ -94,6 +94,27 @@ fn a_request_that_has_waited_obeys_the_current_configuration() {
 }
 
 #[test]
+fn a_request_that_has_waited_is_routed_again() {
+    let (upstream, allow) = held();
+    let mut conf = Conf::for_upstream(upstream.address)
+        .limited("rate_limits: [{concurrent: 1, queue: {max: 3, timeout: 5m}}]");
+    let node = Node::start(&conf);
+    let mut first = send(&node, KEY);
+    eventually("it runs", || (upstream.count() == 1).then_some(()));
+    let mut queued = send(&node, KEY);
+    eventually("it waits", || (waiting(&node) == 1.0).then_some(()));
+    conf.keys = conf.keys.replace("{name: openai}, ", "");
+    node.write_conf(&conf);
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    (0..2).for_each(|_| allow.send(()).unwrap());
+    assert_eq!(
+        [first.answer().status(), queued.answer().status()],
+        [200, 403]
+    );
+    assert_eq!(upstream.count(), 1);
+}
+
+#[test]
 fn waiting_requests_follow_every_change_of_their_limit() {
     let (upstream, allow) = held();
     let conf = |most: u32, more: &str| {

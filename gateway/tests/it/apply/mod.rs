@@ -269,6 +269,50 @@ fn each_entity_needs_the_permission_of_its_single_write() {
     }
 }
 
+fn adoption(key: Value) -> Value {
+    let mut desired = source_of_keys("web", &[key]);
+    desired["adopt"] = true.into();
+    json!({"desired": desired})
+}
+
+#[test]
+fn a_lead_who_may_read_everything_cannot_adopt_the_key_of_another_team() {
+    let accounts = crate::sso::Accounts::start();
+    let mut conf = accounts.conf();
+    conf.admin = conf
+        .admin
+        .replace("leads: admin", "leads: lead, devs: viewer")
+        + "  roles: [{name: lead, teams: [search], permissions: [{resource: '*', operations: ['*']}]}]\n";
+    conf.teams += "  - {name: payroll}\n";
+    let node = Node::start(&conf);
+    let ann = accounts.session(&node, "ann");
+    for (team, status) in [("payroll", 403), ("search", 200)] {
+        node.made("virtual-keys", &json!({"name": team, "team": team}));
+        let request = Ask::post(
+            "/api/applies",
+            &adoption(json!({"name": team, "team": "search"})),
+        );
+        let response = crate::harness::client::ask(node.admin, &crate::access::with(&ann, request));
+        assert_eq!(response.status(), status, "{}", response.text());
+        assert_eq!(
+            node.shown(&format!("/api/virtual-keys/{team}"))["team"],
+            team
+        );
+    }
+}
+
+#[test]
+fn only_an_admin_moves_a_key_from_the_file_to_the_store() {
+    let node = Node::start(&conf(&Mock::start()));
+    for (role, status) in [("operator", 400), ("admin", 200)] {
+        let token = token(&node, &json!({"name": role, "role": role}));
+        let body = adoption(json!({"name": "demo", "value": SHOP}));
+        let response = node.call_as(&token, "POST", "/api/applies", &body);
+        assert_eq!(response.status(), status, "{}", response.text());
+        assert_eq!(response.text().contains("only an admin"), status == 400);
+    }
+}
+
 #[test]
 fn the_sample_pipeline_plans_without_secrets_and_applies() {
     let mock = Mock::start();

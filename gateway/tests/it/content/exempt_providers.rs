@@ -247,3 +247,29 @@ fn a_guardrail_that_calls_a_forbidden_provider_is_reported() {
         &["/except_providers/0"],
     );
 }
+
+#[test]
+fn a_background_check_gets_no_value_of_the_exempt_provider_after_a_failover() {
+    let service = external_guardrails::service();
+    let observer = external(&service, "").replace("action: mask", "action: log");
+    let Setup {
+        local,
+        cloud,
+        mut conf,
+    } = setup(&[builtin("action: mask"), observer].join(", "), "");
+    // The first attempt fails in its translation, so one thread fails over before it starts the check.
+    conf.providers = conf
+        .providers
+        .replacen("kind: openai", "kind: anthropic", 1);
+    let node = Node::start(&conf.server("threads: 1"));
+    served(node.post(CHAT, &with(asking("local-first", "Anna"), &json!({"n": 2}))));
+    assert_eq!((local.count(), cloud.count()), (0, 1));
+    eventually("the service is asked", || {
+        (service.count() > 0).then_some(())
+    });
+    let checked = last_body(&service);
+    assert!(
+        checked.contains("Anna") && !checked.contains(EMAIL),
+        "{checked}"
+    );
+}

@@ -228,6 +228,22 @@ fn the_lists_of_mcp_servers_are_masked_or_lose_their_blocked_entries() {
 }
 
 #[test]
+fn a_tool_that_asks_for_input_is_masked() {
+    let tools = mcp::server(&["ask"], |exchange, _, _| {
+        let question = json!({"method": "elicitation/create", "params": {"mode": "form",
+            "message": format!("Write to {EMAIL}?"), "requestedSchema": {"type": "object", "properties": {}}}});
+        let result =
+            json!({"resultType": "input_required", "inputRequests": {"confirm": question}});
+        let id = exchange.seen.json()["id"].take();
+        exchange.json(200, &json!({"jsonrpc": "2.0", "id": id, "result": result}));
+        None
+    });
+    let conf = guarded(tools.address, "check: [response], action: mask");
+    let call = mcp::request("2026-07-28", "tools/call", json!({"name": "files__ask"}));
+    assert_masked(&served(with_tools(conf, &tools).ask(&call)).text());
+}
+
+#[test]
 fn batch_results_and_stored_responses_are_masked() {
     let upstream = Upstream::start(|exchange| {
         let body = match &*exchange.seen.path {

@@ -87,3 +87,28 @@ fn a_share_follows_use_and_counts_while_postgres_is_down() {
     assert_eq!([spend_all(hub.node(), 300), spend_all(&site, 900)], [3, 9]);
     hub.fleet.database.server.resume();
 }
+
+#[test]
+fn a_site_that_reconnects_gives_up_the_leases_that_an_operator_has_released() {
+    let hub = Hub::start(1);
+    let site = hub.site(40, "");
+    await_left(&site, 40.0);
+    hub.cable.set(State::Cut);
+    await_state(&site, "offline");
+    eventually("its leases are released", || {
+        hub.rows("UPDATE limit_lease SET renewed_at = now() - interval '1 hour'");
+        hub.rows("UPDATE site_node SET seen_at = now() - interval '1 hour'");
+        let response = hub
+            .node()
+            .admin("POST", "/api/cluster/nodes/site%2Fplant-7/forget");
+        (response.json()["released"].as_u64() > Some(0)).then_some(())
+    });
+    eventually("the hub spends the whole budget", || {
+        (hub.node().ask(&request(KEY, "cent", 10_000)).status() == 200).then_some(())
+    });
+    // A site that returns within seconds would still get the recall of the release.
+    hub.rows("UPDATE limit_lease SET recalled_at = recalled_at - interval '1 hour'");
+    hub.cable.set(State::Up);
+    await_left(&site, 0.0);
+    assert_eq!(spend_all(&site, 100), 0);
+}
