@@ -86,6 +86,7 @@ fn scope(
                 id,
                 shadow: false,
                 fair: false,
+                count: policy::TokenCount::Uncached,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }
@@ -152,7 +153,7 @@ fn walk(criterion: &mut Criterion) {
     let candidate = Candidate {
         model: ModelId(0),
         demand: Demand {
-            tokens: Tokens(150),
+            tokens: Tokens(150).into(),
             cost: NanoUsd(1_500),
             output_price: PerMillion(10),
             ..Demand::default()
@@ -160,7 +161,7 @@ fn walk(criterion: &mut Criterion) {
     };
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(120),
+        tokens: Tokens(120).into(),
         cost: NanoUsd(1_200),
     };
     for (nodes, limits, among) in [

@@ -87,6 +87,7 @@ fn one_limit(name: &Arc<str>, table: &Arc<CounterTable>) -> Arc<Scope> {
             id,
             shadow: false,
             fair: false,
+            count: policy::TokenCount::Uncached,
             on_tight: OnTight::Refuse,
             overridden: None,
         }],

@@ -13,6 +13,7 @@ use crate::node_refusal::NodeRefusal;
 use crate::reservation::Reservation;
 use crate::scope::{ScopeKind, Unit};
 use crate::time::Timestamp;
+use crate::token_count::TokenCount;
 use crate::window::{Period, WindowKind};
 
 /// The result of admission.
@@ -63,6 +64,8 @@ pub struct Rejection {
     pub entity: Arc<str>,
     /// What the limit counts.
     pub unit: Unit,
+    /// Which tokens, if it counts tokens.
+    pub count: TokenCount,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
     /// How the window moves.

@@ -4,6 +4,7 @@
 use crate::money::{NanoUsd, Tokens};
 use crate::price::PerMillion;
 use crate::scope::Unit;
+use crate::token_count::{CountedTokens, Quota, TokenCount};
 
 /// What a request will use, as far as known before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,11 +16,11 @@ pub struct Demand {
     /// not apply to it.
     pub is_part: bool,
     /// Likely tokens: prompt and predicted answer.
-    pub tokens: Tokens,
+    pub tokens: CountedTokens,
     /// Likely cost.
     pub cost: NanoUsd,
     /// The most tokens it can use: prompt and largest answer, all choices.
-    pub strict_tokens: Tokens,
+    pub strict_tokens: CountedTokens,
     /// The most it can cost.
     pub strict_cost: NanoUsd,
     /// The prompt's part of `strict_tokens`.
@@ -31,6 +32,8 @@ pub struct Demand {
     /// Number of answers requested at once (`n`), at least 1. Each may reach
     /// `max_tokens`.
     pub choices: u64,
+    /// The formula by which its provider counts it.
+    pub quota: Quota,
 }
 
 /// What a request used in the end.
@@ -38,8 +41,8 @@ pub struct Demand {
 pub struct ActualUsage {
     /// 1, or 0 for a request that does not count.
     pub requests: u64,
-    /// Tokens as limits count them (`Usage::counted_tokens`).
-    pub tokens: Tokens,
+    /// Tokens as limits count them.
+    pub tokens: CountedTokens,
     /// Its cost.
     pub cost: NanoUsd,
 }
@@ -49,14 +52,15 @@ impl Default for Demand {
         Self {
             requests: 1,
             is_part: false,
-            tokens: Tokens::ZERO,
+            tokens: CountedTokens::ZERO,
             cost: NanoUsd::ZERO,
-            strict_tokens: Tokens::ZERO,
+            strict_tokens: CountedTokens::ZERO,
             strict_cost: NanoUsd::ZERO,
             prompt_tokens: Tokens::ZERO,
             prompt_cost: NanoUsd::ZERO,
             output_price: PerMillion(0),
             choices: 1,
+            quota: Quota::default(),
         }
     }
 }
@@ -67,22 +71,24 @@ impl Demand {
         Self {
             requests: self.requests.max(other.requests),
             is_part: self.is_part && other.is_part,
-            tokens: self.tokens.max(other.tokens),
+            tokens: self.tokens.with(other.tokens, u64::max),
             cost: self.cost.max(other.cost),
-            strict_tokens: self.strict_tokens.max(other.strict_tokens),
+            strict_tokens: self.strict_tokens.with(other.strict_tokens, u64::max),
             strict_cost: self.strict_cost.max(other.strict_cost),
             prompt_tokens: self.prompt_tokens.max(other.prompt_tokens),
             prompt_cost: self.prompt_cost.max(other.prompt_cost),
             output_price: PerMillion(self.output_price.0.max(other.output_price.0)),
             choices: self.choices.max(other.choices),
+            // Only the limits of one choice count by its formula.
+            quota: self.quota,
         }
     }
 
     /// The largest `max_tokens` with which the request needs at most `amount` of a limit; `None` if
     /// no value makes it fit.
-    pub(crate) fn answer_within(&self, unit: Unit, amount: u64) -> Option<u64> {
+    pub(crate) fn answer_within(&self, unit: Unit, count: TokenCount, amount: u64) -> Option<u64> {
         match unit {
-            Unit::Tokens => self.answer_within_tokens(amount),
+            Unit::Tokens => self.answer_within_tokens(count, amount),
             Unit::Usd => self.answer_within_cost(amount),
             Unit::Requests | Unit::Concurrent => None,
         }
@@ -90,8 +96,10 @@ impl Demand {
 
     /// The largest `max_tokens` with which the request stays within `tokens`;
     /// `None` when the prompt alone is too large.
-    pub(crate) fn answer_within_tokens(&self, tokens: u64) -> Option<u64> {
-        let left = tokens.checked_sub(self.prompt_tokens.0)?;
+    fn answer_within_tokens(&self, count: TokenCount, tokens: u64) -> Option<u64> {
+        let left = self
+            .quota
+            .output_within(count, self.prompt_tokens.0, tokens)?;
         Some(left / self.choices.max(1)).filter(|answer| *answer > 0)
     }
 

@@ -9,6 +9,7 @@ use crate::model_selector::ModelSelector;
 use crate::scope::Unit;
 use crate::standing::Standing;
 use crate::time::Timestamp;
+use crate::token_count::TokenCount;
 
 /// How much a limit reserves for a request before its real usage is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -59,6 +60,8 @@ pub struct Limit {
     /// Requests, tokens or nano-dollars, by `id.unit`. `amount_at` includes
     /// overrides.
     pub amount: u64,
+    /// Which tokens it counts, if it is a limit of tokens.
+    pub count: TokenCount,
     /// The only models whose requests it counts; `None` = all requests.
     pub models: Option<ModelSelector>,
     /// How much is reserved for a request.
@@ -180,8 +183,8 @@ impl Limit {
         match (self.id.unit, self.enforcement) {
             (Unit::Concurrent, _) if demand.is_part => 0,
             (Unit::Requests | Unit::Concurrent, _) => demand.requests,
-            (Unit::Tokens, Enforcement::Eventual) => demand.tokens.0,
-            (Unit::Tokens, Enforcement::Strict) => demand.strict_tokens.0,
+            (Unit::Tokens, Enforcement::Eventual) => demand.tokens[self.count],
+            (Unit::Tokens, Enforcement::Strict) => demand.strict_tokens[self.count],
             (Unit::Usd, Enforcement::Eventual) => demand.cost.0,
             (Unit::Usd, Enforcement::Strict) => demand.strict_cost.0,
         }

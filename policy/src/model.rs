@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::capability::Capabilities;
 use crate::price::Price;
 use crate::scope::Scope;
+use crate::token_count::Quota;
 use crate::token_ratio::TokenRatio;
 use crate::virtual_key::AllowList;
 
@@ -71,6 +72,8 @@ pub struct Model {
     pub base_model: Arc<str>,
     /// What it costs.
     pub price: Price,
+    /// How its provider deducts its requests from a token quota.
+    pub quota: Quota,
     /// The longest prompt, in tokens.
     pub max_input_tokens: Option<u64>,
     /// True if a prompt that is estimated to be longer goes to another choice.
@@ -107,6 +110,7 @@ impl Model {
             name,
             provider,
             price,
+            quota: Quota::default(),
             max_input_tokens: None,
             checks_prompt_length: false,
             max_output_tokens: None,

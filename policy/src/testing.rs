@@ -72,6 +72,7 @@ pub(crate) fn limit(table: &Arc<CounterTable>, kind: ScopeKind, entity: &str, te
         id,
         shadow: flags.contains(&"shadow"),
         fair: flags.contains(&"fair"),
+        count: crate::TokenCount::Uncached,
         on_tight: if flags.contains(&"clamp") {
             OnTight::Clamp
         } else {
@@ -100,14 +101,14 @@ pub(crate) fn demand() -> Demand {
     Demand {
         is_part: false,
         requests: 1,
-        tokens: Tokens(150),
+        tokens: Tokens(150).into(),
         cost: NanoUsd(1_500_000_000),
-        strict_tokens: Tokens(500),
+        strict_tokens: Tokens(500).into(),
         strict_cost: NanoUsd(5_000_000_000),
         prompt_tokens: Tokens(100),
         prompt_cost: NanoUsd(1_000_000_000),
         output_price: PerMillion(10_000_000_000_000),
-        choices: 1,
+        ..Demand::default()
     }
 }
 

@@ -13,6 +13,7 @@ use crate::counter::{CounterId, CounterTable};
 use crate::limit::{Enforcement, Limit, LimitCounter, OnTight, Override};
 use crate::scope::{Scope, ScopeKind, Unit};
 use crate::time::Timestamp;
+use crate::token_count::TokenCount;
 use crate::user_hash::{hashed_user, is_hashed_user};
 use crate::window::{Period, WindowKind};
 
@@ -27,6 +28,8 @@ const FORGET_AFTER_MS: u64 = 60_000;
 pub struct LimitTemplate {
     /// What is counted.
     pub unit: Unit,
+    /// Which tokens, if it counts tokens.
+    pub count: TokenCount,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
     /// How the window moves.
@@ -234,6 +237,7 @@ fn scope_of(
             let (id, overridden) = adjusted_id(&entity, template, adjustments);
             Limit {
                 amount: template.amount,
+                count: template.count,
                 enforcement: template.enforcement,
                 models: None,
                 counter: LimitCounter::new(counters),

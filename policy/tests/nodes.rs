@@ -40,6 +40,7 @@ fn limit(table: &Arc<CounterTable>, unit: Unit, amount: u64, enforcement: Enforc
         id,
         shadow: false,
         fair: false,
+        count: policy::TokenCount::Uncached,
         on_tight: OnTight::Refuse,
         overridden: None,
     }
@@ -76,8 +77,8 @@ impl Node {
         let candidate = Candidate {
             model: ModelId(0),
             demand: Demand {
-                tokens: Tokens(tokens),
-                strict_tokens: Tokens(tokens),
+                tokens: Tokens(tokens).into(),
+                strict_tokens: Tokens(tokens).into(),
                 ..Demand::default()
             },
         };
@@ -91,7 +92,7 @@ impl Node {
     fn run(&self, tokens: u64) -> bool {
         let actual = ActualUsage {
             requests: 1,
-            tokens: Tokens(tokens),
+            tokens: Tokens(tokens).into(),
             ..ActualUsage::default()
         };
         let admitted = self.ask(tokens);

@@ -69,6 +69,31 @@ def vendor_row(vendor: Json) -> list[str]:
     ]
 
 
+def quota_row(quota: Json) -> list[str]:
+    prompt = "input" if quota.get("counts_cache_reads") else "input without cache reads"
+    rule = quota.get("max_tokens", "ignored")
+    if rule == "larger":
+        formula = f"the larger of {prompt} and `max_tokens`"
+    elif rule == "added":
+        formula = f"{prompt} plus `max_tokens`"
+    elif factor := quota.get("output_factor"):
+        factors = (
+            f"{it['factor']} for {code(*it['models'])}"
+            for it in quota.get("factors", [])
+        )
+        formula = f"{prompt} plus output times {'; '.join([*factors, f'otherwise {factor}'])}"
+    else:
+        formula = prompt
+    if rule == "reserved":
+        formula += ". While it runs, at least all input plus `max_tokens`"
+    return [
+        code(quota.get("vendor")) or "any",
+        code(quota.get("protocol")) or "any",
+        f"{formula} ([source]({quota['source']}))",
+        quota.get("unconfirmed", ""),
+    ]
+
+
 def page() -> Iterator[str]:
     catalog = yaml.safe_load((ROOT / SOURCE).read_text())
     vendors = sorted(catalog["vendors"], key=lambda it: it["name"])
@@ -114,6 +139,15 @@ def page() -> Iterator[str]:
         *differences({"rules": catalog["converse_rules"]}, ["`bedrock`"]),
     ]
     yield table(["applies to", "difference"], rows)
+    yield "## Token quotas"
+    yield (
+        "A limit with [`count: provider`](../governance.md#a-providers-quota) counts by these formulas. The vendor is the provider's\n"
+        "`profile`, or else follows from its address or whole name. No formula was compared with a live API."
+    )
+    yield table(
+        ["vendor", "kind", "a request counts", "unconfirmed"],
+        map(quota_row, catalog["quotas"]),
+    )
     yield "## Prices that price lists omit"
     fields = ["search_usd_per_1000", "regional_percent", "priority_percent"]
     yield table(

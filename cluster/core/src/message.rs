@@ -37,6 +37,9 @@ pub const CAP_LEASES: u64 = 8;
 /// The node reads the entity fields that version 0.4 added.
 pub const CAP_ENTITIES_0_4: u64 = 16;
 
+/// The node reads the entity fields that version 0.5 added.
+pub const CAP_ENTITIES_0_5: u64 = 32;
+
 /// Most cells in one batch.
 pub const BATCH_CELLS: usize = 2_000;
 

@@ -121,7 +121,7 @@ impl LeaseDenials {
             None | Some(NodeRefusal::Stranded | NodeRefusal::SiteOffline)
         ) {
             rejection.max_tokens_left =
-                demand.and_then(|it| it.answer_within(rejection.unit, left));
+                demand.and_then(|it| it.answer_within(rejection.unit, rejection.count, left));
             rejection.remaining = left;
         } else {
             rejection.retry_after = TEMPORARY_RETRY;

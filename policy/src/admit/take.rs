@@ -178,7 +178,7 @@ fn hold_amount(limit: &Limit, demand: &Demand, now: Timestamp) -> Result<u64, Re
     }
     if limit.enforcement == Enforcement::Strict && limit.id.unit.is_estimated() {
         return Err(RejectionKind::TooLargeForLimit {
-            max_tokens_that_fits: demand.answer_within(limit.id.unit, ceiling),
+            max_tokens_that_fits: demand.answer_within(limit.id.unit, limit.count, ceiling),
         });
     }
     Ok(ceiling.max(1))
@@ -197,7 +197,7 @@ fn reject(limit: &Limit, demand: &Demand, kind: RejectionKind, now: Timestamp) -
     let mut rejection = refusal(limit, limit.requested(demand), kind, now);
     if limit.enforcement == Enforcement::Strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
-        rejection.max_tokens_left = demand.answer_within(limit.id.unit, left);
+        rejection.max_tokens_left = demand.answer_within(limit.id.unit, limit.count, left);
     }
     rejection
 }
@@ -238,7 +238,8 @@ fn ask_for_lease(
         rejection.shortfall = Some(Box::new(LeaseShortfall::new(limit, amount, demand)));
         rejection.max_tokens_left = None;
     } else {
-        rejection.max_tokens_left = demand.and_then(|it| it.answer_within(limit.id.unit, left));
+        rejection.max_tokens_left =
+            demand.and_then(|it| it.answer_within(limit.id.unit, limit.count, left));
     }
 }
 
@@ -268,6 +269,7 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         scope: limit.id.scope,
         entity: Arc::clone(&limit.id.entity),
         unit: limit.id.unit,
+        count: limit.count,
         period: limit.id.period,
         window: limit.id.window,
         name: limit.id.name.clone(),

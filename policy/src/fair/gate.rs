@@ -305,7 +305,7 @@ fn cost(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<u64> {
         return None;
     }
     let likely = match limit.id.unit {
-        Unit::Tokens => demand.tokens.0,
+        Unit::Tokens => demand.tokens[limit.count],
         _ => requested,
     };
     Some(likely.min(amount).min(MAX_COST))

@@ -77,7 +77,7 @@ impl Node {
     fn send(&self, name: &str, count: usize) -> usize {
         let usage = ActualUsage {
             requests: 1,
-            tokens: Tokens(10),
+            tokens: Tokens(10).into(),
             ..ActualUsage::default()
         };
         let mut served = 0;

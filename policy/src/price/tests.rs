@@ -1,5 +1,4 @@
 use super::*;
-use crate::money::Tokens;
 
 #[test]
 fn cost_rounds_up_once() {
@@ -60,7 +59,8 @@ const DISTINCT: Usage = Usage {
 
 #[test]
 fn every_bucket_has_its_own_rate_and_other_units_are_no_tokens() {
-    assert_eq!(DISTINCT.counted_tokens(), Tokens(1_111_011_111_101));
+    let counted = crate::Quota::default().used(&DISTINCT, 0);
+    assert_eq!(counted[crate::TokenCount::Uncached], 1_111_011_111_101);
     assert_eq!(DISTINCT.prompt(), 100_111_001_111);
     assert_eq!(DISTINCT.total(), 1_111_111_111_111);
     assert!(!DISTINCT.is_zero() && Usage::default().is_zero());

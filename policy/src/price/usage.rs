@@ -1,7 +1,5 @@
 //! What a request used, in disjoint buckets.
 
-use crate::money::Tokens;
-
 /// One value for each kind of usage that providers bill. Each token is in
 /// exactly one bucket, so totals are plain sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -188,7 +186,7 @@ impl Usage {
     }
 
     /// Prompt tokens that were not read from a cache.
-    fn written(&self) -> u64 {
+    pub(crate) fn written(&self) -> u64 {
         self.input
             .saturating_add(self.cache_write)
             .saturating_add(self.cache_write_1h)
@@ -217,12 +215,6 @@ impl Usage {
         self.audio_output
             .saturating_add(self.image_output)
             .saturating_add(self.video_output)
-    }
-
-    /// What a `tokens` limit counts: everything except cache reads.
-    #[must_use]
-    pub fn counted_tokens(&self) -> Tokens {
-        Tokens(self.written().saturating_add(self.answer()))
     }
 
     /// All tokens.

@@ -25,6 +25,7 @@ use crate::scope::{ScopeKind, Unit};
 use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
+use crate::token_count::CountedTokens;
 use crate::virtual_key::VirtualKey;
 
 /// The reserved amounts on every limit of one request. Dropping it releases them
@@ -52,7 +53,7 @@ pub struct Reservation {
 /// Tokens and their cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Amounts {
-    tokens: Tokens,
+    tokens: CountedTokens,
     cost: NanoUsd,
 }
 
@@ -66,16 +67,16 @@ pub struct TightestLimits {
 }
 
 impl Amounts {
-    fn plus(self, tokens: Tokens, cost: NanoUsd) -> Self {
+    fn plus(self, tokens: CountedTokens, cost: NanoUsd) -> Self {
         Self {
             tokens: self.tokens.saturating_add(tokens),
             cost: self.cost.saturating_add(cost),
         }
     }
 
-    fn minus(self, tokens: Tokens, cost: NanoUsd) -> Self {
+    fn minus(self, tokens: CountedTokens, cost: NanoUsd) -> Self {
         Self {
-            tokens: Tokens(self.tokens.0.saturating_sub(tokens.0)),
+            tokens: self.tokens.with(tokens, u64::saturating_sub),
             cost: NanoUsd(self.cost.0.saturating_sub(cost.0)),
         }
     }
@@ -90,10 +91,10 @@ impl Amounts {
         }
     }
 
-    /// The amount of a unit that grows while a request runs.
-    fn of(self, unit: Unit) -> Option<u64> {
-        match unit {
-            Unit::Tokens => Some(self.tokens.0),
+    /// The amount on a limit, if its unit grows while a request runs.
+    fn of(self, limit: &Limit) -> Option<u64> {
+        match limit.id.unit {
+            Unit::Tokens => Some(self.tokens[limit.count]),
             Unit::Usd => Some(self.cost.0),
             Unit::Requests | Unit::Concurrent => None,
         }
@@ -160,13 +161,13 @@ impl Reservation {
 
     /// Adds the usage of an attempt at the current choice that brought no answer.
     /// It stays charged to this choice, even if the request moves to another.
-    pub fn add_spent(&mut self, tokens: Tokens, cost: NanoUsd) {
+    pub fn add_spent(&mut self, tokens: CountedTokens, cost: NanoUsd) {
         self.spent = self.spent.plus(tokens, cost);
         self.spent_here = self.spent_here.plus(tokens, cost);
     }
 
     /// Undoes the last `add_spent`. A choice that was left meanwhile stays charged.
-    pub fn remove_spent(&mut self, tokens: Tokens, cost: NanoUsd) {
+    pub fn remove_spent(&mut self, tokens: CountedTokens, cost: NanoUsd) {
         self.spent = self.spent.minus(tokens, cost);
         self.spent_here = self.spent_here.minus(tokens, cost);
     }
@@ -275,7 +276,7 @@ impl Reservation {
     )]
     pub fn top_up(
         &mut self,
-        tokens: Tokens,
+        tokens: CountedTokens,
         cost: NanoUsd,
         now: Timestamp,
     ) -> Result<(), Rejection> {
@@ -283,7 +284,7 @@ impl Reservation {
         self.raise_strict(tokens, cost, now)
     }
 
-    fn follow(&mut self, tokens: Tokens, cost: NanoUsd, now: Timestamp) {
+    fn follow(&mut self, tokens: CountedTokens, cost: NanoUsd, now: Timestamp) {
         self.common.follow(self.spent.plus(tokens, cost), now);
         self.choice.follow(self.spent_here.plus(tokens, cost), now);
     }
@@ -294,7 +295,7 @@ impl Reservation {
     )]
     fn raise_strict(
         &mut self,
-        tokens: Tokens,
+        tokens: CountedTokens,
         cost: NanoUsd,
         now: Timestamp,
     ) -> Result<(), Rejection> {

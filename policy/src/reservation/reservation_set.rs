@@ -81,7 +81,7 @@ impl ReservationSet {
             let limit = &scope.limits[index];
             let amount = match limit.id.unit {
                 Unit::Requests => actual.requests,
-                Unit::Tokens => actual.tokens.0,
+                Unit::Tokens => actual.tokens[limit.count],
                 Unit::Usd => actual.cost.0,
                 Unit::Concurrent => 0,
             };
@@ -103,7 +103,7 @@ impl ReservationSet {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
             let follows = limit.shadow || limit.enforcement == Enforcement::Eventual;
-            if let Some(total) = totals.of(limit.id.unit).filter(|_| follows) {
+            if let Some(total) = totals.of(limit).filter(|_| follows) {
                 limit.counter().top_up(&mut held.reservation, total, now);
             }
         }
@@ -124,7 +124,7 @@ impl ReservationSet {
         for (position, held) in self.held.iter_mut().enumerate() {
             let limit = &held.scope.limits[held.index];
             let strict = !limit.shadow && limit.enforcement == Enforcement::Strict;
-            let Some(total) = totals.of(limit.id.unit).filter(|_| strict) else {
+            let Some(total) = totals.of(limit).filter(|_| strict) else {
                 continue;
             };
             let before = limit.counter().current_amount(&held.reservation, now);

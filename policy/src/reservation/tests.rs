@@ -37,7 +37,7 @@ fn a_move_ends_the_old_choice_and_takes_the_new_one() {
     assert_eq!(world.levels(NOW), [taken, taken, reached].concat());
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(7),
+        tokens: Tokens(7).into(),
         cost: NanoUsd(8),
     };
     let charges: Vec<_> = held
@@ -65,12 +65,12 @@ fn what_an_attempt_without_an_answer_spent_stays_with_its_choice() {
     let limits: &[&str] = &["900 tokens/1m", "9 usd/1d"];
     let world = World::new(&[("key", limits), ("openai", limits), ("azure", limits)]);
     let mut held = admitted(world.ask(&demand()));
-    held.add_spent(Tokens(100), NanoUsd(50));
+    held.add_spent(Tokens(100).into(), NanoUsd(50));
     assert_eq!(moving(&world, &mut held, 1, true), Ok(()));
-    held.add_spent(Tokens(10), NanoUsd(5));
+    held.add_spent(Tokens(10).into(), NanoUsd(5));
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(7),
+        tokens: Tokens(7).into(),
         cost: NanoUsd(8),
     };
     assert_eq!(held.settle(&actual, NOW).len(), 6);
@@ -89,20 +89,20 @@ fn another_attempt_needs_room_beside_what_earlier_ones_spent() {
     let mut held = admitted(world.ask(&demand()));
     assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
     assert_eq!(reserved(), [500, 150, 500, 0]);
-    held.add_spent(Tokens(100), NanoUsd(50));
+    held.add_spent(Tokens(100).into(), NanoUsd(50));
     assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
     assert_eq!(reserved(), [600, 250, 600, 0]);
-    held.add_spent(Tokens(100), NanoUsd(50));
+    held.add_spent(Tokens(100).into(), NanoUsd(50));
     assert_eq!(moving(&world, &mut held, 1, true), Ok(()));
     assert_eq!(held.reserve_attempt(&demand(), NOW), Ok(()));
     assert_eq!(reserved(), [700, 350, 0, 500]);
-    assert_eq!(held.top_up(Tokens(520), NanoUsd(0), NOW), Ok(()));
+    assert_eq!(held.top_up(Tokens(520).into(), NanoUsd(0), NOW), Ok(()));
     assert_eq!(reserved(), [720, 720, 0, 520]);
-    held.add_spent(Tokens(100), NanoUsd(50));
+    held.add_spent(Tokens(100).into(), NanoUsd(50));
     let refused = held.reserve_attempt(&demand(), NOW).unwrap_err();
     assert_eq!(refused.limit_label(), "virtual_key/demo/tokens/1h");
     assert_eq!(reserved(), [720, 720, 0, 520]);
-    held.remove_spent(Tokens(100), NanoUsd(50));
+    held.remove_spent(Tokens(100).into(), NanoUsd(50));
     let _ = held.release(NOW);
     assert_eq!(world.levels(NOW), [(200, 0), (200, 0), (200, 0), (0, 0)]);
 }
@@ -198,7 +198,7 @@ fn a_growing_answer_raises_its_holds() {
 fn check(limit: &str, total: u64, outcome: Result<(), &str>, held: u64) {
     let world = World::new(&[("key", &[limit])]);
     let mut reservation = admitted(world.ask(&demand()));
-    let raised = reservation.top_up(Tokens(total), NanoUsd(total * 1_000_000), NOW);
+    let raised = reservation.top_up(Tokens(total).into(), NanoUsd(total * 1_000_000), NOW);
     let raised = raised.map_err(|rejection| rejection.limit_label());
     assert_eq!(raised, outcome.map_err(str::to_owned), "{limit}");
     let (used, reserved) = world.levels(NOW)[0];
@@ -215,13 +215,15 @@ fn a_refused_top_up_leaves_every_strict_hold() {
         ("gpt", &["9000 tokens/1m strict"]),
     ]);
     let mut held = admitted(world.ask(&demand()));
-    let refused = held.top_up(Tokens(800), NanoUsd(0), NOW).unwrap_err();
+    let refused = held
+        .top_up(Tokens(800).into(), NanoUsd(0), NOW)
+        .unwrap_err();
     assert_eq!(refused.limit_label(), "provider/openai/tokens/1h");
     assert_eq!((refused.requested, refused.reserved), (800, 500));
     let reserved = |levels: Vec<(u64, u64)>| levels.into_iter().map(|(_, held)| held);
     let holds: Vec<_> = reserved(world.levels(NOW)).collect();
     assert_eq!(holds, [500, 800, 500, 500, 500]);
-    assert!(held.top_up(Tokens(700), NanoUsd(0), NOW).is_ok());
+    assert!(held.top_up(Tokens(700).into(), NanoUsd(0), NOW).is_ok());
     let holds: Vec<_> = reserved(world.levels(NOW)).collect();
     assert_eq!(holds, [700, 800, 700, 700, 700]);
     let _ = held.release(NOW);
@@ -239,10 +241,16 @@ fn a_long_stream_stays_in_the_window_by_its_top_ups() {
     let later = |seconds| NOW.plus(Duration::from_secs(seconds));
     // The reservations of the admission have left the window, which is free again.
     assert_eq!(world.levels(later(70)), [(0, 0); 2]);
-    assert!(held.top_up(Tokens(120), NanoUsd(0), later(70)).is_ok());
+    assert!(
+        held.top_up(Tokens(120).into(), NanoUsd(0), later(70))
+            .is_ok()
+    );
     assert_eq!(world.levels(later(70)), [(0, 120); 2]);
     // Real tokens came later than the admission, and stay longer.
-    assert!(held.top_up(Tokens(300), NanoUsd(0), later(100)).is_ok());
+    assert!(
+        held.top_up(Tokens(300).into(), NanoUsd(0), later(100))
+            .is_ok()
+    );
     assert_eq!(world.levels(later(150)), [(0, 300); 2]);
     // If other requests have taken the room of an expired reservation, a strict
     // limit refuses the rest and reserves nothing for it.
@@ -250,13 +258,13 @@ fn a_long_stream_stays_in_the_window_by_its_top_ups() {
     let others = crate::admit::admit(&world.snapshot, &world.key, None, &candidate, later(200));
     let _others = admitted(others);
     let refused = held
-        .top_up(Tokens(400), NanoUsd(0), later(200))
+        .top_up(Tokens(400).into(), NanoUsd(0), later(200))
         .unwrap_err();
     assert_eq!(refused.limit, 600);
     assert_eq!(world.levels(later(200)), [(0, 550), (0, 500)]);
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(450),
+        tokens: Tokens(450).into(),
         cost: NanoUsd(0),
     };
     let charged: Vec<_> = held
@@ -274,7 +282,7 @@ fn budgets_are_booked_in_the_period_of_admission() {
     let mut held = admitted(world.ask(&demand()));
     let tomorrow = NOW.plus(Duration::from_secs(86_400));
     assert!(
-        held.top_up(Tokens(0), NanoUsd(2_000_000_000), tomorrow)
+        held.top_up(Tokens(0).into(), NanoUsd(2_000_000_000), tomorrow)
             .is_ok()
     );
     assert_eq!(world.levels(NOW), [(0, 2_000_000_000)]);

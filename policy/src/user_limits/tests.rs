@@ -16,6 +16,7 @@ fn template(unit: Unit) -> LimitTemplate {
         amount: 5,
         enforcement: Enforcement::Strict,
         shadow: true,
+        count: crate::TokenCount::Uncached,
         on_tight: OnTight::Clamp,
     }
 }

@@ -273,6 +273,7 @@ impl LimitSpec {
             counter: LimitCounter::new(table),
             shadow: false,
             fair,
+            count: policy::TokenCount::Uncached,
             on_tight: OnTight::Refuse,
             overridden: None,
         }

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_core::config::ClusterConfig;
-use cluster_core::message::{CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_HOLDS, CAP_LEASES, WireCell};
+use cluster_core::message::{
+    CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_HOLDS, CAP_LEASES, WireCell,
+};
 use cluster_core::origin::Origin;
 use cluster_core::{Core, CoreConfig};
 
@@ -55,7 +57,7 @@ fn core_config(
         build: config.build.clone(),
         proto_max: config.protocol_max,
         caps: if config.protocol_max >= 2 {
-            CAP_HOLDS | CAP_ENTITIES_0_3 | CAP_ENTITIES_0_4 | CAP_LEASES
+            CAP_HOLDS | CAP_ENTITIES_0_3 | CAP_ENTITIES_0_4 | CAP_ENTITIES_0_5 | CAP_LEASES
         } else {
             CAP_LEASES
         },

@@ -350,9 +350,9 @@ impl World {
         let live = self.live.load();
         let key = live.policy.key_named("demo").expect("a key").clone();
         let demand = Demand {
-            tokens: Tokens(100),
+            tokens: Tokens(100).into(),
             cost: NanoUsd(2_000_000),
-            strict_tokens: Tokens(100),
+            strict_tokens: Tokens(100).into(),
             strict_cost: NanoUsd(2_000_000),
             ..Demand::default()
         };
@@ -366,7 +366,7 @@ impl World {
         };
         let actual = ActualUsage {
             requests: 1,
-            tokens: Tokens(40),
+            tokens: Tokens(40).into(),
             cost: NanoUsd(1_500_000),
         };
         let _charges = admitted().settle(&actual, NOON);
@@ -584,6 +584,7 @@ fn scopes() -> [Arc<Scope>; 3] {
                 enforcement: *enforcement,
                 shadow: false,
                 fair: false,
+                count: policy::TokenCount::Uncached,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }

@@ -3,7 +3,7 @@
 //! Their nodes refuse a virtual key with such a field. With any other such entity, they apply no further
 //! change and do not start.
 
-use cluster::{CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_RIGHTS};
+use cluster::{CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_RIGHTS};
 use serde_json::Value;
 
 use super::kind::EntityKind;
@@ -21,7 +21,7 @@ pub(super) struct Release {
 }
 
 /// Oldest first.
-pub(super) const RELEASES: [Release; 3] = [
+pub(super) const RELEASES: [Release; 4] = [
     Release {
         version: "0.2",
         capability: CAP_RIGHTS | CAP_ENTITIES_0_3,
@@ -40,7 +40,27 @@ pub(super) const RELEASES: [Release; 3] = [
         paths: added_in_0_4,
         first_new_value: |_, _| None,
     },
+    Release {
+        version: "0.5",
+        capability: CAP_ENTITIES_0_5,
+        paths: added_in_0_5,
+        first_new_value: |_, _| None,
+    },
 ];
+
+fn added_in_0_5(kind: EntityKind) -> &'static [&'static str] {
+    match kind {
+        EntityKind::VirtualKey | EntityKind::AccessProfile => {
+            &["providers/rate_limits/count", "rate_limits/count"]
+        }
+        EntityKind::Team
+        | EntityKind::Customer
+        | EntityKind::McpServer
+        | EntityKind::Provider
+        | EntityKind::Model => &["rate_limits/count"],
+        _ => &[],
+    }
+}
 
 fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
     match kind {
@@ -293,9 +313,10 @@ mod tests {
             ("0.1", include_str!("fields_0_1.txt")),
             ("0.2", include_str!("fields_0_2.txt")),
             ("0.3", include_str!("fields_0_3.txt")),
+            ("0.4", include_str!("fields_0_4.txt")),
         ];
         let has_path = |(_, paths): &(&str, &str)| paths.lines().any(|line| line == path);
-        released.into_iter().find(has_path).map_or("0.4", |it| it.0)
+        released.into_iter().find(has_path).map_or("0.5", |it| it.0)
     }
 
     #[test]

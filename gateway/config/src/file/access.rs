@@ -268,9 +268,11 @@ pub struct RateLimit {
     /// Requests per `every`.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub requests: Option<u64>,
-    /// Tokens per `every`: input, cache writes and output; not cache reads.
+    /// Tokens per `every`. Without `count`: input, cache writes and output; not cache reads.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub tokens: Option<u64>,
+    /// With `tokens`: which tokens count. A change starts a new counter.
+    pub count: Option<TokenCount>,
     /// Concurrent requests; without `every`.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub concurrent: Option<u64>,
@@ -315,6 +317,21 @@ pub struct Queue {
     /// How long a request may wait before it gets 429. If it passes several queues, the timeout of
     /// the first one covers all of them.
     pub timeout: DurationText,
+}
+
+/// Which tokens a limit counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum TokenCount {
+    /// What the vendor deducts from its quota. Only for limits of providers and their models.
+    Provider,
+    /// Input and cache writes; not cache reads.
+    Input,
+    /// Output, including reasoning.
+    Output,
+    /// Input, cache reads, cache writes and output.
+    All,
 }
 
 /// The kind of window that a rate limit counts in.

@@ -28,7 +28,7 @@ pub mod text;
 
 pub use access::{
     AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, Identity, KeyMaterial,
-    LockedField, OnTight, Queue, RateLimit, Retiring, Team, VirtualKey, Window,
+    LockedField, OnTight, Queue, RateLimit, Retiring, Team, TokenCount, VirtualKey, Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use policy::{
     CalendarUnit, CounterId, Enforcement, LimitQueue, ModelSelector, NanoUsd, OnTight, Period,
-    ScopeKind, TimeZone, Unit, WindowKind,
+    ScopeKind, TimeZone, TokenCount, Unit, WindowKind,
 };
 
 use super::{Checks, EntityNames, unknown};
@@ -17,6 +17,7 @@ pub(super) struct LimitPlan {
     pub(super) id: CounterId,
     pub(super) models: Option<ModelSelector>,
     pub(super) amount: u64,
+    pub(super) count: TokenCount,
     pub(super) enforcement: Enforcement,
     pub(super) on_tight: OnTight,
     pub(super) shadow: bool,
@@ -108,6 +109,11 @@ fn add(
             .name
             .get_or_insert_with(|| models.limit_name().into());
     }
+    if let Some(count) = count_name(plan.count) {
+        // In the name, where stored counters and nodes of earlier releases can have it.
+        let name = plan.id.name.as_deref().into_iter().chain([count]);
+        plan.id.name = Some(Vec::from_iter(name).join(",").into());
+    }
     if let Some(first) = seen.get(&plan.id) {
         let place = checks.place(first);
         let message = format!(
@@ -154,6 +160,7 @@ fn rate_limit(
         id: id(scope, unit, period, window, limit.name.as_ref()),
         models: ModelSelector::new(&limit.models),
         amount,
+        count: token_count(checks, &at.key("count"), scope, limit),
         enforcement: enforcement(limit.enforcement),
         on_tight: match queue(checks, &at.key("queue"), unit, limit.queue.as_ref()) {
             Some(queue) => OnTight::Queue(queue),
@@ -162,6 +169,45 @@ fn rate_limit(
         shadow: limit.shadow,
         fair: limit.fair,
     })
+}
+
+fn token_count(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    scope: &ScopePlan,
+    limit: &RateLimit,
+) -> TokenCount {
+    let Some(count) = limit.count else {
+        return TokenCount::default();
+    };
+    if limit.tokens.is_none() {
+        checks.problem(at, "needs `tokens`");
+    }
+    // The limit of a bare name, in `governance.models`, spans providers.
+    let has_one_provider = scope.kind == ScopeKind::Provider
+        || scope.kind == ScopeKind::Model && !at.to_string().starts_with("governance");
+    if count == file::TokenCount::Provider && !has_one_provider {
+        let message = "`provider` is valid only in limits of `providers` and `models`";
+        checks.problem(at, message);
+    }
+    match count {
+        file::TokenCount::Provider => TokenCount::Provider,
+        file::TokenCount::Input => TokenCount::Input,
+        file::TokenCount::Output => TokenCount::Output,
+        file::TokenCount::All => TokenCount::All,
+    }
+}
+
+/// What sets the counter of a limit with `count` apart. It is stored, so it must stay the same in
+/// every release.
+fn count_name(count: TokenCount) -> Option<&'static str> {
+    match count {
+        TokenCount::Uncached => None,
+        TokenCount::Input => Some("count:input"),
+        TokenCount::Output => Some("count:output"),
+        TokenCount::All => Some("count:all"),
+        TokenCount::Provider => Some("count:provider"),
+    }
 }
 
 /// Rejects `every` and `window` for concurrency, which is not counted over time.
@@ -227,6 +273,7 @@ fn budget(
         id: id(scope, Unit::Usd, Some(period), window, budget.name.as_ref()),
         models: ModelSelector::new(&budget.models),
         amount: amount?.0,
+        count: TokenCount::default(),
         enforcement: enforcement(budget.enforcement),
         on_tight: on_tight(checks, at, Unit::Usd, budget.enforcement, budget.on_tight),
         shadow: budget.shadow,

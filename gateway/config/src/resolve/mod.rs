@@ -40,6 +40,7 @@ mod price;
 mod prices;
 mod prompt;
 mod provider;
+mod quota;
 mod removed_names;
 mod retry;
 mod rule;
@@ -384,7 +385,7 @@ fn base_plan(
     served::limit_prompts(&mut models, file, in_use);
     let private = server::private_networks(checks, file);
     access_profile::check_all(checks, &names, file);
-    let plan = BasePlan {
+    let mut plan = BasePlan {
         content: content::content(checks, &names, file, &models, &private),
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
@@ -410,6 +411,7 @@ fn base_plan(
         names,
         dangling: std::mem::take(&mut checks.dangling),
     };
+    quota::resolve(checks, file, &mut plan);
     model_warnings::mixed_embeddings(checks, file, &plan);
     model_warnings::lost_vendor_defaults(checks, file, &plan);
     plan

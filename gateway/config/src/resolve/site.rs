@@ -234,6 +234,7 @@ pub(super) fn allowance() -> LimitPlan {
         fair: false,
         id: allowance_id(),
         amount: ALLOWANCE_LIMIT,
+        count: policy::TokenCount::default(),
         enforcement: Enforcement::Strict,
         on_tight: OnTight::Refuse,
         shadow: false,

@@ -224,10 +224,10 @@ impl UpstreamConfig {
         Duration::from_secs(if self.is_self_hosted { 3 } else { 30 })
     }
 
-    /// Resolves what a model accepts at this provider.
-    pub fn resolve_profile(&self, base_model: &str, upstream_name: &str) -> Profile {
+    /// What selects its rules in `vendors.yaml`.
+    pub fn facts(&self) -> ProviderFacts<'_> {
         let hosts = self.endpoints.iter().map(|it| it.base_url.host());
-        let provider = ProviderFacts {
+        ProviderFacts {
             name: &self.name,
             dialect: self.dialect,
             hosts: hosts.map(Option::unwrap_or_default).collect(),
@@ -238,8 +238,12 @@ impl UpstreamConfig {
                 .collect(),
             vendor: self.vendor,
             profile: self.profile,
-        };
-        let mut profile = provider.profile(base_model, upstream_name);
+        }
+    }
+
+    /// Resolves what a model accepts at this provider.
+    pub fn resolve_profile(&self, base_model: &str, upstream_name: &str) -> Profile {
+        let mut profile = self.facts().profile(base_model, upstream_name);
         if self.responses_api != ResponsesApi::Passed {
             profile.responses_api = self.responses_api;
         }

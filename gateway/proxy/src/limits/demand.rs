@@ -8,8 +8,8 @@ use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{OutputModality, RequestFacts};
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
-    BillingUnit, Candidate, Demand, Dialect, Model, ModelId, NanoUsd, OutputLengthPredictor, Price,
-    Rates, Rejection, Snapshot, Tokens, Usage,
+    BillingUnit, Candidate, CountedTokens, Demand, Dialect, MaxTokensRule, Model, ModelId, NanoUsd,
+    OutputLengthPredictor, Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage,
 };
 
 use crate::limits::clamp::Clamp;
@@ -121,6 +121,26 @@ impl RequestProfile {
             .min(model_max)
     }
 
+    /// The output bound of all responses, as the provider's quota counts it. A vendor that counts the
+    /// bound for good is not known to assume one for a request without.
+    fn quota_bound(&self, model: &Model) -> u64 {
+        let is_stated = self.max_output_tokens.is_some() || self.clamp.of(model).is_some();
+        match is_stated || model.quota.max_tokens == MaxTokensRule::Reserved {
+            true => self.most_output(model).saturating_mul(self.answers.max(1)),
+            false => 0,
+        }
+    }
+
+    /// What the limits of tokens count of the request after it has ended.
+    pub(crate) fn used_tokens(&self, model: &Model, usage: &Usage) -> CountedTokens {
+        model.quota.used(usage, self.quota_bound(model))
+    }
+
+    /// What they count while it runs, if it will end with `usage`.
+    pub(crate) fn reserved_tokens(&self, model: &Model, usage: &Usage) -> CountedTokens {
+        model.quota.reserved(usage, self.quota_bound(model))
+    }
+
     /// Calls [`Clamp::lower`] with the bound of this request.
     pub(crate) fn lower_bound(&mut self, rejection: &Rejection, least: u64) -> bool {
         let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
@@ -174,6 +194,7 @@ impl RequestProfile {
         let responses = self.answers.max(1);
         let mut demand = Demand {
             choices: responses,
+            quota: model.quota,
             ..Demand::default()
         };
         // Counting tokens is free and takes nothing from a limit of tokens.
@@ -189,9 +210,9 @@ impl RequestProfile {
         let likely = usage(prompt, self.likely_output(model, predicted));
         let most = usage(strict_prompt, self.most_output(model));
         let highest_rates = self.highest_rates(&model.price, strict_prompt);
-        demand.tokens = likely.counted_tokens();
+        demand.tokens = self.reserved_tokens(model, &likely);
         demand.cost = model.price.cost(&likely, self.terms.as_terms());
-        demand.strict_tokens = most.counted_tokens();
+        demand.strict_tokens = self.reserved_tokens(model, &most);
         demand.strict_cost = highest_rates.cost(&most);
         demand.prompt_tokens = strict_prompt;
         demand.prompt_cost = highest_rates.cost(&usage(strict_prompt, 0));
@@ -201,10 +222,16 @@ impl RequestProfile {
 
     /// The most tokens and cost of one response with these lengths, for strict
     /// limits.
-    pub(crate) fn most_demand(&self, price: &Price, prompt: Tokens, output: u64) -> Demand {
+    pub(crate) fn most_demand(
+        &self,
+        quota: Quota,
+        price: &Price,
+        prompt: Tokens,
+        output: u64,
+    ) -> Demand {
         let most = self.answer.usage(prompt.0, output);
         Demand {
-            strict_tokens: most.counted_tokens(),
+            strict_tokens: quota.reserved(&most, output),
             strict_cost: self.highest_rates(price, prompt).cost(&most),
             ..Demand::default()
         }
@@ -261,6 +288,7 @@ pub(crate) fn candidates(
 
 #[cfg(test)]
 mod tests {
+    use policy::TokenCount::Uncached;
     use policy::{PerMillion, ProviderId};
 
     use super::*;
@@ -293,20 +321,23 @@ mod tests {
             profile.demand(&model(), Dialect::OpenAi, predicted)
         };
         let cold = demand(text(), None);
-        assert_eq!(cold.tokens, Tokens(100 + 2 * 1024));
-        assert_eq!(cold.strict_tokens, Tokens(100 + 2 * 5_000));
+        assert_eq!(cold.tokens[Uncached], 100 + 2 * 1024);
+        assert_eq!(cold.strict_tokens[Uncached], 100 + 2 * 5_000);
         assert_eq!(cold.cost, NanoUsd(100 + 4 * 2 * 1024));
         assert_eq!(cold.prompt_cost, NanoUsd(200), "as if written to a cache");
-        assert_eq!(demand(text(), Some(30)).tokens, Tokens(160));
-        assert_eq!(demand(text(), Some(9_000)).tokens, Tokens(100 + 2 * 5_000));
+        assert_eq!(demand(text(), Some(30)).tokens[Uncached], 160);
+        assert_eq!(
+            demand(text(), Some(9_000)).tokens[Uncached],
+            100 + 2 * 5_000
+        );
         let bounded = RequestProfile {
             max_output_tokens: Some(10),
             ..text()
         };
         let bounded = demand(bounded, Some(30));
         assert_eq!(
-            (bounded.tokens, bounded.strict_tokens),
-            (Tokens(120), Tokens(120))
+            (bounded.tokens[Uncached], bounded.strict_tokens[Uncached]),
+            (120, 120)
         );
     }
 
@@ -350,7 +381,7 @@ mod tests {
             let profile = RequestProfile { endpoint, ..text() };
             profile.demand(&model(), Dialect::OpenAi, None)
         };
-        assert_eq!(of(ApiOperation::Embeddings).strict_tokens, Tokens(100));
-        assert_eq!(of(ApiOperation::CountTokens).strict_tokens, Tokens(0));
+        assert_eq!(of(ApiOperation::Embeddings).strict_tokens[Uncached], 100);
+        assert_eq!(of(ApiOperation::CountTokens).strict_tokens[Uncached], 0);
     }
 }

@@ -26,7 +26,12 @@ pub(crate) fn check_room(
         let prompt = Tokens(model.max_input_tokens.unwrap_or(DEFAULT_MAX_INPUT));
         Candidate {
             model: choice.model,
-            demand: profile.most_demand(&model.price, prompt, profile.most_output(model)),
+            demand: profile.most_demand(
+                model.quota,
+                &model.price,
+                prompt,
+                profile.most_output(model),
+            ),
         }
     };
     let candidates: Vec<Candidate> = choices.iter().map(longest).collect();

@@ -13,7 +13,7 @@ use gateway_protocol::{ApiOperation, ClientProtocol};
 use policy::{
     AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
     OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
-    Snapshot, Tenant, Timestamp, VirtualKey,
+    Snapshot, Tenant, Timestamp, TokenCount, VirtualKey,
 };
 use rand::RngExt;
 
@@ -396,9 +396,9 @@ fn of_choice(
         nearness: live.policy.nearness(choice.model).as_str().to_owned(),
         changes: Vec::new(),
         demand: ExplainedDemand {
-            tokens: demand.tokens.0,
+            tokens: demand.tokens[TokenCount::Uncached],
             cost_usd: dollars(demand.cost),
-            strict_tokens: demand.strict_tokens.0,
+            strict_tokens: demand.strict_tokens[TokenCount::Uncached],
             strict_cost_usd: dollars(demand.strict_cost),
         },
         fits: limits.iter().all(|limit| limit.fits || limit.shadow),

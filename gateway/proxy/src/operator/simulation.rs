@@ -111,9 +111,12 @@ impl Simulation {
                 Err(refusal) => (Err(refusal), Vec::new()),
             };
         let result = served.map(|(response, reservation)| {
+            let quota = response
+                .model
+                .map(|it| self.sandbox.policy().model(it).quota);
             let usage = ActualUsage {
                 requests: 1,
-                tokens: record.usage.counted_tokens(),
+                tokens: quota.unwrap_or_default().used(&record.usage, 0),
                 cost: response.cost,
             };
             let end = record

@@ -198,7 +198,7 @@ pub(crate) fn add_demand(
     }
     let output = profile.most_output(model).max(terms.max_tokens);
     let prompt = demand.prompt_tokens;
-    let most = |price: &Price| profile.most_demand(price, prompt, output);
+    let most = |price: &Price| profile.most_demand(model.quota, price, prompt, output);
     let routed =
         is_router(model).then(|| routed_price(live, model, |price| most(price).strict_cost));
     let named = at_provider(live, model.provider, NamedModels { named, terms });
@@ -207,7 +207,12 @@ pub(crate) fn add_demand(
         let beside = most(&price);
         demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
         demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
-        let likely = profile.most_demand(&price, prompt, profile.likely_output(model, None));
+        let likely = profile.most_demand(
+            model.quota,
+            &price,
+            prompt,
+            profile.likely_output(model, None),
+        );
         demand.cost = demand.cost.max(likely.strict_cost);
     }
     // A budget does not apply to a request that costs nothing.

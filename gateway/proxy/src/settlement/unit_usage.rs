@@ -41,13 +41,13 @@ impl RequestProfile {
     pub(crate) fn unit_demand(&self, model: &Model) -> Demand {
         let (usage, _) = self.billed_usage(model, None, 0);
         let cost = model.price.cost(&usage, self.terms.as_terms());
-        let tokens = usage.counted_tokens();
+        let tokens = model.quota.used(&usage, 0);
         Demand {
             tokens,
             cost,
             strict_tokens: tokens,
             strict_cost: cost,
-            prompt_tokens: tokens,
+            prompt_tokens: policy::Tokens(usage.total()),
             prompt_cost: cost,
             ..Demand::default()
         }

@@ -49,6 +49,7 @@ fn budget(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Limit {
         enforcement: Enforcement::Eventual,
         shadow: false,
         fair: false,
+        count: policy::TokenCount::Uncached,
         on_tight: OnTight::Refuse,
         overridden: None,
     }

@@ -168,9 +168,9 @@ struct Run {
 impl Run {
     fn demand(tokens: u64, cost: u64) -> Demand {
         Demand {
-            tokens: Tokens(tokens),
+            tokens: Tokens(tokens).into(),
             cost: NanoUsd(cost),
-            strict_tokens: Tokens(tokens),
+            strict_tokens: Tokens(tokens).into(),
             strict_cost: NanoUsd(cost),
             ..Demand::default()
         }
@@ -201,7 +201,7 @@ impl Run {
                 let open = &mut self.open[which % last];
                 let before = open.all_standings(self.now);
                 if open
-                    .top_up(Tokens(tokens), NanoUsd(cost), self.now)
+                    .top_up(Tokens(tokens).into(), NanoUsd(cost), self.now)
                     .is_err()
                 {
                     let after = open.all_standings(self.now);
@@ -219,11 +219,11 @@ impl Run {
                     |used: u64, unit| open.reserved_amounts(unit).chain([used]).min().unwrap();
                 let actual = ActualUsage {
                     requests,
-                    tokens: Tokens(within(tokens, Unit::Tokens)),
+                    tokens: Tokens(within(tokens, Unit::Tokens)).into(),
                     cost: NanoUsd(within(cost, Unit::Usd)),
                 };
                 self.actual[0] += requests;
-                self.actual[1] += actual.tokens.0;
+                self.actual[1] += actual.tokens[crate::TokenCount::Uncached];
                 self.actual[2] += actual.cost.0;
                 self.book(open.settle(&actual, self.now));
             }
@@ -353,7 +353,7 @@ fn at_once(world: &World, steps: &[Step]) {
                 let _ = open[which % last].move_to(&world.snapshot, &world.key, &to, false, NOW);
             }
             Step::TopUp(which, tokens, cost) => {
-                let _ = open[which % last].top_up(Tokens(tokens), NanoUsd(cost), NOW);
+                let _ = open[which % last].top_up(Tokens(tokens).into(), NanoUsd(cost), NOW);
             }
             Step::Settle(which, ..) | Step::Release(which) | Step::Drop(which) => {
                 drop(open.swap_remove(which % last));

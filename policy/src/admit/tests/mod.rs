@@ -186,7 +186,7 @@ fn settling_books_real_use_and_charges_it() {
     let reservation = admitted(world.ask(&demand()));
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(1_200),
+        tokens: Tokens(1_200).into(),
         cost: NanoUsd(7),
     };
     let charges = reservation.settle(&actual, NOW.plus(Duration::from_secs(4)));
@@ -224,7 +224,7 @@ fn a_request_larger_than_an_eventual_limit_passes_alone() {
         let _ = rejected(world.ask(&demand()));
         let _ = alone.release(NOW);
         let small = Demand {
-            tokens: Tokens(1),
+            tokens: Tokens(1).into(),
             cost: NanoUsd(1),
             ..demand()
         };
@@ -241,7 +241,7 @@ fn a_request_that_needs_nothing_of_a_limit_passes_it() {
     // Usage is charged in any case.
     let actual = ActualUsage {
         requests: 1,
-        tokens: Tokens(3),
+        tokens: Tokens(3).into(),
         cost: NanoUsd(4),
     };
     let amounts: Vec<_> = free
@@ -314,7 +314,7 @@ fn a_request_that_was_admitted_before_reserves_beyond_limits() {
     drop(first);
     let used = ActualUsage {
         requests: 1,
-        tokens: Tokens(30),
+        tokens: Tokens(30).into(),
         cost: NanoUsd(1),
     };
     assert_eq!(again.settle(&used, NOW).len(), 2);

@@ -98,7 +98,10 @@ fn a_request_without_leases_asks_for_all_of_them_at_once() {
         .expect("it may wait");
     let mut amounts: Vec<u64> = shortfall.needs().map(|need| need.amount).collect();
     amounts.sort_unstable();
-    assert_eq!(amounts, [1, demand().strict_tokens.0]);
+    assert_eq!(
+        amounts,
+        [1, demand().strict_tokens[crate::TokenCount::Uncached]]
+    );
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn a_denied_lease_makes_the_rejection_final_and_names_the_cause() {
             (rejection.shortfall, rejection.max_tokens_left),
             (None, max_tokens)
         );
-        let strict_tokens = crate::money::Tokens(left);
+        let strict_tokens = crate::money::Tokens(left).into();
         let mut clamped = rejected(world.ask(&Demand {
             strict_tokens,
             ..demand()

@@ -271,7 +271,7 @@ fn common_scopes_take_the_largest_demand_of_all_candidates() {
         ("openai", &["9999 tokens/1m"]),
     ]);
     let asking = |tokens, cost| Demand {
-        tokens: Tokens(tokens),
+        tokens: Tokens(tokens).into(),
         cost: NanoUsd(cost),
         ..demand()
     };
@@ -357,7 +357,7 @@ fn a_refusal_tells_what_would_fit_now() {
     let world = World::new(&[("key", &["1000 tokens/1m strict clamp"])]);
     let refusal = |held: u64| {
         let ask = Demand {
-            strict_tokens: Tokens(held),
+            strict_tokens: Tokens(held).into(),
             ..demand()
         };
         let _held = admitted(world.ask(&ask));

@@ -136,6 +136,7 @@ fn a_counter_that_nobody_looks_after_is_not_held_back() {
         enforcement: Enforcement::Eventual,
         shadow: false,
         fair: false,
+        count: policy::TokenCount::Uncached,
         on_tight: OnTight::Refuse,
         overridden: None,
     };
@@ -177,6 +178,7 @@ fn what_nobody_used_before_a_partition_has_a_quota_from_the_first_request_on() {
             enforcement: Enforcement::Eventual,
             shadow: false,
             fair: false,
+            count: policy::TokenCount::Uncached,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

@@ -31,6 +31,7 @@ impl Limited {
             enforcement: how,
             shadow: false,
             fair: false,
+            count: policy::TokenCount::Uncached,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

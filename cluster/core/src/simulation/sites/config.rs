@@ -34,6 +34,7 @@ fn scope(table: &Arc<CounterTable>, budgets: Vec<(CounterId, u64)>) -> Option<Ar
         counter: LimitCounter::new(table),
         shadow: false,
         fair: false,
+        count: policy::TokenCount::Uncached,
         on_tight: OnTight::Refuse,
         overridden: None,
     });

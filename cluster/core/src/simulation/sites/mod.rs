@@ -54,7 +54,7 @@ struct World {
 fn settle(reservation: Reservation, cost: u64, now: Timestamp) -> Vec<Charge> {
     let usage = ActualUsage {
         requests: 1,
-        tokens: Tokens(0),
+        tokens: Tokens(0).into(),
         cost: NanoUsd(cost),
     };
     reservation.settle(&usage, now).into_iter().collect()

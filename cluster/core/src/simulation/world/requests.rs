@@ -230,7 +230,7 @@ impl World {
         let beyond = used.saturating_sub(open.request.predicted);
         let actual = ActualUsage {
             requests: u64::from(used > 0),
-            tokens: Tokens(used),
+            tokens: Tokens(used).into(),
             cost: NanoUsd(used * TOKEN_COST),
         };
         let charges = open.reservation.settle(&actual, wall);
@@ -257,9 +257,9 @@ impl World {
 
 fn demand(request: &Request) -> Demand {
     Demand {
-        tokens: Tokens(request.predicted),
+        tokens: Tokens(request.predicted).into(),
         cost: NanoUsd(request.predicted * TOKEN_COST),
-        strict_tokens: Tokens(request.most),
+        strict_tokens: Tokens(request.most).into(),
         strict_cost: NanoUsd(request.most * TOKEN_COST),
         output_price: PerMillion(TOKEN_COST * 1_000_000),
         ..Demand::default()

@@ -103,6 +103,7 @@ pub(crate) fn rejection(
         window: policy::WindowKind::Calendar,
         name: None,
         enforcement,
+        count: policy::TokenCount::Uncached,
         on_tight: policy::OnTight::Refuse,
         max_tokens_left: None,
         local: 0,

@@ -44,7 +44,8 @@ impl RequestAccount {
             .model()
             .price
             .cost(&usage, served.terms(&self.request.profile).as_terms());
-        reservation.add_spent(usage.counted_tokens(), cost);
+        let tokens = self.request.profile.used_tokens(served.model(), &usage);
+        reservation.add_spent(tokens, cost);
         self.trail.set_cost(cost);
         self.abandoned.push(AbandonedAttempt {
             number: self.attempts,
@@ -63,7 +64,8 @@ impl RequestAccount {
             attempt.number == self.attempts && self.meter.is_some()
         };
         if let Some(attempt) = self.abandoned.pop_if(is_relayed) {
-            reservation.remove_spent(attempt.usage.counted_tokens(), attempt.cost);
+            let (profile, model) = (&self.request.profile, attempt.target.model());
+            reservation.remove_spent(profile.used_tokens(model, &attempt.usage), attempt.cost);
             self.trail.set_cost(NanoUsd::ZERO);
         }
     }

@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_store::{Basis, EndReason, UsageDetails};
-use policy::{ActualUsage, Candidate, Model, ModelId, NanoUsd, Reservation, Tokens, Usage};
+use policy::{
+    ActualUsage, Candidate, CountedTokens, Model, ModelId, NanoUsd, Reservation, Tokens, Usage,
+};
 
 use crate::provider::provider_error::ProviderError;
 use crate::settlement::guard::RequestGuard;
@@ -326,9 +328,13 @@ impl RequestAccount {
         }
         // A request that reached no provider does not count.
         let requests = u64::from(self.reach.any);
+        let tokens = match &self.served {
+            Some(served) => self.request.profile.used_tokens(served.model(), &usage),
+            None => CountedTokens::ZERO,
+        };
         self.guard.outcome.charge = ActualUsage {
             requests,
-            tokens: usage.counted_tokens(),
+            tokens,
             cost,
         };
         self.describe_attempts(bill.and_then(|bill| bill.details));

@@ -76,7 +76,10 @@ impl RequestAccount {
         };
         let model = self.guard.live.policy.model(candidate.model);
         let tokens = model.estimate.estimate_strict(added_bytes);
-        let added = self.request.profile.most_demand(&model.price, tokens, 0);
+        let added = self
+            .request
+            .profile
+            .most_demand(model.quota, &model.price, tokens, 0);
         let demand = &mut candidate.demand;
         demand.strict_tokens = demand.strict_tokens.saturating_add(added.strict_tokens);
         demand.strict_cost = demand.strict_cost.saturating_add(added.strict_cost);
@@ -166,7 +169,9 @@ impl RequestAccount {
         let now = self.guard.services.clock.now();
         // A strict reservation that cannot grow stays as it is: it covers the
         // longest response, and settlement books the actual usage in any case.
-        if let Err(rejection) = reservation.top_up(usage.counted_tokens(), cost, now) {
+        if let Err(rejection) =
+            reservation.top_up(profile.reserved_tokens(model, &usage), cost, now)
+        {
             tracing::debug!(record_id = %self.guard.origin.record_id, limit = %rejection.limit_label(),
                 "a strict limit has no room for a longer response");
         }

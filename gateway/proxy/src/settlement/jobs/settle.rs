@@ -27,16 +27,20 @@ pub(crate) fn settle(services: &Services, job: &Job, result: JobResult) {
     };
     let now = services.clock.now();
     let started = &job.details.record;
+    let provider = started.provider.as_deref().unwrap_or_default();
+    let model = started.model_served.as_deref().unwrap_or_default();
+    let policy = &services.live.load_full().policy;
+    let quota = policy
+        .model_of(provider, model)
+        .map(|it| policy.model(it).quota);
     let actual = ActualUsage {
         // The request that creates a batch is charged by itself.
         requests: u64::from(job.details.batch.is_none()),
-        tokens: result.usage.counted_tokens(),
+        tokens: quota.unwrap_or_default().used(&result.usage, 0),
         cost: result.cost,
     };
     let charges = reservation.settle(&actual, now);
     services.queues.wake();
-    let provider = started.provider.as_deref().unwrap_or_default();
-    let model = started.model_served.as_deref().unwrap_or_default();
     let series = services.metrics.series(provider, model);
     series.tokens(&result.usage);
     series.cost(result.cost);

@@ -96,7 +96,8 @@ fn reserve(services: &Services, job: &Job) -> Reservation {
     let price = model.map(|model| &policy.model(model).price);
     let terms = PriceTerms::default();
     let cost = price.map_or(NanoUsd::ZERO, |price| price.cost(&usage, terms.as_terms()));
-    let tokens = usage.counted_tokens();
+    let quota = model.map(|model| policy.model(model).quota);
+    let tokens = quota.unwrap_or_default().used(&usage, 0);
     let demand = match &job.details.batch {
         Some(batch) => batch.demand(),
         None => Demand {

@@ -1,9 +1,7 @@
 //! Tests of `unit_usage`.
 
-use std::sync::Arc;
-
 use gateway_protocol::ApiOperation;
-use policy::{NanoUsd, PerMillion, Price, ProviderId, Rates, TokenRatio};
+use policy::{NanoUsd, PerMillion, Price, ProviderId, Rates};
 
 use super::*;
 
@@ -16,23 +14,7 @@ fn usage(change: impl Fn(&mut Usage)) -> Usage {
 fn model(change: impl Fn(&mut Rates)) -> Model {
     let mut rates = Rates::default();
     change(&mut rates);
-    Model {
-        name: "m".into(),
-        provider: ProviderId(0),
-        upstream_name: "m".into(),
-        base_model: "m".into(),
-        price: Price::from(rates),
-        max_input_tokens: None,
-        checks_prompt_length: false,
-        max_output_tokens: None,
-        is_max_output_listed: false,
-        capabilities: Default::default(),
-        is_responses_only: false,
-        is_implicit: false,
-        retires: None,
-        estimate: Arc::new(TokenRatio::new()),
-        scope: None,
-    }
+    Model::new(ProviderId(0), "m", Price::from(rates))
 }
 
 fn profile(endpoint: ApiOperation, units: Usage) -> RequestProfile {
@@ -98,11 +80,14 @@ fn limits_reserve_what_is_asked_for() {
         (found.cost, found.strict_cost),
         (NanoUsd(3_000_000_000), NanoUsd(3_000_000_000))
     );
-    assert_eq!(found.tokens.0, 0);
+    assert_eq!(found.tokens[policy::TokenCount::Uncached], 0);
     let spoken = usage(|it| it.characters = 140);
     let by_token = model(|rates| rates.audio_output = PerMillion(1_000_000));
     let found = demand(ApiOperation::Speech, spoken, &by_token);
-    assert_eq!((found.cost, found.tokens.0), (NanoUsd(210), 220));
+    assert_eq!(
+        (found.cost, found.tokens[policy::TokenCount::Uncached]),
+        (NanoUsd(210), 220)
+    );
 }
 
 /// By OpenAI's table of tokens for each quality and size.
