@@ -87,6 +87,7 @@ fn scope(
                 shadow: false,
                 fair: false,
                 count: policy::TokenCount::Uncached,
+                queue: None,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }

@@ -88,6 +88,7 @@ fn one_limit(name: &Arc<str>, table: &Arc<CounterTable>) -> Arc<Scope> {
             shadow: false,
             fair: false,
             count: policy::TokenCount::Uncached,
+            queue: None,
             on_tight: OnTight::Refuse,
             overridden: None,
         }],

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::admit::LeaseShortfall;
 use crate::counter::CounterId;
-use crate::fair::TenantShare;
-use crate::limit::{Enforcement, OnTight};
+use crate::fair::{TenantShare, UnmetDemand};
+use crate::limit::{Enforcement, LimitQueue, OnTight};
 use crate::money::NanoUsd;
 use crate::node_refusal::NodeRefusal;
 use crate::reservation::Reservation;
@@ -76,6 +76,8 @@ pub struct Rejection {
     pub enforcement: Enforcement,
     /// What a strict limit of tokens or money does near its end.
     pub on_tight: OnTight,
+    /// How requests wait for the limit.
+    pub queue: Option<LimitQueue>,
     /// For a strict limit of tokens or money: the largest `max_tokens` with
     /// which the request fits what is left now.
     pub max_tokens_left: Option<u64>,
@@ -85,6 +87,8 @@ pub struct Rejection {
     pub shortfall: Option<Box<LeaseShortfall>>,
     /// The caller's share of a fair limit, if that has refused the request.
     pub share: Option<Box<TenantShare>>,
+    /// What it has added to the demand for a fair limit.
+    pub unmet_demand: Option<UnmetDemand>,
     /// The limit in its unit (nano-dollars for money).
     pub limit: u64,
     /// What this node may still admit.
@@ -155,6 +159,49 @@ impl Rejection {
             && self.enforcement == Enforcement::Eventual
             && self.share.is_none()
             && self.local < self.used.min(self.limit)
+    }
+
+    /// Returns true if the request would fit without the reservations of running requests. They are
+    /// estimates or upper bounds, so there is usually room again long before the window ends.
+    #[must_use]
+    pub fn is_due_to_reservations(&self) -> bool {
+        let room = match self.node_refusal {
+            None => self.limit.saturating_sub(self.used),
+            Some(NodeRefusal::SiteOffline) => self.remaining.saturating_add(self.reserved),
+            Some(_) => 0,
+        };
+        self.unit.is_estimated()
+            && self.share.is_none()
+            && self.reserved > 0
+            && self.needed().max(1) <= room
+    }
+
+    /// Returns true if the request may be admitted after a wait of at most `time`.
+    #[must_use]
+    pub fn can_pass_within(&self, time: Duration) -> bool {
+        if self.unit == Unit::Concurrent || self.is_due_to_reservations() {
+            return true;
+        }
+        // Running requests return what they do not use to their tenant's share.
+        let may_get_credit = self.share.is_some() && self.unit.is_estimated() && self.reserved > 0;
+        self.kind == RejectionKind::RateLimit
+            && matches!(self.node_refusal, None | Some(NodeRefusal::GuardBand))
+            && (self.retry_after <= time || may_get_credit)
+    }
+
+    /// Returns true if the limit has a queue in which waiting can help.
+    #[must_use]
+    pub fn would_wait(&self) -> bool {
+        self.queue
+            .is_some_and(|queue| self.can_pass_within(queue.timeout))
+    }
+
+    /// A reservation on an eventual limit is capped to the limit.
+    fn needed(&self) -> u64 {
+        match self.enforcement {
+            Enforcement::Eventual => self.requested.min(self.limit),
+            Enforcement::Strict => self.requested,
+        }
     }
 
     /// Returns false for a budget with `every: never`.
@@ -323,11 +370,7 @@ impl fmt::Display for Rejection {
         let taken = self.used.saturating_add(self.reserved);
         let left = self.limit.saturating_sub(taken);
         let noun = self.noun();
-        let needed = match self.enforcement {
-            // A reservation on an eventual limit is capped to the limit.
-            Enforcement::Eventual => self.requested.min(self.limit),
-            Enforcement::Strict => self.requested,
-        };
+        let needed = self.needed();
         if left == 0 {
             write!(f, "{noun} is used up")?;
         } else if left < needed {

@@ -65,7 +65,9 @@ pub use counter::{
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};
-pub use fair::{DemandReport, FairBalancer, MAX_TENANTS, Tenant, TenantDemand, TenantShare};
+pub use fair::{
+    DemandReport, FairBalancer, MAX_TENANTS, Tenant, TenantDemand, TenantShare, UnmetDemand,
+};
 pub use health::{FULL_LOAD, HealthState};
 pub use identity::{Claim, Identity, IdentityIndex};
 pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};

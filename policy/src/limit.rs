@@ -30,11 +30,9 @@ pub enum OnTight {
     /// Lets the caller retry with a shorter answer, if one fits
     /// (`Rejection::max_tokens_left`).
     Clamp,
-    /// Only of limits on requests in flight: lets it wait for another one to end.
-    Queue(LimitQueue),
 }
 
-/// How requests wait for a limit on requests in flight.
+/// How requests wait for a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LimitQueue {
     /// Most requests that wait on one node.
@@ -74,6 +72,8 @@ pub struct Limit {
     pub fair: bool,
     /// What happens near its end.
     pub on_tight: OnTight,
+    /// How requests wait for room; `None` = they are refused at once.
+    pub queue: Option<LimitQueue>,
     /// Another amount for a while.
     pub overridden: Option<Override>,
 }

@@ -73,6 +73,7 @@ pub(crate) fn limit(table: &Arc<CounterTable>, kind: ScopeKind, entity: &str, te
         shadow: flags.contains(&"shadow"),
         fair: flags.contains(&"fair"),
         count: crate::TokenCount::Uncached,
+        queue: None,
         on_tight: if flags.contains(&"clamp") {
             OnTight::Clamp
         } else {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::counter::{CounterId, CounterTable};
-use crate::limit::{Enforcement, Limit, LimitCounter, OnTight, Override};
+use crate::limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};
 use crate::scope::{Scope, ScopeKind, Unit};
 use crate::time::Timestamp;
 use crate::token_count::TokenCount;
@@ -44,6 +44,8 @@ pub struct LimitTemplate {
     pub shadow: bool,
     /// What happens near its end.
     pub on_tight: OnTight,
+    /// How requests wait for room.
+    pub queue: Option<LimitQueue>,
 }
 
 /// A reset or an override of one limit of one user.
@@ -245,6 +247,7 @@ fn scope_of(
                 shadow: template.shadow,
                 fair: false,
                 on_tight: template.on_tight,
+                queue: template.queue,
                 overridden,
             }
         })

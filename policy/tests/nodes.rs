@@ -41,6 +41,7 @@ fn limit(table: &Arc<CounterTable>, unit: Unit, amount: u64, enforcement: Enforc
         shadow: false,
         fair: false,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Refuse,
         overridden: None,
     }

@@ -12,7 +12,7 @@ use gateway_config::Environment;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{CooldownSharing, Upstream};
-use gateway_proxy::Services;
+use gateway_proxy::{Services, WaitQueues};
 use gateway_telemetry::process::resident_bytes;
 use outbound::ProxyRules;
 use tokio::time::MissedTickBehavior;
@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_millis(10);
 pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<ClusterHandle>) {
     let mut sharing = CooldownSharing::default();
     let began = clock::monotonic();
-    let mut evaluated = Duration::ZERO;
+    let (mut evaluated, mut polled) = (Duration::ZERO, Duration::ZERO);
     let mut tick = tokio::time::interval(SHARE_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -50,6 +50,10 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
             }
         }
         let now = began.elapsed();
+        if now + SHARE_EVERY / 2 >= polled + WaitQueues::POLL_INTERVAL {
+            polled = now;
+            services.queues.poll();
+        }
         if now < evaluated + EVALUATE_EVERY {
             continue;
         }

@@ -9,6 +9,7 @@
 //! | `tyr_request_duration_seconds` | `DURATION_BUCKETS`, 25 ms to 10 min |
 //! | `tyr_time_to_first_byte_seconds` | `FIRST_BYTE_BUCKETS`, 5 ms to 60 s |
 //! | `tyr_time_to_first_token_seconds` | `FIRST_TOKEN_BUCKETS`, 25 ms to 300 s |
+//! | `tyr_queue_wait_seconds` | `FIRST_BYTE_BUCKETS`, 5 ms to 60 s |
 //! | `tyr_overhead_seconds` | `OVERHEAD_BUCKETS`, 50 µs to 1 s |
 //!
 //! Label values come from the configuration ([`Metrics::configure`]) or from
@@ -146,6 +147,7 @@ pub struct Metrics {
     cluster: OnceLock<ClusterMetrics>,
     in_flight: IntGauge,
     queued: IntGauge,
+    queue_waits: HistogramVec,
     streams: IntGauge,
     connections: IntGauge,
     open_connections: OnceLock<OpenConnections>,
@@ -233,10 +235,8 @@ impl Metrics {
  mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
             in_flight: make.gauge("tyr_in_flight_requests", "Requests being served."),
-            queued: make.gauge(
-                "tyr_queued_requests",
-                "Requests that wait for a limit on concurrent requests.",
-            ),
+            queued: make.gauge("tyr_queued_requests", "Requests that wait for a limit, or for the capacity of a provider."),
+            queue_waits: make.histograms("tyr_queue_wait_seconds", "Time that requests have waited in queues. `outcome` is `admitted`, `refused` or `client_gone`. Buckets from 5 ms to 60 s.", &["outcome"], &FIRST_BYTE_BUCKETS),
             streams: make.gauge("tyr_streams", "Streamed responses being relayed."),
             connections: make.gauge("tyr_connections", "Client connections open on the data port."),
             open_connections: OnceLock::new(),
@@ -371,6 +371,12 @@ impl Metrics {
     /// Counts one request as waiting for a limit until the guard is dropped.
     pub fn queued(&self) -> GaugeGuard {
         GaugeGuard::new(&self.queued)
+    }
+
+    /// Records the end of a request's wait in queues.
+    pub fn queue_wait(&self, outcome: &'static str, time: std::time::Duration) {
+        let histogram = self.queue_waits.with_label_values(&[outcome]);
+        histogram.observe(time.as_secs_f64());
     }
 
     /// Requests in flight now.

@@ -51,6 +51,7 @@ fn exercised() -> Metrics {
     series.cost(NanoUsd(1_250));
     series.attempt("success");
     metrics.refusal("rate_limit");
+    metrics.queue_wait("admitted", Duration::from_millis(200));
     metrics.skipped_retry("openai", "retry_budget");
     let team = metrics.teams().series(Some("search"), 1);
     team.request("success");

@@ -229,15 +229,18 @@ pub fn is_near_strict_limit(
         })
 }
 
-/// Returns true if the refusal of a later choice is the one to report. A caller who has used up its own
-/// limit on one model depends on the next choice, so it must wait for that one if it has room sooner.
+/// Returns true if the refusal of a later choice is the one to report. One that the request can wait
+/// for is best. A caller who has used up its own limit on one model depends on the next choice, so it
+/// must retry when that one has room.
 fn is_better_refusal(later: &Rejection, earlier: Option<&Rejection>) -> bool {
     earlier.is_none_or(|earlier| {
-        matches!(
+        let is_of_caller = matches!(
             earlier.scope,
             ScopeKind::VirtualKey | ScopeKind::Team | ScopeKind::Customer
-        ) && earlier.on_tight == OnTight::Refuse
-            && later.retry_after < earlier.retry_after
+        );
+        earlier.on_tight == OnTight::Refuse
+            && !earlier.would_wait()
+            && (later.would_wait() || is_of_caller && later.retry_after < earlier.retry_after)
     })
 }
 

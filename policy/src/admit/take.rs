@@ -80,7 +80,7 @@ pub(crate) fn reserve_selected_limits<'a>(
                 ask_for_lease(&mut rejection, limit, amount, Some(*demand), now);
             }
             if let Some(claim) = claim {
-                claim.record_refusal(&rejection);
+                claim.record_refusal(&mut rejection);
             }
             if !limit.shadow {
                 reservations.release(now);
@@ -275,9 +275,11 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         name: limit.id.name.clone(),
         enforcement: limit.enforcement,
         on_tight: limit.on_tight,
+        queue: limit.queue,
         max_tokens_left: None,
         shortfall: None,
         share: None,
+        unmet_demand: None,
         node_refusal,
         limit: amount,
         remaining: limit.left(limit.counter(), &level, now),

@@ -15,7 +15,7 @@ use super::round::{Round, TenantState};
 use super::slots;
 use super::tenant::{Tenant, TenantShare};
 use crate::counter::{Counter, CounterId, CounterTable};
-use crate::limit::{Limit, OnTight};
+use crate::limit::Limit;
 use crate::time::Timestamp;
 
 const ROUNDS_PER_WINDOW: u32 = 100;
@@ -299,8 +299,7 @@ impl LimitBalance {
             };
             rates::divide(&round, &window, &mut tenants)
         } else {
-            let has_queue = matches!(limit.on_tight, OnTight::Queue(_));
-            slots::divide(&round, has_queue, &mut tenants)
+            slots::divide(&round, limit.queue.is_some(), &mut tenants)
         };
         self.is_pacing = tenants.iter().any(|tenant| tenant.is_paced);
         let gate = limit.fair_gate();

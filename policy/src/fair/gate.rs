@@ -69,8 +69,8 @@ pub(super) struct Account {
     /// The total of admitted requests, or the slots in use.
     pub(super) taken: AtomicI64,
     pub(super) allowed: AtomicI64,
-    /// The total of refused requests since the last round.
-    pub(super) refused: AtomicU64,
+    /// The total of refused requests since the last round, less earlier ones that were tried again.
+    pub(super) refused: AtomicI64,
     /// The largest reservation that was requested since the last round.
     pub(super) largest_request: AtomicU64,
     /// The credit that it can expect in one window.
@@ -95,6 +95,28 @@ pub(crate) struct ShareReservation {
     account: Arc<Account>,
     refund: i64,
 }
+
+/// What a refused request has added to its tenant's demand.
+#[derive(Clone, Debug)]
+pub struct UnmetDemand {
+    account: Arc<Account>,
+    cost: i64,
+}
+
+impl UnmetDemand {
+    /// Takes it back, because the request is tried again and would count twice.
+    pub fn retract(self) {
+        self.account.refused.fetch_sub(self.cost, Relaxed);
+    }
+}
+
+impl PartialEq for UnmetDemand {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.account, &other.account) && self.cost == other.cost
+    }
+}
+
+impl Eq for UnmetDemand {}
 
 impl Limit {
     /// Returns the tenants that have used a fair limit recently, in order.
@@ -241,9 +263,14 @@ impl<'a> ShareClaim<'a> {
     }
 
     /// Counts the request as unmet demand, unless it is likely to get a lease and come back.
-    pub(crate) fn record_refusal(&self, rejection: &Rejection) {
+    pub(crate) fn record_refusal(self, rejection: &mut Rejection) {
         if rejection.shortfall.is_none() || rejection.remaining < rejection.requested {
-            self.account.refused.fetch_add(self.cost, Relaxed);
+            let cost = self.cost.cast_signed();
+            self.account.refused.fetch_add(cost, Relaxed);
+            rejection.unmet_demand = Some(UnmetDemand {
+                account: self.account,
+                cost,
+            });
         }
     }
 

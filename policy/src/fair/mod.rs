@@ -20,8 +20,8 @@ mod slots;
 mod tenant;
 
 pub use balancer::{DemandReport, FairBalancer, TenantDemand};
-pub use gate::MAX_TENANTS;
 pub(crate) use gate::{FairGate, FairRegistry, ShareClaim, ShareReservation};
+pub use gate::{MAX_TENANTS, UnmetDemand};
 pub(crate) use tenant::Caller;
 pub use tenant::{Tenant, TenantShare};
 

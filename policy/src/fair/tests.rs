@@ -115,8 +115,10 @@ fn a_burst_leaves_room_and_its_retry_delay_is_enough() {
     assert_eq!(node.send("chat", 5), 5);
     // The delay includes the headroom of a new tenant from the next round on.
     node.pass(1);
-    let rejection = node.start("batch").unwrap_err();
+    let mut rejection = node.start("batch").unwrap_err();
     assert!(rejection.share.as_ref().unwrap().is_paced);
+    // A dry run adds no demand.
+    assert!(rejection.unmet_demand.take().is_some());
     let dry_run = preview(
         &node.world.snapshot,
         &key("batch"),

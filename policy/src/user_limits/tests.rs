@@ -17,6 +17,7 @@ fn template(unit: Unit) -> LimitTemplate {
         enforcement: Enforcement::Strict,
         shadow: true,
         count: crate::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Clamp,
     }
 }

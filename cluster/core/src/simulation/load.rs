@@ -274,6 +274,7 @@ impl LimitSpec {
             shadow: false,
             fair,
             count: policy::TokenCount::Uncached,
+            queue: None,
             on_tight: OnTight::Refuse,
             overridden: None,
         }

@@ -33,6 +33,8 @@ pub(super) struct Scenario {
     pub(super) leases: LeaseConfig,
     /// What every limit does near its end.
     pub(super) on_tight: OnTight,
+    /// How long a request without room waits in a queue.
+    pub(super) queue_timeout: Duration,
     /// True if the network and the database always work, so that I11 and all of I12 apply.
     pub(super) judges_refusals: bool,
     pub(super) load: Load,
@@ -193,6 +195,7 @@ impl Scenario {
             judges_recovery: true,
             leases: LeaseConfig::default(),
             on_tight: OnTight::Refuse,
+            queue_timeout: Duration::ZERO,
             judges_refusals: false,
             load: Load::random(&mut rng, nodes),
             operations,
@@ -359,6 +362,7 @@ impl Scenario {
             judges_recovery: true,
             leases: LeaseConfig::default(),
             on_tight: OnTight::Refuse,
+            queue_timeout: Duration::ZERO,
             judges_refusals: false,
             load,
             operations: Vec::new(),

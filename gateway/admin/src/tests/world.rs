@@ -585,6 +585,7 @@ fn scopes() -> [Arc<Scope>; 3] {
                 shadow: false,
                 fair: false,
                 count: policy::TokenCount::Uncached,
+                queue: None,
                 on_tight: OnTight::Refuse,
                 overridden: None,
             }

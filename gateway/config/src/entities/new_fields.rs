@@ -44,22 +44,43 @@ pub(super) const RELEASES: [Release; 4] = [
         version: "0.5",
         capability: CAP_ENTITIES_0_5,
         paths: added_in_0_5,
-        first_new_value: |_, _| None,
+        first_new_value: |_, body| first_new_queue(body),
     },
 ];
 
 fn added_in_0_5(kind: EntityKind) -> &'static [&'static str] {
     match kind {
-        EntityKind::VirtualKey | EntityKind::AccessProfile => {
-            &["providers/rate_limits/count", "rate_limits/count"]
-        }
+        EntityKind::VirtualKey | EntityKind::AccessProfile => &[
+            "budgets/queue",
+            "providers/budgets/queue",
+            "providers/rate_limits/count",
+            "rate_limits/count",
+        ],
         EntityKind::Team
         | EntityKind::Customer
         | EntityKind::McpServer
         | EntityKind::Provider
-        | EntityKind::Model => &["rate_limits/count"],
+        | EntityKind::Model => &["budgets/queue", "rate_limits/count"],
         _ => &[],
     }
+}
+
+/// Before 0.5, a queue needed `concurrent` or `capacity`, a `max` and a positive timeout.
+fn first_new_queue(value: &Value) -> Option<String> {
+    if let Value::Array(items) = value {
+        let mut items = items.iter().enumerate();
+        return items.find_map(|(index, item)| Some(format!("/{index}{}", first_new_queue(item)?)));
+    }
+    if let Some(queue) = value.get("queue") {
+        let timeout = queue["timeout"].as_str().unwrap_or_default();
+        let is_zero = !timeout.contains(|it| matches!(it, '1'..='9'));
+        if value.get("every").is_some() || queue.get("max").is_none() || is_zero {
+            return Some("/queue".to_owned());
+        }
+    }
+    ["providers", "rate_limits"]
+        .iter()
+        .find_map(|name| Some(format!("/{name}{}", first_new_queue(value.get(name)?)?)))
 }
 
 fn added_in_0_4(kind: EntityKind) -> &'static [&'static str] {
@@ -343,6 +364,30 @@ mod tests {
                 let listed: BTreeSet<_> = listed.map(|it| format!("{section}/{it}")).collect();
                 assert_eq!(listed, added, "{section} in {}", release.version);
             }
+        }
+    }
+
+    #[test]
+    fn only_queues_that_0_4_refuses_are_new() {
+        for (limit, is_new) in [
+            (
+                json!({"concurrent": 1, "queue": {"max": 1, "timeout": "10s"}}),
+                false,
+            ),
+            (
+                json!({"concurrent": 1, "queue": {"max": 1, "timeout": "0s"}}),
+                true,
+            ),
+            (json!({"concurrent": 1, "queue": {"timeout": "10s"}}), true),
+            (
+                json!({"tokens": 1, "every": "1m", "queue": {"max": 1, "timeout": "1s"}}),
+                true,
+            ),
+            (json!({"tokens": 1, "every": "1m"}), false),
+        ] {
+            let found = first_new_queue(&json!({"providers": [{"rate_limits": [limit]}]}));
+            let pointer = is_new.then_some("/providers/0/rate_limits/0/queue");
+            assert_eq!(found.as_deref(), pointer, "{limit}");
         }
     }
 

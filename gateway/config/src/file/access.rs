@@ -291,7 +291,7 @@ pub struct RateLimit {
     /// With `tokens` and `strict`: what happens to a request that could exceed
     /// the limit; default: `refuse`.
     pub on_tight: Option<OnTight>,
-    /// With `concurrent`: how requests wait for their turn; default: they are refused.
+    /// How requests wait for room. Default: `5s` with `tokens`; otherwise they are refused at once.
     pub queue: Option<Queue>,
     /// If true, teams share the limit by their `weight`, and borrow what others leave. A team's own
     /// limit is shared equally among its keys.
@@ -305,17 +305,17 @@ pub struct RateLimit {
     pub name: Option<String>,
 }
 
-/// How requests wait for a limit on concurrent requests. A free slot goes to the team with the
-/// fewest running requests per `weight`.
+/// How requests wait for a limit. Teams take turns by their `weight`.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
     /// Maximum number of waiting requests on one node. In a full queue, the newest request of the
-    /// team and key with the most waiting gets 429.
+    /// team and key with the most waiting gets 429. Default: 200.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
-    pub max: u32,
+    pub max: Option<u32>,
     /// How long a request may wait before it gets 429. If it passes several queues, the timeout of
-    /// the first one covers all of them.
+    /// the first one covers all of them. In a limit, `0s` refuses at once.
     pub timeout: DurationText,
 }
 
@@ -399,6 +399,8 @@ pub struct Budget {
     /// With `strict`: what happens to a request that could exceed the budget;
     /// default: `refuse`.
     pub on_tight: Option<OnTight>,
+    /// How requests wait while only the reservations of running requests fill the budget; default: `5s`.
+    pub queue: Option<Queue>,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]
     pub shadow: bool,

@@ -328,6 +328,7 @@ impl PolicyBuilder<'_> {
             shadow: plan.shadow,
             fair: plan.fair,
             on_tight: plan.on_tight,
+            queue: plan.queue,
             overridden,
         }
     }
@@ -343,6 +344,7 @@ impl PolicyBuilder<'_> {
             enforcement: limit.enforcement,
             shadow: limit.shadow,
             on_tight: limit.on_tight,
+            queue: limit.queue,
         });
         let counters = Arc::clone(self.into.counters);
         UserLimits::new(templates.collect(), counters, plan.max_tracked)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use policy::{
     CalendarUnit, CounterId, Enforcement, LimitQueue, ModelSelector, NanoUsd, OnTight, Period,
@@ -12,6 +13,12 @@ use super::{Checks, EntityNames, unknown};
 use crate::file::{self, Budget, PeriodUnit, RateLimit, Window};
 use crate::problem::FieldPath;
 
+/// The queue of limits on tokens and money, whose shortages are often brief.
+pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
+    max: 200,
+    timeout: Duration::from_secs(5),
+};
+
 /// A limit without its counter.
 pub(super) struct LimitPlan {
     pub(super) id: CounterId,
@@ -20,6 +27,7 @@ pub(super) struct LimitPlan {
     pub(super) count: TokenCount,
     pub(super) enforcement: Enforcement,
     pub(super) on_tight: OnTight,
+    pub(super) queue: Option<LimitQueue>,
     pub(super) shadow: bool,
     pub(super) fair: bool,
 }
@@ -162,10 +170,8 @@ fn rate_limit(
         amount,
         count: token_count(checks, &at.key("count"), scope, limit),
         enforcement: enforcement(limit.enforcement),
-        on_tight: match queue(checks, &at.key("queue"), unit, limit.queue.as_ref()) {
-            Some(queue) => OnTight::Queue(queue),
-            None => on_tight(checks, at, unit, limit.enforcement, limit.on_tight),
-        },
+        on_tight: on_tight(checks, at, unit, limit.enforcement, limit.on_tight),
+        queue: queue(unit, limit.queue.as_ref()),
         shadow: limit.shadow,
         fair: limit.fair,
     })
@@ -276,6 +282,7 @@ fn budget(
         count: TokenCount::default(),
         enforcement: enforcement(budget.enforcement),
         on_tight: on_tight(checks, at, Unit::Usd, budget.enforcement, budget.on_tight),
+        queue: queue(Unit::Usd, budget.queue.as_ref()),
         shadow: budget.shadow,
         fair: false,
     })
@@ -382,23 +389,13 @@ fn enforcement(enforcement: file::Enforcement) -> Enforcement {
     }
 }
 
-fn queue(
-    checks: &mut Checks<'_>,
-    at: &FieldPath,
-    unit: Unit,
-    queue: Option<&file::Queue>,
-) -> Option<LimitQueue> {
-    let queue = queue?;
-    if unit != Unit::Concurrent {
-        checks.problem(
-            at,
-            "needs `concurrent`: other limits have room again only with time",
-        );
-    }
-    Some(LimitQueue {
-        max: queue.max,
-        timeout: checks.positive(&at.key("timeout"), &queue.timeout),
-    })
+fn queue(unit: Unit, queue: Option<&file::Queue>) -> Option<LimitQueue> {
+    let Some(queue) = queue else {
+        return matches!(unit, Unit::Tokens | Unit::Usd).then_some(DEFAULT_QUEUE);
+    };
+    let timeout = queue.timeout.get();
+    let max = queue.max.unwrap_or(DEFAULT_QUEUE.max);
+    (!timeout.is_zero()).then_some(LimitQueue { max, timeout })
 }
 
 /// Resolves `on_tight`, which only strict limits on tokens and money support.

@@ -527,7 +527,7 @@ fn queue(
         checks.problem(at, "needs a `capacity`");
     }
     Some(policy::LimitQueue {
-        max: queue.max,
+        max: queue.max.unwrap_or(super::limit::DEFAULT_QUEUE.max),
         timeout: checks.positive(&at.key("timeout"), &queue.timeout),
     })
 }

@@ -237,6 +237,7 @@ pub(super) fn allowance() -> LimitPlan {
         count: policy::TokenCount::default(),
         enforcement: Enforcement::Strict,
         on_tight: OnTight::Refuse,
+        queue: Some(super::limit::DEFAULT_QUEUE),
         shadow: false,
     }
 }

@@ -270,6 +270,7 @@ fn what_a_user_left_goes_with_the_user() {
         enforcement: Enforcement::Eventual,
         shadow: false,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Refuse,
     };
     let limits = UserLimits::new(vec![each], Arc::clone(&counters), 2_000);

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gateway_telemetry::otlp::TraceContext;
@@ -27,6 +28,31 @@ pub(crate) struct Origin {
     pub method: Method,
     /// Its trace, if traces are exported.
     pub trace: Option<TraceContext>,
+    pub queue_time: QueueTime,
+}
+
+/// The time that a request has waited in queues.
+#[derive(Debug, Default)]
+pub(crate) struct QueueTime {
+    micros: AtomicU64,
+}
+
+impl QueueTime {
+    pub(crate) fn add(&self, time: Duration) {
+        let micros = u64::try_from(time.as_micros()).unwrap_or_default();
+        self.micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
+    pub(crate) fn total(&self) -> Duration {
+        Duration::from_micros(self.micros.load(Ordering::Relaxed))
+    }
+}
+
+impl Clone for QueueTime {
+    /// A further call has not waited yet.
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 impl Origin {
@@ -52,6 +78,7 @@ impl Origin {
                 .exporter
                 .as_ref()
                 .map(|exporter| exporter.trace(headers)),
+            queue_time: QueueTime::default(),
         }
     }
 

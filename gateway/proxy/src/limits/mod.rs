@@ -7,3 +7,4 @@ pub(crate) mod message_thread;
 pub(crate) mod output_bound;
 pub(crate) mod tokenizer;
 pub(crate) mod wait_queue;
+pub(crate) mod waiter;

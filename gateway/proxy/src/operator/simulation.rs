@@ -398,7 +398,7 @@ impl<'a> RoutedRequest<'a> {
     }
 
     fn refusal_by(&mut self, rejection: &Rejection) -> SimulatedRefusal {
-        if rejection.on_tight != OnTight::Refuse {
+        if rejection.on_tight != OnTight::Refuse || rejection.would_wait() {
             self.uncertainties.push(Uncertainty::ClampOrQueue {
                 limit: rejection.id_text(),
                 remaining: rejection.remaining,

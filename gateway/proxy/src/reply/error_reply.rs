@@ -22,21 +22,14 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The wait for requests in flight, whose end is unknown.
 const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
 
+const JITTER_FROM: Duration = Duration::from_secs(5);
+const JITTER_MAX: Duration = Duration::from_secs(2);
+
 /// Retry delay for a request that was shed.
 pub(crate) const SHED_RETRY: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
-
-/// Returns true if only reservations keep a request out of a strict limit. They are upper bounds, so
-/// there is usually room again long before the window ends.
-fn awaits_reservations(rejection: &Rejection) -> bool {
-    rejection.enforcement == Enforcement::Strict
-        && matches!(rejection.unit, Unit::Usd | Unit::Tokens)
-        && rejection.node_refusal.is_none()
-        && rejection.reserved > 0
-        && rejection.used.saturating_add(rejection.requested) <= rejection.limit
-}
 
 /// Returns true if a retry may succeed, on this node or another one.
 fn is_passing(reason: ErrorReason) -> bool {
@@ -156,12 +149,26 @@ impl ErrorReply {
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
         };
-        if (budget || rejection.retry_after > WAIT_MAX) && awaits_reservations(rejection) {
+        // Eventual reservations of tokens are close to the real usage, so their time is usually
+        // right. With a shorter one, SDKs would use up their retries.
+        let is_estimate = !budget && rejection.enforcement == Enforcement::Eventual;
+        if rejection.is_due_to_reservations() && (!is_estimate || rejection.retry_after > WAIT_MAX)
+        {
             reply.retry_after = Some(WAIT_FOR_RESERVATIONS);
             reply.should_retry = Some(true);
             reply.message = format!("{rejection}; retry when requests in flight have ended");
         }
         reply
+    }
+
+    /// Delays a late retry by a random time. Usage leaves a window in steps, so clients would otherwise
+    /// return together, and most be refused again.
+    pub(crate) fn add_jitter(&mut self) {
+        if let Some(wait) = &mut self.retry_after
+            && (JITTER_FROM..WAIT_MAX).contains(wait)
+        {
+            *wait = WAIT_MAX.min(*wait + JITTER_MAX.mul_f64(rand::random()));
+        }
     }
 
     /// The status line's code in `protocol`.

@@ -96,9 +96,7 @@ fn account_headers(
     if let Some(reservation) = account.reservation() {
         limit_headers::insert(head, reservation, ctx.protocol, now)?;
     }
-    let micros = account.overhead.as_micros();
-    let timing = format!("tyr;dur={}.{:03}", micros / 1_000, micros % 1_000);
-    head.append(SERVER_TIMING, timing.try_into().ok()?);
+    head.append(SERVER_TIMING, timing("tyr", account.overhead)?);
     if let Some(attempts) = account.shown_attempts() {
         head.insert(ATTEMPTS_HEADER, attempts.try_into().ok()?);
     }
@@ -137,7 +135,14 @@ fn frame(
     }
 }
 
-/// The ids of the request and its prompt, and what the cache did.
+/// One metric of `server-timing`.
+fn timing(name: &str, time: std::time::Duration) -> Option<HeaderValue> {
+    let micros = time.as_micros();
+    let metric = format!("{name};dur={}.{:03}", micros / 1_000, micros % 1_000);
+    metric.try_into().ok()
+}
+
+/// The ids of the request and its prompt, what the cache did, and how long the request has waited.
 fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     let request = HeaderValue::from_str(&ctx.origin.request_id).ok()?;
     head.insert(headers::REQUEST_ID, request.clone());
@@ -145,6 +150,10 @@ fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     if ctx.origin.record_id != ctx.origin.request_id {
         let record = HeaderValue::from_str(&ctx.origin.record_id).ok()?;
         head.insert("x-tyr-record-id", record);
+    }
+    let queue_time = ctx.origin.queue_time.total();
+    if !queue_time.is_zero() {
+        head.append(SERVER_TIMING, timing("queue", queue_time)?);
     }
     if let Some(status) = ctx.cache_status {
         head.insert(header::CACHE_STATUS, HeaderValue::from_static(status));

@@ -50,6 +50,7 @@ fn budget(kind: ScopeKind, entity: &str, amount: u64, table: &Table) -> Limit {
         shadow: false,
         fair: false,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Refuse,
         overridden: None,
     }

@@ -137,6 +137,7 @@ fn a_counter_that_nobody_looks_after_is_not_held_back() {
         shadow: false,
         fair: false,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Refuse,
         overridden: None,
     };
@@ -179,6 +180,7 @@ fn what_nobody_used_before_a_partition_has_a_quota_from_the_first_request_on() {
             shadow: false,
             fair: false,
             count: policy::TokenCount::Uncached,
+            queue: None,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

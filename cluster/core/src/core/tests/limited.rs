@@ -32,6 +32,7 @@ impl Limited {
             shadow: false,
             fair: false,
             count: policy::TokenCount::Uncached,
+            queue: None,
             on_tight: OnTight::Refuse,
             overridden: None,
         };

@@ -35,6 +35,7 @@ fn scope(table: &Arc<CounterTable>, budgets: Vec<(CounterId, u64)>) -> Option<Ar
         shadow: false,
         fair: false,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: OnTight::Refuse,
         overridden: None,
     });

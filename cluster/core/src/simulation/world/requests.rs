@@ -106,6 +106,7 @@ impl World {
         self.request += 1;
         let id = self.request;
         let timeout = (admission.asked_at + self.scenario.leases.timeout).saturating_sub(now);
+        let waits_until = admission.arrived_at + self.scenario.queue_timeout;
         match (
             &rejection.shortfall,
             self.scenario.on_tight,
@@ -121,7 +122,13 @@ impl World {
                 (admission.request.most, admission.request.used) = (most, request.used.min(most));
                 self.admit(node, admission);
             }
-            (_, OnTight::Queue(queue), _) if now < admission.arrived_at + queue.timeout => {
+            _ if now < waits_until && rejection.can_pass_within(waits_until - now) => {
+                if let Some(demand) = rejection
+                    .unmet_demand
+                    .filter(|_| rejection.period.is_some())
+                {
+                    demand.retract();
+                }
                 (admission.denials, admission.asked_at) =
                     (LeaseDenials::default(), now + QUEUE_TURN);
                 process.admissions.insert(id, admission);

@@ -9,12 +9,12 @@ mod remote_slot;
 
 use std::sync::Arc;
 
-use policy::{Admitted, LeaseDenials, Rejection};
+use policy::{Admitted, LeaseDenials, Rejection, Unit};
 
 use self::lease::LeaseWait;
 pub(crate) use self::lease::with_leases;
 use self::remote_slot::RemoteSlotWait;
-use crate::limits::wait_queue::Waiter;
+use crate::limits::waiter::Waiter;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::context::CallContext;
 use crate::state::services::Services;
@@ -43,7 +43,7 @@ impl<'a> Admission<'a> {
         Admission {
             leases: LeaseWait::new(services),
             remote_slot: RemoteSlotWait::default(),
-            waiter: Waiter::new(&services.queues, &services.metrics),
+            waiter: Waiter::new(services),
         }
     }
 
@@ -60,14 +60,12 @@ impl<'a> Admission<'a> {
         mut reserved: Reserved,
     ) -> Result<Option<Admitted>, Box<Refusal>> {
         let Err(rejection) = &mut reserved else {
+            self.waiter.admit();
             return conclude(call, reserved).map(Some);
         };
         if !self.leases.wait(rejection).await
             && !self.remote_slot.wait(rejection).await
-            && let Err(error) = self
-                .waiter
-                .wait(&call.live.policy, &call.caller.key, rejection)
-                .await
+            && let Err(error) = self.waiter.wait(call, rejection).await
         {
             return conclude(call, reserved).map(Some).map_err(|mut refusal| {
                 refusal.reply = error.add_to(refusal.reply);
@@ -94,13 +92,13 @@ pub(crate) fn conclude(call: &CallContext, reserved: Reserved) -> Result<Admitte
     let admitted = reserved.map_err(|rejection| {
         metrics.limit_refused(rejection.scope, rejection.unit);
         let now = call.services.clock.now();
+        let status = call.live.budget_status;
+        let mut reply = ErrorReply::from_rejection(&rejection, status, call.protocol, now);
+        if rejection.unit == Unit::Tokens {
+            reply.add_jitter();
+        }
         Refusal {
-            reply: ErrorReply::from_rejection(
-                &rejection,
-                call.live.budget_status,
-                call.protocol,
-                now,
-            ),
+            reply,
             rejection: Some(rejection),
         }
     })?;

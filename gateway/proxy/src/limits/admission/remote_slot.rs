@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use policy::{OnTight, Rejection};
+use policy::Rejection;
 use tokio::time::Instant;
 
 const MAX_WAIT: Duration = Duration::from_millis(50);
@@ -20,7 +20,7 @@ impl RemoteSlotWait {
     /// Returns true if the request has waited and should try again.
     pub(super) async fn wait(&mut self, rejection: &Rejection) -> bool {
         // Polling would overtake the requests in a queue.
-        if !rejection.is_due_to_remote_slots() || matches!(rejection.on_tight, OnTight::Queue(_)) {
+        if !rejection.is_due_to_remote_slots() || rejection.queue.is_some() {
             return false;
         }
         let now = Instant::now();

@@ -1,8 +1,10 @@
-//! Lets requests wait for a slot of a `concurrent` limit or of an endpoint's `capacity`.
+//! Lets requests wait for room in a limit, or for a slot of an endpoint's `capacity`.
 //!
 //! A queue does not own the slots. When a request ends, one waiting request of each queue gets a turn,
 //! in which it tries to reserve again. It either leaves the queue, which passes the turn on, or keeps
 //! its place. `order.rs` decides whose turn it is, and who loses a place in a full queue.
+//!
+//! A limit with a window also gains room with time and from other nodes, so its queue is polled instead.
 //!
 //! Both decisions depend on the requests that each team has running on this node. These are counted
 //! even while the queue is empty, because they began before the queue formed.
@@ -14,15 +16,13 @@ mod tests;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use gateway_telemetry::metrics::Metrics;
-use policy::{LimitQueue, OnTight, Rejection, Reservation, Snapshot, VirtualKey};
+use policy::{Reservation, Snapshot, Unit, VirtualKey};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 pub(crate) use self::order::QueueCaller;
 use self::order::{Ticket, WaitQueue};
-use crate::reply::error_reply::ErrorReply;
 
 /// The queues of this node.
 #[derive(Debug, Default)]
@@ -48,51 +48,48 @@ pub(crate) struct RunningRequest {
     caller: QueueCaller,
 }
 
-/// The waiting of one request. It keeps its place and its deadline from one attempt to the next.
-#[derive(Debug)]
-pub(crate) struct Waiter<'a> {
-    queues: &'a WaitQueues,
-    metrics: &'a Metrics,
-    until: Option<Instant>,
-    place: Option<QueuePlace<'a>>,
-}
-
-/// Why a request does not wait for a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WaitError {
-    NoQueue,
-    Full,
-    Displaced,
-    TimedOut,
-}
-
 /// Why a request has got no slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitCause {
     NoSlot,
     /// It is beyond its fair share, so another key may still get the slot.
     OverShare,
+    /// A limit with a window has no room for it. The request of another key may be smaller.
+    NoRoom,
 }
 
 /// The place of a request in a queue.
 #[derive(Debug)]
-struct QueuePlace<'a> {
+pub(super) struct QueuePlace<'a> {
     queues: &'a WaitQueues,
-    queue: Arc<str>,
+    pub(super) queue: Arc<str>,
     key: Arc<str>,
     ticket: Ticket,
     /// Closes if the request is displaced.
-    turn: oneshot::Receiver<()>,
+    pub(super) turn: oneshot::Receiver<()>,
 }
 
 impl WaitQueues {
-    /// Lets the next request of each queue try again, because another one has ended.
+    /// How often to call [`WaitQueues::poll`].
+    pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+    /// Lets the next request for a slot try again, because another one has ended.
     pub fn wake(&self) {
+        self.wake_where(false);
+    }
+
+    /// Lets the requests for limits with a window try again.
+    pub fn poll(&self) {
+        self.wake_where(true);
+    }
+
+    fn wake_where(&self, is_polled: bool) {
         // Without a queue, the end of a request costs no more than this.
         if !self.is_empty() {
             lock(&self.table)
                 .contended
                 .values_mut()
+                .filter(|queue| queue.is_polled == is_polled)
                 .for_each(WaitQueue::wake);
         }
     }
@@ -116,7 +113,7 @@ impl WaitQueues {
         }
     }
 
-    /// Counts a request as running on each of its limits that has a queue.
+    /// Counts a request as running on each of its `concurrent` limits that has a queue.
     pub(crate) fn count_reservation(
         &self,
         reservation: &Reservation,
@@ -125,18 +122,25 @@ impl WaitQueues {
     ) -> Vec<RunningRequest> {
         reservation
             .limits()
-            .filter(|limit| matches!(limit.on_tight, OnTight::Queue(_)))
+            .filter(|limit| limit.id.unit == Unit::Concurrent && limit.queue.is_some())
             .map(|limit| self.count_running(limit.counter().text(), QueueCaller::new(policy, key)))
             .collect()
     }
 
     /// Returns `None` if `max` requests wait, and none of them has to give way.
-    fn enter(&self, queue: &Arc<str>, caller: &QueueCaller, max: u32) -> Option<QueuePlace<'_>> {
+    pub(super) fn enter(
+        &self,
+        queue: &Arc<str>,
+        caller: &QueueCaller,
+        max: u32,
+        cause: WaitCause,
+    ) -> Option<QueuePlace<'_>> {
         let (sender, turn) = oneshot::channel();
         let mut table = lock(&self.table);
         table.last_ticket += 1;
         let ticket = table.last_ticket;
         let has_place = table.update(queue, |queue| {
+            queue.is_polled = cause == WaitCause::NoRoom;
             queue.enter(caller, ticket, sender, max as usize)
         });
         self.waiting.store(table.waiting(), Ordering::Relaxed);
@@ -175,87 +179,9 @@ impl QueueTable {
     }
 }
 
-impl<'a> Waiter<'a> {
-    pub(crate) fn new(queues: &'a WaitQueues, metrics: &'a Metrics) -> Self {
-        Waiter {
-            queues,
-            metrics,
-            until: None,
-            place: None,
-        }
-    }
-
-    /// Waits until the request may try again. After an error, the rejection is final.
-    pub(crate) async fn wait(
-        &mut self,
-        policy: &Snapshot,
-        key: &VirtualKey,
-        rejection: &Rejection,
-    ) -> Result<(), WaitError> {
-        let OnTight::Queue(bounds) = rejection.on_tight else {
-            return Err(WaitError::NoQueue);
-        };
-        let cause = if rejection.share.is_some() {
-            WaitCause::OverShare
-        } else {
-            WaitCause::NoSlot
-        };
-        // A `concurrent` limit is never reset, so its id is also the name of its counter.
-        self.wait_in(
-            &rejection.id_text().into(),
-            bounds,
-            &QueueCaller::new(policy, key),
-            cause,
-        )
-        .await
-    }
-
-    /// The same for the queue with this name.
-    pub(crate) async fn wait_in(
-        &mut self,
-        queue: &Arc<str>,
-        bounds: LimitQueue,
-        caller: &QueueCaller,
-        cause: WaitCause,
-    ) -> Result<(), WaitError> {
-        let mut place = match self.place.take().filter(|place| place.queue == *queue) {
-            Some(mut place) => {
-                place.return_turn(cause);
-                place
-            }
-            None => self
-                .queues
-                .enter(queue, caller, bounds.max)
-                .ok_or(WaitError::Full)?,
-        };
-        let until = *self
-            .until
-            .get_or_insert_with(|| Instant::now() + bounds.timeout);
-        let _waits = self.metrics.queued();
-        let turn = tokio::time::timeout_at(until, &mut place.turn).await;
-        turn.map_err(|_| WaitError::TimedOut)?
-            .map_err(|_| WaitError::Displaced)?;
-        self.place = Some(place);
-        Ok(())
-    }
-}
-
-impl WaitError {
-    /// Adds the reason to the refusal of the limit.
-    pub(crate) fn add_to(self, mut reply: ErrorReply) -> ErrorReply {
-        reply.message.push_str(match self {
-            Self::NoQueue => "",
-            Self::Full => "; its queue is full",
-            Self::Displaced => "; its queue is full, and this request gave way to a key or team with fewer requests",
-            Self::TimedOut => "; the request has timed out in its queue",
-        });
-        reply
-    }
-}
-
 impl QueuePlace<'_> {
     /// Ends a turn that has brought no slot.
-    fn return_turn(&mut self, cause: WaitCause) {
+    pub(super) fn return_turn(&mut self, cause: WaitCause) {
         let (sender, turn) = oneshot::channel();
         self.turn = turn;
         lock(&self.queues.table).update(&self.queue, |queue| {

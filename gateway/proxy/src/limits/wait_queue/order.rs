@@ -33,6 +33,8 @@ pub(crate) struct QueueCaller {
 /// The requests that hold or wait for the slots of one limit.
 #[derive(Debug, Default)]
 pub(super) struct WaitQueue {
+    /// It is woken at intervals, and not when a request ends.
+    pub(super) is_polled: bool,
     waiting_keys: HashMap<Arc<str>, WaitingKey>,
     waiting_teams: HashMap<Tenant, WaitingTeam>,
     waiting: usize,
@@ -55,7 +57,7 @@ struct WaitingKey {
     /// Orders keys that are otherwise equal, round robin.
     position: u64,
     /// It gets no turn until the next wake.
-    is_over_share: bool,
+    is_passed_over: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -123,7 +125,7 @@ impl WaitQueue {
                 caller: caller.clone(),
                 requests: BTreeMap::new(),
                 position: self.last_position,
-                is_over_share: false,
+                is_passed_over: false,
             });
         key.requests.insert(ticket, Some(sender));
         // A key that has moved to another team counts in the old one for as long as it waits.
@@ -187,10 +189,10 @@ impl WaitQueue {
         }
         if let Some(key) = self.waiting_keys.get_mut(name) {
             key.requests.insert(ticket, Some(sender));
-            key.is_over_share = cause == WaitCause::OverShare;
+            key.is_passed_over = cause != WaitCause::NoSlot;
         }
         self.turn = None;
-        if cause == WaitCause::OverShare {
+        if cause != WaitCause::NoSlot {
             self.give_turn();
         }
         if self.has_pending_wake {
@@ -202,7 +204,7 @@ impl WaitQueue {
         self.has_pending_wake = self.turn.is_some();
         if self.turn.is_none() {
             for key in self.waiting_keys.values_mut() {
-                key.is_over_share = false;
+                key.is_passed_over = false;
             }
             self.give_turn();
         }
@@ -212,7 +214,7 @@ impl WaitQueue {
         let next = self
             .waiting_keys
             .values()
-            .filter(|key| !key.is_over_share)
+            .filter(|key| !key.is_passed_over)
             .min_by_key(|key| {
                 let caller = &key.caller;
                 (

@@ -16,7 +16,9 @@ fn caller(key: &str) -> QueueCaller {
 }
 
 fn enter<'a>(queues: &'a WaitQueues, key: &str) -> QueuePlace<'a> {
-    queues.enter(&"limit".into(), &caller(key), 100).unwrap()
+    queues
+        .enter(&"limit".into(), &caller(key), 100, WaitCause::NoSlot)
+        .unwrap()
 }
 
 fn run(queues: &WaitQueues, keys: &str) -> Vec<RunningRequest> {
@@ -74,6 +76,7 @@ fn a_full_queue_drops_the_newest_request_of_its_longest_part() {
             &"limit".into(),
             &caller(newcomer),
             places.len().try_into().unwrap(),
+            WaitCause::NoSlot,
         );
         let displaced = places
             .iter_mut()
@@ -90,7 +93,9 @@ fn a_turn_does_not_protect_a_place() {
     let _running = run(&queues, "a");
     let mut first = enter(&queues, "a");
     queues.wake();
-    let mut second = queues.enter(&"limit".into(), &caller("b"), 1).unwrap();
+    let mut second = queues
+        .enter(&"limit".into(), &caller("b"), 1, WaitCause::NoSlot)
+        .unwrap();
     first.return_turn(WaitCause::NoSlot);
     assert_eq!(first.turn.try_recv(), Err(TryRecvError::Closed));
     queues.wake();
@@ -138,4 +143,22 @@ fn a_request_that_has_left_takes_no_turn() {
     drop(second);
     drop(third);
     assert!(gets_turn(&mut fourth));
+}
+
+#[test]
+fn a_request_without_room_is_polled_and_holds_up_only_its_own_key() {
+    let queues = WaitQueues::default();
+    let mut places = ["a", "a", "b"].map(|key| {
+        let place = queues.enter(&"limit".into(), &caller(key), 100, WaitCause::NoRoom);
+        place.unwrap()
+    });
+    let turns = |places: &mut [QueuePlace<'_>; 3]| places.each_mut().map(gets_turn);
+    queues.wake();
+    assert_eq!(turns(&mut places), [false; 3]);
+    queues.poll();
+    assert_eq!(turns(&mut places), [true, false, false]);
+    places[0].return_turn(WaitCause::NoRoom);
+    assert_eq!(turns(&mut places), [false, false, true]);
+    places[2].return_turn(WaitCause::NoRoom);
+    assert_eq!(turns(&mut places), [false; 3]);
 }

@@ -9,7 +9,9 @@ use policy::LimitQueue;
 
 use super::ChoiceTarget;
 use super::target::{NextTarget, TargetSelector};
-use crate::limits::wait_queue::{QueueCaller, WaitCause, Waiter};
+use crate::intake::origin::Origin;
+use crate::limits::wait_queue::{QueueCaller, WaitCause};
+use crate::limits::waiter::Waiter;
 use crate::settlement::account::RequestAccount;
 use crate::state::request_error::{RequestError, until_disconnect};
 use crate::state::services::Services;
@@ -44,6 +46,7 @@ pub(super) async fn next(
         targets,
         choice.upstream,
         &account.guard.services,
+        &account.guard.origin,
         QueueCaller::new(&account.guard.live.policy, &account.request.caller.key),
         choice.has_alternative,
     );
@@ -54,6 +57,7 @@ async fn next_with_slot(
     targets: &mut TargetSelector<'_>,
     upstream: &Upstream,
     services: &Arc<Services>,
+    origin: &Origin,
     caller: QueueCaller,
     has_alternative: bool,
 ) -> (NextTarget, Option<EndpointSlot>) {
@@ -63,7 +67,7 @@ async fn next_with_slot(
         AT_LAST_CHOICE
     });
     let name: Arc<str> = format!("capacity/{}", upstream.config.name).into();
-    let mut waiter = Waiter::new(&services.queues, &services.metrics);
+    let mut waiter = Waiter::new(services);
     loop {
         match targets.next(has_alternative) {
             NextTarget::Attempt(next) => {
@@ -75,12 +79,15 @@ async fn next_with_slot(
                 };
                 match upstream.endpoints[next.target.endpoint].take_slot(on_release) {
                     None => targets.note_not_sent(),
-                    slot => return (NextTarget::Attempt(next), slot),
+                    slot => {
+                        waiter.admit();
+                        return (NextTarget::Attempt(next), slot);
+                    }
                 }
             }
             NextTarget::Full
                 if waiter
-                    .wait_in(&name, queue, &caller, WaitCause::NoSlot)
+                    .wait_in(&name, queue, &caller, WaitCause::NoSlot, origin)
                     .await
                     .is_ok() => {}
             other => return (other, None),

@@ -104,12 +104,14 @@ pub(crate) fn rejection(
         name: None,
         enforcement,
         count: policy::TokenCount::Uncached,
+        queue: None,
         on_tight: policy::OnTight::Refuse,
         max_tokens_left: None,
         local: 0,
         node_refusal: None,
         shortfall: None,
         share: None,
+        unmet_demand: None,
         limit: 100,
         remaining: 0,
         used,
@@ -121,14 +123,17 @@ pub(crate) fn rejection(
 }
 
 #[test]
-fn a_strict_limit_that_is_only_reserved_asks_for_a_retry_soon() {
+fn a_limit_that_is_only_reserved_asks_for_a_retry_soon() {
     use Enforcement::{Eventual, Strict};
     for (enforcement, unit, used, resets_in, expected) in [
         (Strict, Unit::Usd, 90, 86_400, (1, true)),
         (Strict, Unit::Usd, 91, 86_400, (86_400, false)),
-        (Eventual, Unit::Usd, 50, 86_400, (86_400, false)),
+        (Eventual, Unit::Usd, 50, 86_400, (1, true)),
+        (Eventual, Unit::Usd, 100, 86_400, (86_400, false)),
+        (Eventual, Unit::Tokens, 50, 3_600, (1, true)),
+        (Eventual, Unit::Tokens, 50, 40, (40, true)),
         (Strict, Unit::Tokens, 50, 3_600, (1, true)),
-        (Strict, Unit::Tokens, 50, 40, (40, true)),
+        (Strict, Unit::Tokens, 50, 40, (1, true)),
         (Strict, Unit::Requests, 50, 3_600, (3_600, false)),
     ] {
         let rejection = rejection(enforcement, unit, used, resets_in);
@@ -158,5 +163,30 @@ fn a_node_without_a_lease_sends_clients_to_another_one() {
         let protocol = ClientProtocol::OpenAi;
         let reply = ErrorReply::from_rejection(&rejection, None, protocol, Timestamp(0));
         assert_eq!(reply.reason, reason, "{cause:?}");
+    }
+}
+
+#[test]
+fn a_request_waits_only_where_that_can_help() {
+    use NodeRefusal::{GuardBand, NoLease, SiteOffline};
+    for (unit, used, resets_in, node_refusal, expected) in [
+        (Unit::Tokens, 90, 60, None, true),
+        (Unit::Tokens, 91, 60, None, false),
+        (Unit::Tokens, 100, 5, None, true),
+        (Unit::Tokens, 0, 1, Some(GuardBand), true),
+        (Unit::Tokens, 0, 1, Some(NoLease), false),
+        (Unit::Requests, 50, 6, None, false),
+        (Unit::Requests, 50, 5, None, true),
+        (Unit::Usd, 90, 3_600, None, true),
+        (Unit::Usd, 100, 1, None, false),
+        (Unit::Usd, 90, 3_600, Some(SiteOffline), true),
+        (Unit::Usd, 91, 3_600, Some(SiteOffline), false),
+    ] {
+        let rejection = Rejection {
+            node_refusal,
+            ..rejection(Enforcement::Strict, unit, used, resets_in)
+        };
+        let can_pass = rejection.can_pass_within(Duration::from_secs(5));
+        assert_eq!(can_pass, expected, "{rejection:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use policy::{LimitQueue, OnTight, Unit, WindowKind};
+use policy::{OnTight, Unit, WindowKind};
 
 use super::strict::{SECOND, idle_world, strict};
 use crate::simulation::load::{LimitSpec, Request, TOKEN_COST};
@@ -37,10 +37,16 @@ fn traffic(limit: &LimitSpec, lasts: Duration) -> Vec<(Duration, Request)> {
     requests
 }
 
+/// Requests wait for the limit with this many slots.
+const QUEUED_SLOTS: u64 = 50;
+
 /// Returns what a cluster serves, in the limit's unit. The rules I1 and I11 apply throughout.
 fn served(limit: &LimitSpec, on_tight: OnTight, nodes: usize, is_skewed: bool) -> u64 {
     let mut world = idle_world(limit.clone(), nodes, |scenario| {
         (scenario.on_tight, scenario.judges_refusals) = (on_tight, true);
+        if limit.amount == QUEUED_SLOTS {
+            scenario.queue_timeout = 5 * SECOND;
+        }
     });
     let lasts = 40 * SECOND;
     if let [node] = &world.nodes[..] {
@@ -70,10 +76,6 @@ fn served(limit: &LimitSpec, on_tight: OnTight, nodes: usize, is_skewed: bool) -
 
 #[test]
 fn simulation_of_a_cluster_serves_what_one_node_serves() {
-    let queue = OnTight::Queue(LimitQueue {
-        max: u32::MAX,
-        timeout: 5 * SECOND,
-    });
     let slots = |amount| strict(Unit::Concurrent, "", WindowKind::Sliding, amount);
     let budget = |tokens| strict(Unit::Usd, "1d", WindowKind::Calendar, tokens * TOKEN_COST);
     let mut shortfalls = Vec::new();
@@ -101,7 +103,7 @@ fn simulation_of_a_cluster_serves_what_one_node_serves() {
         (slots(2), OnTight::Refuse),
         (slots(12), OnTight::Refuse),
         (slots(40), OnTight::Refuse),
-        (slots(50), queue),
+        (slots(QUEUED_SLOTS), OnTight::Refuse),
     ] {
         let single = served(&limit, on_tight, 1, false);
         assert!(single > 0, "{limit:?}");

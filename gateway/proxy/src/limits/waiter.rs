@@ -1,0 +1,162 @@
+//! One request's wait in the queues of `wait_queue`: whether it waits, for how long, and its metrics.
+
+use std::sync::Arc;
+
+use policy::{LimitQueue, Rejection, Unit};
+use tokio::time::Instant;
+
+use crate::intake::origin::Origin;
+use crate::limits::wait_queue::{QueueCaller, QueuePlace, WaitCause};
+use crate::reply::error_reply::ErrorReply;
+use crate::state::context::CallContext;
+use crate::state::held_bytes;
+use crate::state::services::Services;
+
+/// Requests wait for a limit with a window only while bodies hold at most this percentage of
+/// `max_held_bodies`, so that they cannot crowd out requests that have room.
+const HELD_BODIES_PERCENT: u64 = 50;
+
+/// The waiting of one request. It keeps its place and its deadline from one attempt to the next.
+#[derive(Debug)]
+pub(crate) struct Waiter<'a> {
+    services: &'a Services,
+    began: Option<Instant>,
+    until: Option<Instant>,
+    /// For the metrics, if the request ends now.
+    outcome: &'static str,
+    place: Option<QueuePlace<'a>>,
+}
+
+/// Why a request does not wait for a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitError {
+    NoQueue,
+    Full,
+    Displaced,
+    TimedOut,
+}
+
+impl<'a> Waiter<'a> {
+    pub(crate) fn new(services: &'a Services) -> Self {
+        Waiter {
+            services,
+            began: None,
+            until: None,
+            outcome: "refused",
+            place: None,
+        }
+    }
+
+    /// Notes that the request has got what it has waited for.
+    pub(crate) fn admit(&mut self) {
+        self.outcome = "admitted";
+    }
+
+    /// Waits until the request may try again. After an error, the rejection is final.
+    pub(crate) async fn wait(
+        &mut self,
+        call: &CallContext,
+        rejection: &mut Rejection,
+    ) -> Result<(), WaitError> {
+        let bounds = rejection.queue.ok_or(WaitError::NoQueue)?;
+        let cause = match (rejection.unit, &rejection.share) {
+            (Unit::Concurrent, None) => WaitCause::NoSlot,
+            (Unit::Concurrent, Some(_)) => WaitCause::OverShare,
+            _ => WaitCause::NoRoom,
+        };
+        if cause == WaitCause::NoRoom {
+            self.check_worth_waiting(rejection, bounds)?;
+        }
+        // A `concurrent` limit is never reset, so its id is also the name of its counter.
+        let queue = rejection.id_text().into();
+        let caller = QueueCaller::new(&call.live.policy, &call.caller.key);
+        let waited = self.wait_in(&queue, bounds, &caller, cause, &call.origin);
+        match waited.await {
+            // One last attempt, so that a refusal has the current figures.
+            Ok(()) | Err(WaitError::TimedOut) if cause == WaitCause::NoRoom => {
+                if let Some(demand) = rejection.unmet_demand.take() {
+                    demand.retract();
+                }
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    fn check_worth_waiting(
+        &self,
+        rejection: &Rejection,
+        bounds: LimitQueue,
+    ) -> Result<(), WaitError> {
+        let time_left = self.until.map_or(bounds.timeout, |until| {
+            until.saturating_duration_since(Instant::now())
+        });
+        if time_left.is_zero() {
+            Err(WaitError::TimedOut)
+        } else if !rejection.can_pass_within(time_left) {
+            Err(WaitError::NoQueue)
+        } else if !held_bytes::is_within(self.services, HELD_BODIES_PERCENT) {
+            Err(WaitError::Full)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits for a turn in the queue with this name.
+    pub(crate) async fn wait_in(
+        &mut self,
+        queue: &Arc<str>,
+        bounds: LimitQueue,
+        caller: &QueueCaller,
+        cause: WaitCause,
+        origin: &Origin,
+    ) -> Result<(), WaitError> {
+        let services = self.services;
+        let mut place = match self.place.take().filter(|place| place.queue == *queue) {
+            Some(mut place) => {
+                place.return_turn(cause);
+                place
+            }
+            None => {
+                let place = services.queues.enter(queue, caller, bounds.max, cause);
+                place.ok_or(WaitError::Full)?
+            }
+        };
+        let now = Instant::now();
+        self.began.get_or_insert(now);
+        let until = *self.until.get_or_insert(now + bounds.timeout);
+        let _waits = services.metrics.queued();
+        // This stays if the future is dropped.
+        self.outcome = "client_gone";
+        let turn = tokio::time::timeout_at(until, &mut place.turn).await;
+        self.outcome = "refused";
+        origin.queue_time.add(now.elapsed());
+        turn.map_err(|_| WaitError::TimedOut)?
+            .map_err(|_| WaitError::Displaced)?;
+        self.place = Some(place);
+        Ok(())
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        if let Some(began) = self.began {
+            self.services
+                .metrics
+                .queue_wait(self.outcome, began.elapsed());
+        }
+    }
+}
+
+impl WaitError {
+    /// Adds the reason to the refusal of the limit.
+    pub(crate) fn add_to(self, mut reply: ErrorReply) -> ErrorReply {
+        reply.message.push_str(match self {
+            Self::NoQueue => "",
+            Self::Full => "; its queue is full",
+            Self::Displaced => "; its queue is full, and this request gave way to a key or team with fewer requests",
+            Self::TimedOut => "; the request has timed out in its queue",
+        });
+        reply
+    }
+}
