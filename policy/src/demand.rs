@@ -17,6 +17,10 @@ pub struct Demand {
     pub is_part: bool,
     /// Likely tokens: prompt and predicted answer.
     pub tokens: CountedTokens,
+    /// The tokens of the prompt that are expected to be read from the provider's cache.
+    pub cached: Tokens,
+    /// True if the provider has reported them for the last turn of this conversation.
+    pub is_cache_confirmed: bool,
     /// Likely cost.
     pub cost: NanoUsd,
     /// The most tokens it can use: prompt and largest answer, all choices.
@@ -53,6 +57,8 @@ impl Default for Demand {
             requests: 1,
             is_part: false,
             tokens: CountedTokens::ZERO,
+            cached: Tokens::ZERO,
+            is_cache_confirmed: false,
             cost: NanoUsd::ZERO,
             strict_tokens: CountedTokens::ZERO,
             strict_cost: NanoUsd::ZERO,
@@ -66,12 +72,25 @@ impl Default for Demand {
 }
 
 impl Demand {
+    /// The same with `discount` fewer likely tokens.
+    pub(crate) fn discounted(&self, discount: u64) -> Self {
+        Self {
+            tokens: self
+                .tokens
+                .with(Tokens(discount).into(), u64::saturating_sub),
+            ..*self
+        }
+    }
+
     /// The maximum of both, field by field.
     pub(crate) fn largest(&self, other: &Self) -> Self {
         Self {
             requests: self.requests.max(other.requests),
             is_part: self.is_part && other.is_part,
             tokens: self.tokens.with(other.tokens, u64::max),
+            // A fallback is rarely used, so nothing is known of its cache.
+            cached: self.cached,
+            is_cache_confirmed: self.is_cache_confirmed,
             cost: self.cost.max(other.cost),
             strict_tokens: self.strict_tokens.with(other.strict_tokens, u64::max),
             strict_cost: self.strict_cost.max(other.strict_cost),

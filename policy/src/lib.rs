@@ -13,6 +13,7 @@
 
 mod admit;
 mod applicable_scopes;
+mod cache_predictor;
 mod calendar;
 mod capability;
 mod counter;
@@ -58,6 +59,7 @@ pub use admit::{
     admit, admit_after, check_limits, is_near_strict_limit, preview, readmit,
 };
 pub use applicable_scopes::{model_selectors, scopes_of_key};
+pub use cache_predictor::CachePredictor;
 pub use capability::{Capabilities, Capability};
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, Lease, LimitMode, LimitSource,
@@ -76,7 +78,7 @@ pub use model_selector::ModelSelector;
 pub use money::{MoneyError, NanoUsd, Tokens};
 pub use name_pattern::{name_matches, undated};
 pub use node_refusal::NodeRefusal;
-pub use predictor::OutputLengthPredictor;
+pub use predictor::{OutputLengthPredictor, UsagePredictor};
 pub use price::{
     BillingUnit, Buckets, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price,
     PriceMultiplier, PriceTermsRef, Quote, RateTable, Rates, Usage, is_completion_window,

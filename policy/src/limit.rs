@@ -1,5 +1,7 @@
 //! One limit: an amount on a counter.
 
+pub(crate) mod discount;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 
+use crate::cache_predictor::CachePredictor;
+
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,15 @@ const LEAST_SEEN: u64 = 20;
 const FREE: u64 = 0;
 /// The tag of a histogram that is being cleared for its next owner.
 const CLEARING: u64 = 1;
+
+/// What a node has learnt from responses, for the estimates of later requests.
+#[derive(Debug, Default)]
+pub struct UsagePredictor {
+    /// How long responses are.
+    pub output: OutputLengthPredictor,
+    /// How much of a prompt is cached.
+    pub cache: CachePredictor,
+}
 
 /// Lengths of answers by key and model.
 #[derive(Debug)]

@@ -50,7 +50,7 @@ pub struct Standing {
     /// How the nodes of a cluster share the limit.
     pub mode: LimitMode,
     /// The maximum overshoot: by how much all nodes together may exceed the
-    /// limit. `None` = unknown, or there are no other nodes.
+    /// limit. `None` = unknown, or there are neither other nodes nor discounts.
     pub overshoot_bound: Option<u64>,
 }
 
@@ -58,7 +58,12 @@ impl Standing {
     pub(crate) fn new(limit: &Limit, now: Timestamp) -> Self {
         let counter = limit.seen_counter();
         let level = counter.level(now);
-        let (mode, overshoot_bound) = counter.mode(limit.bound(now));
+        let (mode, of_cluster) = counter.mode(limit.bound(now));
+        let of_discounts = counter.discount_bound(limit.amount_at(now));
+        let overshoot_bound = match mode {
+            LimitMode::Single if of_discounts > 0 => Some(of_discounts),
+            _ => of_cluster.map(|bound| bound.saturating_add(of_discounts)),
+        };
         Self {
             scope: limit.id.scope,
             name: Arc::clone(&limit.id.entity),

@@ -101,6 +101,17 @@ impl Quota {
         counted
     }
 
+    /// Returns true if cache reads lower what a running request counts.
+    pub(crate) fn exempts_cache_reads(self, count: TokenCount) -> bool {
+        match count {
+            TokenCount::Uncached | TokenCount::Input => true,
+            TokenCount::Output | TokenCount::All => false,
+            TokenCount::Provider => {
+                !self.counts_cache_reads && self.max_tokens == MaxTokensRule::Ignored
+            }
+        }
+    }
+
     /// The largest output with which a request without cache reads counts at most `amount`; `None`
     /// if no output bound makes it fit.
     pub(crate) fn output_within(self, count: TokenCount, prompt: u64, amount: u64) -> Option<u64> {

@@ -89,7 +89,7 @@ use gateway_telemetry::Metrics;
 use gateway_telemetry::metrics::UsageStatus;
 pub use gateway_telemetry::readiness::{Degraded, Readiness};
 use http::{HeaderName, HeaderValue, header};
-use policy::{Clock, OutputLengthPredictor};
+use policy::{Clock, UsagePredictor};
 pub use reconciliation::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};
 use response::ApiError;
 pub use server::{AdminServer, ServeError, serve};
@@ -141,7 +141,7 @@ pub struct AdminState {
     /// The audit log.
     pub audit: Arc<dyn AuditReader>,
     /// Predicts the length of responses, for `POST /api/explain`.
-    pub predictor: Arc<OutputLengthPredictor>,
+    pub predictor: Arc<UsagePredictor>,
     /// The other nodes; `None` without a cluster.
     pub cluster: Option<Arc<dyn ClusterBackend>>,
     /// Usage records; without it `/api/usage` answers 503.

@@ -60,7 +60,7 @@ use gateway_telemetry::otlp::OtlpExport;
 use gateway_telemetry::readiness::{Degraded, Readiness};
 use gateway_telemetry::{LogFormat, Metrics};
 use pingora_core::server::RunArgs;
-use policy::{Clock, CounterTable, OutputLengthPredictor};
+use policy::{Clock, CounterTable, UsagePredictor};
 pub(crate) use store::{check_store, store_config};
 use tokio::sync::watch;
 
@@ -91,7 +91,7 @@ struct NodeComponents {
     readiness: Arc<Readiness>,
     conditions: Arc<ConditionBoard>,
     clock: Arc<dyn Clock>,
-    predictor: Arc<OutputLengthPredictor>,
+    predictor: Arc<UsagePredictor>,
     reloader: Arc<Reloader>,
     entity_service: Arc<EntityService>,
     startup: StartupConfig,
@@ -409,7 +409,7 @@ fn build(
         .context("log of refusals")?,
         metrics: metrics.clone(),
         readiness: readiness.clone(),
-        predictor: Arc::new(OutputLengthPredictor::new()),
+        predictor: Arc::new(UsagePredictor::default()),
         tokens: TokenCounter::start().context("cannot start the token counter")?,
         held_bytes: AtomicU64::new(0),
         leases: sites.leases(&node),

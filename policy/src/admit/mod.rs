@@ -195,7 +195,7 @@ pub fn check_limits(
         .flat_map(ApplicableScope::limits)
         .map(|limit| LimitCheck {
             standing: limit.standing(now),
-            requested: limit.requested(&candidate.demand),
+            requested: limit.requested(&limit.preview_discount(&candidate.demand, now)),
             fits: preview_rejection(limit, key, &candidate.demand, now).is_none(),
             shadow: limit.shadow,
         })

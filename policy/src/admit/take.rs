@@ -58,18 +58,17 @@ pub(crate) fn reserve_selected_limits<'a>(
         let limits = applicable.indexed_limits();
         for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
             let claim = ShareClaim::new(limit, caller, demand, now);
+            let discount = limit.take_discount(demand, now);
+            let discounted = discount.as_ref().map(|it| demand.discounted(it.amount));
+            let demand = discounted.as_ref().unwrap_or(demand);
             let mut rejection = match &claim {
                 Some(claim) if claim.exceeds_share(now) => {
                     share_rejection(limit, claim, demand, now)
                 }
                 _ => match reserve_limit(limit, demand, now) {
                     Ok(reservation) => {
-                        reservations.push(
-                            scope,
-                            index,
-                            reservation,
-                            claim.map(ShareClaim::reserve),
-                        );
+                        let share = claim.map(ShareClaim::reserve);
+                        reservations.push(scope, index, reservation, share, discount);
                         continue;
                     }
                     Err(kind) => reject(limit, demand, kind, now),
@@ -88,7 +87,7 @@ pub(crate) fn reserve_selected_limits<'a>(
             }
             shadowed.push(rejection);
             let reservation = limit.counter().force_reserve(amount, now);
-            reservations.push(scope, index, reservation, None);
+            reservations.push(scope, index, reservation, None, discount);
         }
     }
     Ok(reservations)
@@ -106,7 +105,7 @@ pub(super) fn force_limits<'a>(
         for (index, limit) in applicable.indexed_limits() {
             limit.counter().record_bound(limit.bound(now));
             let reservation = limit.counter().force_reserve(limit.requested(demand), now);
-            reservations.push(scope, index, reservation, None);
+            reservations.push(scope, index, reservation, None, None);
         }
     }
     reservations
@@ -131,7 +130,9 @@ pub(super) fn preview_rejection(
     demand: &Demand,
     now: Timestamp,
 ) -> Option<Rejection> {
-    match ShareClaim::preview(limit, key, demand, now) {
+    let claim = ShareClaim::preview(limit, key, demand, now);
+    let demand = &limit.preview_discount(demand, now);
+    match claim {
         Some(claim) if claim.exceeds_share(now) => {
             Some(share_rejection(limit, &claim, demand, now))
         }

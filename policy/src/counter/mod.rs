@@ -27,6 +27,7 @@ pub use table::CounterTable;
 
 use crate::fair::FairGate;
 use crate::limit::Enforcement;
+use crate::limit::discount::Discounts;
 use crate::scope::Unit;
 use crate::time::Timestamp;
 use crate::window::WindowKind;
@@ -56,6 +57,8 @@ pub struct Counter {
     cluster: OnceLock<Box<ClusterState>>,
     /// The accounts of the tenants, if the limit is fair.
     pub(crate) fair_gate: OnceLock<Box<FairGate>>,
+    /// What requests in flight have not reserved, because their prompts are probably cached.
+    pub(crate) discounts: Discounts,
     /// The last limit that admission compared with.
     last_bound: LastBound,
     /// Keeps the table from dropping a counter that is in use.
@@ -219,6 +222,7 @@ impl Counter {
             tracker_handle,
             cluster: OnceLock::new(),
             fair_gate: OnceLock::new(),
+            discounts: Discounts::default(),
             last_bound: LastBound(AtomicU64::new(LastBound::NONE)),
             eviction: EvictionGuard::default(),
             count,
@@ -348,7 +352,7 @@ impl Counter {
         }
         let is_covered = !self.exceeds_lease(bound, now);
         if !is_covered {
-            self.lower(reservation, before, now);
+            self.set(reservation, before, now);
         }
         is_covered
     }
@@ -358,8 +362,8 @@ impl Counter {
         matches!(reservation, CounterReservation::Period(count, _) if count.epoch() < self.period(now))
     }
 
-    /// Lowers a reservation to `to`.
-    pub(crate) fn lower(&self, reservation: &mut CounterReservation, to: u64, now: Timestamp) {
+    /// Sets a reservation to `to`, even beyond every limit.
+    pub(crate) fn set(&self, reservation: &mut CounterReservation, to: u64, now: Timestamp) {
         self.resize(reservation, to, u64::MAX, now);
     }
 

@@ -6,6 +6,7 @@
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
@@ -22,6 +23,8 @@ pub struct CounterTable {
     tracker: Option<Arc<ChangeTracker>>,
     limits: OnceLock<Box<dyn LimitSource>>,
     pub(crate) fair: FairRegistry,
+    /// The nodes of the cluster; 0 without one.
+    nodes: AtomicU64,
 }
 
 /// A counter that is hashed and compared by its identity, so that the identity
@@ -62,6 +65,7 @@ impl CounterTable {
         Self {
             tracker: Some(Arc::default()),
             counters: papaya::HashMap::default(),
+            nodes: AtomicU64::default(),
             limits: OnceLock::new(),
             fair: FairRegistry::default(),
         }
@@ -107,6 +111,15 @@ impl CounterTable {
         if let Some(tracker) = &self.tracker {
             tracker.quota_part.set(parts, of);
         }
+    }
+
+    /// Sets the number of nodes that share the limits.
+    pub fn set_nodes(&self, nodes: u64) {
+        self.nodes.store(nodes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn nodes(&self) -> u64 {
+        self.nodes.load(Ordering::Relaxed).max(1)
     }
 
     /// Sets when other nodes became unreachable, for the messages of refusals.

@@ -198,9 +198,11 @@ impl<'a> ShareClaim<'a> {
         account
             .weight
             .store(tenant.weight(caller.snapshot), Relaxed);
-        account
-            .largest_request
-            .fetch_max(limit.requested(demand), Relaxed);
+        let size = match limit.enforcement {
+            Enforcement::Eventual => limit.likely(demand),
+            Enforcement::Strict => limit.requested(demand),
+        };
+        account.largest_request.fetch_max(size, Relaxed);
         Some(Self {
             limit,
             gate,
@@ -331,11 +333,7 @@ fn cost(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<u64> {
     if requested == 0 || (requested > amount && limit.enforcement == Enforcement::Strict) {
         return None;
     }
-    let likely = match limit.id.unit {
-        Unit::Tokens => demand.tokens[limit.count],
-        _ => requested,
-    };
-    Some(likely.min(amount).min(MAX_COST))
+    Some(limit.likely(demand).min(amount).min(MAX_COST))
 }
 
 impl ShareReservation {
@@ -344,6 +342,13 @@ impl ShareReservation {
         self.account
             .taken
             .fetch_sub(std::mem::take(&mut self.refund), Relaxed);
+    }
+
+    /// Replaces the estimate by a better one.
+    pub(crate) fn correct(&mut self, estimate: u64) {
+        let estimate = estimate.min(MAX_COST).cast_signed();
+        let before = std::mem::replace(&mut self.refund, estimate);
+        self.account.taken.fetch_add(estimate - before, Relaxed);
     }
 
     /// Replaces the estimate by the real usage.

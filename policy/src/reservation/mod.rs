@@ -284,6 +284,14 @@ impl Reservation {
         self.raise_strict(tokens, cost, now)
     }
 
+    /// Replaces the estimate on eventual limits of tokens, after the provider has reported the prompt.
+    /// Strict limits keep their upper bound.
+    pub fn correct_tokens(&mut self, tokens: CountedTokens, now: Timestamp) {
+        let (all, here) = (self.spent.tokens, self.spent_here.tokens);
+        self.common.correct_tokens(all.saturating_add(tokens), now);
+        self.choice.correct_tokens(here.saturating_add(tokens), now);
+    }
+
     fn follow(&mut self, tokens: CountedTokens, cost: NanoUsd, now: Timestamp) {
         self.common.follow(self.spent.plus(tokens, cost), now);
         self.choice.follow(self.spent_here.plus(tokens, cost), now);

@@ -8,9 +8,11 @@ use crate::counter::{Charge, CounterReservation};
 use crate::decision::Rejection;
 use crate::demand::ActualUsage;
 use crate::fair::ShareReservation;
+use crate::limit::discount::Discount;
 use crate::limit::{Enforcement, Limit};
 use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
+use crate::token_count::CountedTokens;
 
 /// Reservations in the order they were made. Dropping the set releases them.
 #[derive(Debug)]
@@ -28,6 +30,7 @@ struct LimitReservation {
     index: usize,
     reservation: CounterReservation,
     share: Option<ShareReservation>,
+    discount: Option<Discount>,
 }
 
 /// The previous amounts of raised reservations, by position, for `restore`.
@@ -47,12 +50,14 @@ impl ReservationSet {
         index: usize,
         reservation: CounterReservation,
         share: Option<ShareReservation>,
+        discount: Option<Discount>,
     ) {
         self.held.push(LimitReservation {
             scope: Arc::clone(scope),
             index,
             reservation,
             share,
+            discount,
         });
     }
 
@@ -76,6 +81,8 @@ impl ReservationSet {
             index,
             reservation,
             share,
+            // It ends after the settlement, so that no other request gets it too early.
+            discount: _discount,
         } in std::mem::take(&mut self.held)
         {
             let limit = &scope.limits[index];
@@ -104,7 +111,24 @@ impl ReservationSet {
             let limit = &held.scope.limits[held.index];
             let follows = limit.shadow || limit.enforcement == Enforcement::Eventual;
             if let Some(total) = totals.of(limit).filter(|_| follows) {
+                let discount = held.discount.as_ref().map_or(0, |it| it.amount);
+                let total = total.saturating_sub(discount);
                 limit.counter().top_up(&mut held.reservation, total, now);
+            }
+        }
+    }
+
+    /// Sets the reservations on eventual limits of tokens to these totals, and ends their discounts.
+    pub(super) fn correct_tokens(&mut self, totals: CountedTokens, now: Timestamp) {
+        for held in &mut self.held {
+            let limit = &held.scope.limits[held.index];
+            if limit.id.unit == Unit::Tokens && limit.enforcement == Enforcement::Eventual {
+                let total = totals[limit.count];
+                limit.counter().set(&mut held.reservation, total, now);
+                held.discount = None;
+                if let Some(share) = &mut held.share {
+                    share.correct(total);
+                }
             }
         }
     }
@@ -147,7 +171,8 @@ impl ReservationSet {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
             if limit.id.unit != Unit::Concurrent {
-                limit.counter().lower(&mut held.reservation, 0, now);
+                limit.counter().set(&mut held.reservation, 0, now);
+                held.discount = None;
                 if let Some(share) = &mut held.share {
                     share.release();
                 }
@@ -160,7 +185,7 @@ impl ReservationSet {
         for (position, before) in undo {
             let held = &mut self.held[position];
             let limit = &held.scope.limits[held.index];
-            limit.counter().lower(&mut held.reservation, before, now);
+            limit.counter().set(&mut held.reservation, before, now);
         }
     }
 

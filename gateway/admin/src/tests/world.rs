@@ -22,9 +22,9 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use policy::{
     ActualUsage, AdmissionDecision, AllowList, BaseConfig, Candidate, CounterId, CounterTable,
     CredentialRef, Customer, Demand, Dialect, Enforcement, Grant, KeyHash, Limit, LimitCounter,
-    ManualClock, Model, ModelId, NanoUsd, OnTight, OutputLengthPredictor, PerMillion, Period,
-    Price, Provider, ProviderId, Rates, RouteTarget, Rule, RuleScope, RuleSet, RuleSpec, Scope,
-    ScopeKind, Snapshot, Team, Timestamp, Tokens, Unit, VirtualKey, WindowKind, admit,
+    ManualClock, Model, ModelId, NanoUsd, OnTight, PerMillion, Period, Price, Provider, ProviderId,
+    Rates, RouteTarget, Rule, RuleScope, RuleSet, RuleSpec, Scope, ScopeKind, Snapshot, Team,
+    Timestamp, Tokens, Unit, UsagePredictor, VirtualKey, WindowKind, admit,
 };
 use rpds::RedBlackTreeMapSync;
 use serde_json::{Value, json};
@@ -278,7 +278,7 @@ impl World {
             node: "n1".into(),
             entities: Arc::clone(&ledger) as Arc<dyn crate::EntityBackend>,
             audit: Arc::new(Trail),
-            predictor: Arc::new(OutputLengthPredictor::new()),
+            predictor: Arc::new(UsagePredictor::default()),
             cluster,
             usage: Some(Arc::new(Records)),
             prices: Arc::default(),

@@ -8,14 +8,13 @@ use std::cell::LazyCell;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use gateway_content::parameters::Stage;
 use gateway_protocol::request::{RESPONSES_LEAST, RequestFacts};
 use gateway_protocol::{ApiOperation, request};
 use pingora_core::protocols::http::ServerSession;
 use policy::{
     AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, ModelId, OnTight,
-    Reservation, RouteDecision,
+    Rejection, Reservation, RouteDecision, Unit,
 };
 
 use super::routing;
@@ -34,6 +33,10 @@ use crate::settlement::account::{AdmittedRequest, RequestAccount};
 use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{RequestError, until_disconnect};
+
+/// The last turn of a conversation is remembered if its prompt exceeds one part in this many of a limit.
+/// The ordinary discount suffices for shorter ones.
+const LONG_PROMPT_PARTS: u64 = 16;
 
 /// Admits the request and opens its account.
 pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
@@ -58,7 +61,17 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
     if chosen.is_some_and(|choice| clamp.of(call.live.policy.model(choice.model)).is_some()) {
         call.services.metrics.governance().clamped();
     }
+    let prompt = candidates
+        .get(admitted.chosen)
+        .map_or(0, |it| it.demand.prompt_tokens.0);
+    let is_long = admitted
+        .reservation
+        .limits()
+        .any(|limit| limit.id.unit == Unit::Tokens && prompt > limit.amount / LONG_PROMPT_PARTS);
     let details = AdmittedRequest {
+        conversation: is_long
+            .then(|| request.model.conversation(&call.live))
+            .flatten(),
         profile,
         model_requested: facts.model.clone(),
         stream: facts.stream,
@@ -169,7 +182,7 @@ async fn admit(
 /// What a request needs of each of its upstream choices.
 struct Estimate<'a> {
     call: CallContext,
-    body: &'a Bytes,
+    request: &'a ModelRequest,
     facts: &'a RequestFacts,
     route: RouteDecision,
     profile: RequestProfile,
@@ -203,7 +216,7 @@ impl<'a> Estimate<'a> {
         }
         let mut estimate = Estimate {
             call,
-            body: &request.body,
+            request,
             facts,
             route,
             profile,
@@ -232,7 +245,7 @@ impl<'a> Estimate<'a> {
         let mut candidates = demand::candidates(
             &self.call.live.policy,
             &self.call.services.predictor,
-            &self.call.caller.key.name,
+            &self.call.caller.key,
             profile,
             choices.iter().map(|choice| choice.model),
         );
@@ -248,7 +261,8 @@ impl<'a> Estimate<'a> {
     fn least_of_choices(&self) -> u64 {
         let uses_responses = self.route.choices.iter().any(|choice| {
             let destination = self.call.live.destination(choice.model);
-            provider_endpoint(self.call.endpoint, self.body, destination) == ApiOperation::Responses
+            provider_endpoint(self.call.endpoint, &self.request.body, destination)
+                == ApiOperation::Responses
         });
         if uses_responses { RESPONSES_LEAST } else { 1 }
     }
@@ -279,7 +293,7 @@ impl<'a> Estimate<'a> {
         if !policy::is_near_strict_limit(policy, key, user, &self.candidates, now) {
             return;
         }
-        let counted = self.call.services.tokens.count(self.body).await;
+        let counted = self.call.services.tokens.count(&self.request.body).await;
         let outcome = match &counted {
             Ok(_) => "exact",
             Err(why) => why.label(),
@@ -294,10 +308,9 @@ impl<'a> Estimate<'a> {
     /// `on_tight: clamp`, but never below what the provider accepts. If a budget
     /// still refuses, only the free choices are kept.
     fn reserve(&mut self, denials: &LeaseDenials) -> Reserved {
-        let least_of_body = LazyCell::new(|| {
-            let stated = self.facts.max_output_tokens;
-            request::min_output_tokens(self.call.endpoint, self.body, stated)
-        });
+        let (endpoint, body) = (self.call.endpoint, &self.request.body);
+        let stated = self.facts.max_output_tokens;
+        let least_of_body = LazyCell::new(|| request::min_output_tokens(endpoint, body, stated));
         loop {
             let now = self.call.services.clock.now();
             let key = &self.call.caller.key;
@@ -311,6 +324,12 @@ impl<'a> Estimate<'a> {
             if rejection.shortfall.is_some() {
                 return Err(rejection);
             }
+            if self.confirm_cache(&rejection) {
+                if let Some(demand) = rejection.unmet_demand {
+                    demand.retract();
+                }
+                continue;
+            }
             let clamps = rejection.on_tight == OnTight::Clamp;
             let least = clamps.then(|| self.least_of_choices().max(*least_of_body));
             if !least.is_some_and(|least| self.profile.lower_bound(&rejection, least))
@@ -321,6 +340,36 @@ impl<'a> Estimate<'a> {
             }
             self.candidates = self.estimate_demand();
         }
+    }
+
+    /// Applies what the conversation's last turn has left in the cache, if that may make the request
+    /// fit. Returns true if a demand has changed.
+    fn confirm_cache(&mut self, rejection: &Rejection) -> bool {
+        let may_help = rejection.unit == Unit::Tokens
+            && rejection.enforcement == policy::Enforcement::Eventual
+            && rejection.reserved == 0;
+        let conversation = may_help.then(|| self.request.conversation(&self.call.live));
+        let Some(conversation) = conversation.flatten() else {
+            return false;
+        };
+        let (policy, services) = (&self.call.live.policy, &self.call.services);
+        let mut has_changed = false;
+        for Candidate { model, demand } in &mut self.candidates {
+            let user = demand::cache_user(policy, &self.call.caller.key, policy.model(*model));
+            let now = services.clock.now();
+            let cached = services
+                .predictor
+                .cache
+                .last_turn((&user, conversation), now);
+            // A much shorter prompt is no continuation of that turn.
+            if let Some(cached) = cached.filter(|it| it.0 / 2 <= demand.prompt_tokens.0)
+                && !demand.is_cache_confirmed
+            {
+                (demand.cached, demand.is_cache_confirmed) = (cached, true);
+                has_changed = true;
+            }
+        }
+        has_changed
     }
 
     /// The reply for a refusal, with headers for the caller's other limits.

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use crate::hooks::{Flow, HookResult};
 use crate::intake::headers::PROMPT;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
-use crate::routing::affinity::conversation;
+use crate::routing::affinity::{conversation, session};
 use crate::state::request::ProxyRequest;
 
 /// The field of the body, and the tag in usage records.
@@ -126,9 +126,7 @@ impl PromptRequest<'_> {
     /// Returns a number that is the same for all requests of a conversation, on every node.
     fn point(&self, prompt: &str, body: &JsonObject<'_>) -> u64 {
         let body = body.to_string();
-        let upstreams = self.live.upstreams.iter();
-        let mut sessions = upstreams.filter_map(|upstream| upstream.config.session_header.as_ref());
-        let session = sessions.find_map(|name| self.headers.get(name));
+        let session = session(self.live, self.headers);
         let index = JsonIndex::new(body.as_bytes()).unwrap_or_default();
         let Some(conversation) = conversation(body.as_bytes(), &index, session) else {
             return rand::rng().random();

@@ -4,12 +4,14 @@
 //! what it is likely to use. Admission and `tyr explain` use the same estimate.
 //! Nothing is reserved here.
 
+use std::hash::Hash;
+
 use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{OutputModality, RequestFacts};
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     BillingUnit, Candidate, CountedTokens, Demand, Dialect, MaxTokensRule, Model, ModelId, NanoUsd,
-    OutputLengthPredictor, Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage,
+    Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage, UsagePredictor, VirtualKey,
 };
 
 use crate::limits::clamp::Clamp;
@@ -266,22 +268,36 @@ impl RequestProfile {
     }
 }
 
-/// One candidate for each of `models`, in their order, for the key named `key`.
+/// Whose cached fraction a request has. A single key has too few responses to learn from in time.
+pub(crate) fn cache_user<'a>(
+    snapshot: &'a Snapshot,
+    key: &'a VirtualKey,
+    model: &'a Model,
+) -> impl Hash + use<'a> {
+    let team = key.team.as_deref().ok_or(&*key.name);
+    (team, &*snapshot.provider(model.provider).name, &*model.name)
+}
+
+/// One candidate for each of `models`, in their order, for a request with `key`.
 pub(crate) fn candidates(
     snapshot: &Snapshot,
-    predictor: &OutputLengthPredictor,
-    key: &str,
+    predictor: &UsagePredictor,
+    key: &VirtualKey,
     profile: &RequestProfile,
     models: impl IntoIterator<Item = ModelId>,
 ) -> Vec<Candidate> {
     let candidate = |id: ModelId| {
         let model = snapshot.model(id);
         let dialect = snapshot.provider(model.provider).dialect;
-        let predicted = predictor.predict(key, &model.name);
-        Candidate {
-            model: id,
-            demand: profile.demand(model, dialect, predicted),
-        }
+        let predicted = predictor.output.predict(&key.name, &model.name);
+        let prompt = model.estimate.estimate(profile.prompt_bytes);
+        let demand = Demand {
+            cached: predictor
+                .cache
+                .predict(cache_user(snapshot, key, model), prompt),
+            ..profile.demand(model, dialect, predicted)
+        };
+        Candidate { model: id, demand }
     };
     models.into_iter().map(candidate).collect()
 }

@@ -11,9 +11,9 @@ use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{NamedTerms, min_output_tokens};
 use gateway_protocol::{ApiOperation, ClientProtocol};
 use policy::{
-    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId,
-    OutputLengthPredictor, Rejection, RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind,
-    Snapshot, Tenant, Timestamp, TokenCount, VirtualKey,
+    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId, Rejection,
+    RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind, Snapshot, Tenant, Timestamp,
+    TokenCount, UsagePredictor, VirtualKey,
 };
 use rand::RngExt;
 
@@ -42,7 +42,7 @@ const HIDDEN_LIMIT: &str = "a limit outside your teams has no room for this requ
 /// Returns the whole decision, or what is wrong with `question`.
 pub fn explain(
     live: &LiveConfig,
-    predictor: &OutputLengthPredictor,
+    predictor: &UsagePredictor,
     question: &ExplainRequest,
     is_visible: LimitVisibility<'_>,
     now: Timestamp,
@@ -78,7 +78,7 @@ pub fn explain(
 /// Fills in the explanation, up to the step that refuses the request.
 fn decide(
     live: &LiveConfig,
-    predictor: &OutputLengthPredictor,
+    predictor: &UsagePredictor,
     question: &ExplainRequest,
     endpoint: ApiOperation,
     is_visible: LimitVisibility<'_>,
@@ -228,7 +228,7 @@ fn route(
 /// Evaluates the limits for a routed request.
 struct AdmissionDryRun<'a> {
     live: &'a LiveConfig,
-    predictor: &'a OutputLengthPredictor,
+    predictor: &'a UsagePredictor,
     key: &'a VirtualKey,
     user: Option<&'a Arc<Scope>>,
     is_visible: LimitVisibility<'a>,
@@ -266,7 +266,7 @@ impl AdmissionDryRun<'_> {
                 candidates.extend(demand::candidates(
                     policy,
                     self.predictor,
-                    &self.key.name,
+                    self.key,
                     &profile,
                     [choice.model],
                 ));

@@ -178,8 +178,8 @@ impl From<&Standing> for LimitStanding {
             },
             mode: standing.mode.as_str().into(),
             overshoot_bound: match standing.mode {
-                // This node alone counts: no request is admitted past the limit.
-                LimitMode::Single => Some(amount(0)),
+                // This node alone counts, so only discounts for cached prompts can exceed the limit.
+                LimitMode::Single => Some(amount(standing.overshoot_bound.unwrap_or(0))),
                 _ => standing.overshoot_bound.map(amount),
             },
             answers_may_exceed_hold: standing.enforcement == Enforcement::Eventual

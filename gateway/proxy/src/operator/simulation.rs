@@ -342,7 +342,11 @@ impl<'a> RoutedRequest<'a> {
         let dialect = self.policy.provider(model.provider).dialect;
         Candidate {
             model: id,
-            demand: profile.demand(model, dialect, profile.max_output_tokens),
+            demand: policy::Demand {
+                cached: policy::Tokens(self.record.usage.cache_read),
+                is_cache_confirmed: true,
+                ..profile.demand(model, dialect, profile.max_output_tokens)
+            },
         }
     }
 

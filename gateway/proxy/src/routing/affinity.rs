@@ -1,8 +1,9 @@
 //! Identifies the conversation of a request, so that its requests go to the endpoint
 //! that has the beginning cached.
 
+use gateway_config::live::LiveConfig;
 use gateway_protocol::json_index::{JsonIndex, RawJson};
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use sha2::{Digest, Sha256};
 
 /// The fields that begin a prompt, and those with its messages, in any protocol.
@@ -17,6 +18,15 @@ const MESSAGES: [&str; 3] = ["messages", "contents", "input"];
 
 /// Most messages that identify a conversation.
 const FIRST_MAX: usize = 64;
+
+/// Returns the first header of the request that a provider has as its `session_header`.
+pub(crate) fn session<'a>(live: &LiveConfig, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
+    let mut names = live
+        .upstreams
+        .iter()
+        .filter_map(|it| it.config.session_header.as_ref());
+    names.find_map(|name| headers.get(name))
+}
 
 /// Returns a number for the conversation: by the client's cache key, else by its session
 /// header, else by the prompt up to the first message of the user. `None` if there is none of these.

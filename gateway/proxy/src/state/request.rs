@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gateway_config::live::LiveConfig;
 use gateway_protocol::ApiOperation;
 use gateway_protocol::request::{PathModel, RequestFacts};
 use http::HeaderMap;
@@ -12,6 +13,7 @@ use crate::endpoints::objects::ObjectHolder;
 use crate::intake::route::RequestTarget;
 use crate::provider::translate::UpstreamPlan;
 use crate::reply::error_reply::ErrorReply;
+use crate::routing::affinity;
 use crate::settlement::account::RequestAccount;
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::RequestContext;
@@ -89,6 +91,12 @@ impl ProxyRequest {
 }
 
 impl ModelRequest {
+    /// Returns a number that all requests of its conversation share.
+    pub(crate) fn conversation(&self, live: &LiveConfig) -> Option<u64> {
+        let session = affinity::session(live, &self.headers);
+        affinity::conversation(&self.body, &self.facts.as_ref()?.index, session)
+    }
+
     /// Fails only for a hook that is listed before the one that parses the body.
     pub(crate) fn facts(&self) -> Result<&RequestFacts, ErrorReply> {
         self.facts.as_ref().ok_or_else(ErrorReply::internal)

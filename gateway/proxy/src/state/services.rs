@@ -12,7 +12,7 @@ use gateway_telemetry::metrics::Metrics;
 use gateway_telemetry::otlp::RequestExporter;
 use gateway_telemetry::readiness::Readiness;
 use gateway_telemetry::tool_audit::ToolCallAudit;
-use policy::{Clock, OutputLengthPredictor};
+use policy::{Clock, UsagePredictor};
 use tokio::sync::watch;
 
 use crate::endpoints::object_directory::ObjectDirectory;
@@ -35,8 +35,8 @@ pub struct Services {
     pub metrics: Arc<Metrics>,
     /// Whether the node is ready, catching up or draining.
     pub readiness: Arc<Readiness>,
-    /// Predicts the length of responses from earlier ones.
-    pub predictor: Arc<OutputLengthPredictor>,
+    /// Predicts the usage of requests from earlier ones.
+    pub predictor: Arc<UsagePredictor>,
     /// Counts the tokens of prompts when a strict limit is nearly used up.
     pub tokens: TokenCounter,
     /// Bytes of request bodies in memory.

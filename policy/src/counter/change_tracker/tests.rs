@@ -38,7 +38,7 @@ fn every_change_is_told_once() {
         let grown = counter.top_up_within(&mut reservation, 5, 10, NOW);
         check("topped up within", true);
         assert!(grown);
-        counter.lower(&mut reservation, 2, NOW);
+        counter.set(&mut reservation, 2, NOW);
         check("lowered", true);
         counter.release(reservation, NOW);
         check("released", true);

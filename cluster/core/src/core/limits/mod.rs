@@ -46,6 +46,7 @@ impl Core {
             self.limit_evaluator.begin_round();
         }
         let timing = timing(now.mono, &self.clock, &self.local);
+        self.counter_sync.table().set_nodes(timing.nodes);
         let peers = peer_reachability(now.mono, &self.partition, &self.local);
         let limit_evaluator = &mut self.limit_evaluator;
         let mut due = self

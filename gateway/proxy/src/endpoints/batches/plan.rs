@@ -273,6 +273,7 @@ impl Planner {
             self.call
                 .services
                 .predictor
+                .output
                 .predict(key, &policy.model(*id).name)
         };
         let predicted: Vec<Option<u64>> = models.iter().map(predict).collect();

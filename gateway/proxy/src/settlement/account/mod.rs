@@ -17,6 +17,7 @@ use crate::settlement::guard::RequestGuard;
 use crate::state::context::CallContext;
 
 mod abandoned;
+mod cached_prompt;
 mod copy;
 mod disconnect;
 mod first_output;
@@ -55,6 +56,8 @@ pub(crate) struct AdmittedRequest {
     pub rule: Option<Arc<str>>,
     /// What the request needs of each upstream choice.
     pub candidates: Vec<Candidate>,
+    /// Its conversation, if the next turn may depend on what this one leaves in the cache.
+    pub conversation: Option<u64>,
     /// Additional models that the request names.
     pub named_models: Vec<Box<str>>,
     /// What it states for them.
@@ -120,6 +123,8 @@ pub(crate) struct RequestAccount {
     abandoned: Vec<AbandonedAttempt>,
     /// Output tokens at which the reservation is checked next.
     top_up_at: u64,
+    /// A stream has reported its prompt before its end.
+    is_prompt_reported: bool,
     pub first_byte: Option<Duration>,
     first_output: FirstOutput,
     pub overhead: Duration,
@@ -178,6 +183,7 @@ impl RequestAccount {
             in_attempt: false,
             abandoned: Vec::new(),
             top_up_at: TOP_UP_EVERY,
+            is_prompt_reported: false,
             first_byte: None,
             first_output,
             overhead: Duration::ZERO,
@@ -456,6 +462,9 @@ impl RequestAccount {
         if has_several_calls || may_lack_parts || usage.web_search > 0 || self.is_media() {
             return;
         }
+        if !self.is_prompt_reported {
+            self.learn_cache(model, usage);
+        }
         model
             .estimate
             .learn(self.request.profile.prompt_bytes, usage.prompt());
@@ -467,6 +476,7 @@ impl RequestAccount {
             self.guard
                 .services
                 .predictor
+                .output
                 .learn(key, &model.name, output);
         }
     }

@@ -1,6 +1,6 @@
 //! Keeps the reservation of a request in step with its attempts and its output.
 
-use policy::{Candidate, Unit};
+use policy::{Candidate, Model, Unit};
 
 use super::RequestAccount;
 use crate::limits::admission::with_leases;
@@ -132,9 +132,22 @@ impl RequestAccount {
         reserved.is_ok()
     }
 
+    /// The tokens that all responses to the request are likely to have.
+    pub(super) fn likely_output(&self, model: &Model) -> u64 {
+        let (predictor, profile) = (&self.guard.services.predictor, &self.request.profile);
+        let predicted = predictor
+            .output
+            .predict(&self.request.caller.key.name, &model.name);
+        let each = profile.likely_output(model, predicted);
+        each.saturating_mul(profile.answers.max(1))
+    }
+
     /// Raises the reservation of a stream whose output exceeds the prediction.
     /// Returns at once until enough output has passed since the last check.
     pub(crate) fn top_up(&mut self) {
+        if !self.is_prompt_reported {
+            self.correct_prompt();
+        }
         let Some(meter) = self.meter.as_ref().filter(|_| !self.is_media()) else {
             return;
         };
@@ -143,21 +156,14 @@ impl RequestAccount {
             return;
         }
         self.top_up_at = seen.saturating_add(TOP_UP_EVERY);
-        let (Some(served), Some(reservation)) = (&self.served, &mut self.guard.reservation) else {
+        let Some(served) = &self.served else {
             return;
         };
-        let model = served.model();
-        let profile = &self.request.profile;
-        let predicted = self
-            .guard
-            .services
-            .predictor
-            .predict(&self.request.caller.key.name, &model.name);
-        let answers = profile.answers.max(1);
-        let likely = profile
-            .likely_output(model, predicted)
-            .saturating_mul(answers);
-        let most = profile.most_output(model).saturating_mul(answers);
+        let (model, profile) = (served.model(), &self.request.profile);
+        let likely = self.likely_output(model);
+        let most = profile
+            .most_output(model)
+            .saturating_mul(profile.answers.max(1));
         // A response that exceeds its prediction is assumed to last until the
         // next check, but not past its bound.
         let output = likely.max(self.top_up_at).min(most.max(seen));
@@ -167,6 +173,9 @@ impl RequestAccount {
             .max(output.saturating_sub(usage.answer() - usage.output));
         let cost = model.price.cost(&usage, served.terms(profile).as_terms());
         let now = self.guard.services.clock.now();
+        let Some(reservation) = &mut self.guard.reservation else {
+            return;
+        };
         // A strict reservation that cannot grow stays as it is: it covers the
         // longest response, and settlement books the actual usage in any case.
         if let Err(rejection) =

@@ -70,7 +70,7 @@ impl RequestAccount {
         self.active = None;
         let likely = Usage {
             input: self.prompt_estimate.0,
-            output: self.likely_output(),
+            output: self.pending_output(),
             ..Usage::default()
         };
         let terms = self.request.profile.terms.as_terms();
@@ -96,14 +96,19 @@ impl RequestAccount {
         self.guard.services.jobs.add(job, reservation);
     }
 
-    fn likely_output(&self) -> u64 {
+    fn pending_output(&self) -> u64 {
         let Some(served) = &self.served else {
             return 0;
         };
         let model = served.model();
         let profile = &self.request.profile;
         let key = &self.request.caller.key.name;
-        let predicted = self.guard.services.predictor.predict(key, &model.name);
+        let predicted = self
+            .guard
+            .services
+            .predictor
+            .output
+            .predict(key, &model.name);
         let seen = self.meter.as_ref().map_or(0, Meter::output_tokens);
         profile.likely_output(model, predicted).max(seen)
     }

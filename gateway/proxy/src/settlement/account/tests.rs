@@ -16,7 +16,7 @@ use gateway_telemetry::readiness::Readiness;
 use gateway_telemetry::tool_audit::ToolCallAudit;
 use pingora_core::apps::HttpServerApp;
 use pingora_core::protocols::http::ServerSession;
-use policy::{AdmissionDecision, Clock, CounterTable, OutputLengthPredictor, Timestamp};
+use policy::{AdmissionDecision, Clock, CounterTable, Timestamp, UsagePredictor};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
@@ -91,7 +91,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         recorder: node.recorder(),
         metrics: Arc::new(Metrics::new()),
         readiness: Arc::new(Readiness::default()),
-        predictor: Arc::new(OutputLengthPredictor::new()),
+        predictor: Arc::new(UsagePredictor::default()),
         tokens: TokenCounter::start().unwrap(),
         held_bytes: AtomicU64::new(0),
         leases: None,
@@ -133,7 +133,7 @@ impl World {
         let now = self.services.clock.now();
         let models = (0..live.policy.models().len() as u32).map(ModelId);
         let predictor = &self.services.predictor;
-        let candidates = demand::candidates(&live.policy, predictor, "demo", &profile, models);
+        let candidates = demand::candidates(&live.policy, predictor, key, &profile, models);
         let AdmissionDecision::Admit(admitted) =
             policy::admit(&live.policy, key, None, &candidates, now)
         else {
@@ -155,6 +155,7 @@ impl World {
             stream: false,
             rule: Some("r".into()),
             candidates,
+            conversation: None,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),
             stored: Default::default(),
@@ -355,7 +356,7 @@ fn answers_teach_the_length_of_the_next() {
         account.reach = ReachedProviders::default();
         account.settle(EndReason::Success);
     }
-    let predicted = world.services.predictor.predict("demo", "m");
+    let predicted = world.services.predictor.output.predict("demo", "m");
     assert!(
         predicted.is_some_and(|tokens| (40..60).contains(&tokens)),
         "{predicted:?}"

@@ -293,6 +293,7 @@ impl Responses {
             stream: true,
             rule: self.rule.clone(),
             candidates,
+            conversation: None,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),
             stored: StoredState::default(),
@@ -321,8 +322,7 @@ impl Responses {
         let key = &self.call.caller.key;
         let user = self.call.caller.user_scope.as_ref();
         let predictor = &self.call.services.predictor;
-        let mut candidates =
-            demand::candidates(&live.policy, predictor, &key.name, profile, [model]);
+        let mut candidates = demand::candidates(&live.policy, predictor, key, profile, [model]);
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }

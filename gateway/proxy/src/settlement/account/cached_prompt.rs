@@ -1,0 +1,44 @@
+//! Uses what a provider reports about the cached part of a prompt.
+
+use gateway_protocol::meter::Meter;
+use policy::{Model, Tokens, Usage};
+
+use super::RequestAccount;
+use crate::limits::demand::cache_user;
+
+impl RequestAccount {
+    /// Corrects the reservation when a stream first reports its prompt. Some servers begin with zeros,
+    /// and report the real usage only at the end.
+    pub(super) fn correct_prompt(&mut self) {
+        let is_early = |meter: &&Meter| meter.usage_seen() && meter.reported().is_none();
+        let meter = self.meter.as_ref().filter(is_early);
+        let (Some(meter), Some(served)) = (meter, &self.served) else {
+            return;
+        };
+        let mut usage = meter.partial(Tokens::ZERO);
+        if usage.prompt() == 0 {
+            return;
+        }
+        self.is_prompt_reported = true;
+        let model = served.model();
+        self.learn_cache(model, &usage);
+        usage.output = usage.output.max(self.likely_output(model));
+        let tokens = self.request.profile.reserved_tokens(model, &usage);
+        if let Some(reservation) = &mut self.guard.reservation {
+            reservation.correct_tokens(tokens, self.guard.services.clock.now());
+        }
+    }
+
+    pub(super) fn learn_cache(&self, model: &Model, usage: &Usage) {
+        let services = &self.guard.services;
+        let user = cache_user(&self.guard.live.policy, &self.request.caller.key, model);
+        services.predictor.cache.learn(&user, usage);
+        if let Some(conversation) = self.request.conversation {
+            let now = services.clock.now();
+            services
+                .predictor
+                .cache
+                .learn_turn((&user, conversation), usage, now);
+        }
+    }
+}
