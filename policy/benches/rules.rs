@@ -57,7 +57,7 @@ fn rules(criterion: &mut Criterion) {
         params: &[],
         user: None,
         user_scope: None,
-        random: 7,
+        seed: 7,
         now: Timestamp(1_795_380_200_000),
     };
     let plain =

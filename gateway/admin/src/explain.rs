@@ -68,6 +68,8 @@ fn confine(
     explanation.rules.retain(|step| is_own_rule(&step.rule));
     explanation.decided_by.take_if(|rule| !is_own_rule(rule));
     explanation.retries.clear();
+    // The later ones name credentials and endpoints.
+    explanation.reasons.truncate(1);
     for choice in &mut explanation.choices {
         choice.credential = None;
         choice.changes.clear();

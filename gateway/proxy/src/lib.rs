@@ -32,6 +32,7 @@ pub use operator::{
     connection_test, explanation, limit_status, model_list, share_status, simulation,
 };
 pub use provider::parameters::RefusedParameters;
+pub use routing::affinity::ConversationRates;
 pub use service::{Proxy, proxy_service, serve_on_behalf_of};
 pub use settlement::jobs::watch_jobs;
 pub use settlement::opening_balance::book_opening_balance;

@@ -409,6 +409,7 @@ fn build(
         .context("log of refusals")?,
         metrics: metrics.clone(),
         readiness: readiness.clone(),
+        conversations: gateway_proxy::ConversationRates::default(),
         predictor: Arc::new(UsagePredictor::default()),
         tokens: TokenCounter::start().context("cannot start the token counter")?,
         held_bytes: AtomicU64::new(0),

@@ -1,7 +1,7 @@
 //! Which endpoint of a provider a request uses.
 
 use super::nearness::Nearness;
-use super::order::pick;
+use super::select::{Entry, select};
 use crate::health::FULL_LOAD;
 
 /// A request stays with the endpoint that has its prompt cached unless that one has
@@ -53,6 +53,11 @@ impl EndpointCandidate {
     fn share(&self) -> u64 {
         u64::from(self.weight) * u64::from(self.health)
     }
+
+    fn entry<R>(&self, rank: R, weight: u64) -> Entry<R> {
+        let id = self.id;
+        Entry { rank, id, weight }
+    }
 }
 
 /// Returns the place of the endpoint to use; `None` if there is no candidate.
@@ -74,8 +79,10 @@ pub fn endpoint(
     let working = candidates.iter().filter(|one| one.share() > 0);
     let Some(first) = working.clone().map(level).min() else {
         // None works, so each is as good as another.
-        let weights: Vec<_> = candidates.iter().map(|one| (one, one.weight)).collect();
-        return pick(&weights, random).map(|position| weights[position].0.place);
+        let position = select(candidates, random, |_, one| {
+            one.entry((), one.weight.into())
+        });
+        return position.map(|position| candidates[position].place);
     };
     let equals: Vec<&EndpointCandidate> = working.filter(|one| level(one) == first).collect();
     affinity
@@ -97,55 +104,30 @@ fn cached<'a>(
         u64::from(one.in_flight) <= share * CROWDED_TIMES + CROWDED_MORE
             && one.health >= FULL_LOAD / 2
     };
-    let order = |one: &EndpointCandidate| {
-        -rendezvous(affinity.conversation, one.id).ln() / f64::from(one.weight)
-    };
-    let usable = equals.iter().copied().filter(has_room);
+    let usable: Vec<_> = equals.iter().copied().filter(has_room).collect();
     let rank = |one: &EndpointCandidate| {
         (
             affinity.cached_at != Some(one.place),
             affinity.is_new && one.in_flight > 0,
         )
     };
-    usable.min_by(|left, right| {
-        rank(left)
-            .cmp(&rank(right))
-            .then(order(left).total_cmp(&order(right)))
-    })
+    // Unlike a credential's, an endpoint's health varies with its latency, and would move conversations.
+    let entry = |_, one: &&EndpointCandidate| one.entry(rank(one), one.weight.into());
+    select(&usable, affinity.conversation, entry).map(|position| usable[position])
 }
 
 /// The less loaded of two random endpoints.
 fn less_loaded<'a>(equals: &[&'a EndpointCandidate], random: u64) -> Option<&'a EndpointCandidate> {
-    let drawn = |from: &[&'a EndpointCandidate], random: u64| {
-        let shares = from
-            .iter()
-            .map(|one| u32::try_from(one.share()).unwrap_or(u32::MAX));
-        let weighted: Vec<_> = from.iter().copied().zip(shares).collect();
-        pick(&weighted, random).map(|position| weighted[position].0)
+    let draw = |except: Option<usize>| {
+        let entry = |_, one: &&EndpointCandidate| one.entry(except == Some(one.place), one.share());
+        select(equals, random, entry).map(|position| equals[position])
     };
-    let one = drawn(equals, random >> 32)?;
-    let others: Vec<_> = equals
-        .iter()
-        .copied()
-        .filter(|it| it.place != one.place)
-        .collect();
-    let Some(other) = drawn(&others, random & u64::from(u32::MAX)) else {
-        return Some(one);
-    };
+    let one = draw(None)?;
+    let other = draw(Some(one.place))?;
     // Requests in flight in relation to the share.
     let load = |it: &EndpointCandidate, other: &EndpointCandidate| {
         u128::from(it.in_flight) * u128::from(other.share())
     };
     let is_less = load(other, one) < load(one, other);
     Some(if is_less { other } else { one })
-}
-
-/// A number between 0 and 1 for a pair, the same on every node (splitmix64).
-fn rendezvous(affinity: u64, endpoint: u64) -> f64 {
-    let mut word = affinity ^ endpoint.rotate_left(32);
-    word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^= word >> 31;
-    ((word >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
 }

@@ -4,12 +4,12 @@
 //!    learns nothing about a model that it may not use, except that it exists.
 //! 2. The first routing rule that matches decides.
 //! 3. If no rule matches, the default order applies. An alias gives its models
-//!    in order. A bare name gives a weighted random pick, then the others as
+//!    in order. A bare name gives one by weight, then the others as
 //!    fallbacks, the heaviest first. `provider/name` gives one model.
 //!
 //! Providers in the node's region come first, then those without a region, then
 //! those in other regions. Models without a known price are skipped. The caller
-//! passes the random number.
+//! passes the seed of every selection by weight.
 
 mod credential;
 mod endpoint;
@@ -17,6 +17,7 @@ mod nearness;
 mod order;
 mod percent;
 mod rule_routing;
+mod select;
 mod visible;
 
 use std::sync::Arc;
@@ -73,8 +74,8 @@ pub struct RouteRequest<'a> {
     pub user: Option<&'a str>,
     /// The end user's limits.
     pub user_scope: Option<&'a Arc<Scope>>,
-    /// The source of every weighted random pick.
-    pub random: u64,
+    /// Decides every selection by weight: the hash of the conversation, or a random number.
+    pub seed: u64,
     /// The time at which rules read the usage of limits.
     pub now: Timestamp,
 }
@@ -226,6 +227,15 @@ fn explain(
         outcome,
         trace: ruling.trace,
         skipped,
+    }
+}
+
+impl Snapshot {
+    /// Returns true if a name stands for several providers' models, among which weights decide.
+    #[must_use]
+    pub fn is_weighted(&self, name: &str) -> bool {
+        self.names().get(name).is_some_and(|all| all.len() > 1)
+            && !self.aliases().contains_key(name)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::select::{Entry, id_of, select};
 use super::{RouteRefusal, RouteRequest, SkipReason, SkippedChoice};
 use crate::model::{Dialect, ModelId};
 use crate::snapshot::Snapshot;
@@ -16,7 +17,7 @@ pub(super) struct ResolvedModel<'a> {
     pub(super) model: &'a str,
     choices: &'a [ModelId],
     /// If true, the choices are tried in their order; otherwise the first one is
-    /// picked at random by weight.
+    /// selected by weight.
     ordered: bool,
 }
 
@@ -73,21 +74,7 @@ pub(super) fn serves(snapshot: &Snapshot, id: ModelId, request: &RouteRequest<'_
     request.is_translated || speaks(snapshot, id, request.dialect)
 }
 
-/// A random position, weighted; the first one if all weights are 0.
-pub(super) fn pick<T>(weighted: &[(T, u32)], random: u64) -> Option<usize> {
-    let total: u64 = weighted.iter().map(|(_, weight)| u64::from(*weight)).sum();
-    if total == 0 {
-        return (!weighted.is_empty()).then_some(0);
-    }
-    let mut point = random % total;
-    weighted.iter().position(|(_, weight)| {
-        let hit = point < u64::from(*weight);
-        point = point.saturating_sub(u64::from(*weight));
-        hit
-    })
-}
-
-/// Picks the first choice at random by weight, from the nearest ones. The others
+/// Selects the first choice by weight, from the nearest ones. The others
 /// follow, the nearest first and then the heaviest first; the sort is stable.
 /// Providers that need a translation come after the others. Models with weight 0 come last,
 /// however near they are.
@@ -95,16 +82,17 @@ fn drawn_first(
     snapshot: &Snapshot,
     mut weighted: Vec<(ModelId, u32)>,
     request: &RouteRequest<'_>,
-    random: u64,
 ) -> Vec<ModelId> {
     let tier = |(id, weight): &(ModelId, u32)| {
         let is_foreign = !speaks(snapshot, *id, request.dialect);
         (*weight == 0, is_foreign, snapshot.nearness(*id))
     };
-    weighted.sort_by_key(tier);
-    let first = weighted.first().map(tier);
-    let near = weighted.partition_point(|one| first.is_some_and(|first| tier(one) <= first));
-    let drawn = pick(&weighted[..near], random).map(|position| weighted.remove(position));
+    let entry = |_, one: &(ModelId, u32)| Entry {
+        rank: tier(one),
+        id: id_of(&[&snapshot.provider(snapshot.model(one.0).provider).name]),
+        weight: one.1.into(),
+    };
+    let drawn = select(&weighted, request.seed, entry).map(|position| weighted.remove(position));
     weighted.sort_by_key(|one| (tier(one), Reverse(one.1)));
     drawn
         .into_iter()
@@ -139,14 +127,13 @@ impl<'a> ResolvedModel<'a> {
         snapshot: &Snapshot,
         usable: Vec<(ModelId, u32)>,
         request: &RouteRequest<'_>,
-        random: u64,
     ) -> Vec<ModelId> {
         if self.ordered {
             let mut ids: Vec<ModelId> = usable.into_iter().map(|(id, _)| id).collect();
             nearest_first(snapshot, &mut ids);
             return ids;
         }
-        drawn_first(snapshot, usable, request, random)
+        drawn_first(snapshot, usable, request)
     }
 
     /// The default order, without rules: the choices that the key may use, that
@@ -177,6 +164,6 @@ impl<'a> ResolvedModel<'a> {
         if usable.is_empty() {
             return Err(RouteRefusal::PriceUnknown);
         }
-        Ok(self.arranged(snapshot, usable, request, request.random))
+        Ok(self.arranged(snapshot, usable, request))
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::order::{self, ResolvedModel};
 use super::percent::highest_usage_percent;
+use super::select::{Entry, id_of, select};
 use super::{
     Choice, Nearness, RouteRefusal, RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice,
 };
@@ -49,15 +50,6 @@ struct RuleEvaluator<'a> {
     trace: Vec<RuleStep>,
     skipped: Vec<SkippedChoice>,
     choices: Vec<Choice>,
-}
-
-/// Derives an independent random number for each purpose (the finaliser of
-/// SplitMix64).
-fn derive_random(random: u64, purpose: u64) -> u64 {
-    let mut mixed = random.wrapping_add(purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
 }
 
 /// The models that `state` refers to, without checking the allow-list.
@@ -167,10 +159,7 @@ impl<'a> RuleEvaluator<'a> {
                 break;
             }
             self.note(&rule.name, RuleOutcome::Matched);
-            let weights: Vec<((), u32)> = rule.targets.iter().map(|to| ((), to.weight)).collect();
-            let first =
-                order::pick(&weights, derive_random(self.request.random, link)).unwrap_or(0);
-            let first = self.nearest_equal(rule, first, state, link);
+            let first = self.select_target(rule, state);
             decided = Some((rule, first, state));
             let Some(target) = rule.targets.get(first).filter(|_| rule.chain) else {
                 break;
@@ -184,35 +173,37 @@ impl<'a> RuleEvaluator<'a> {
         decided
     }
 
-    /// The picked target, or a nearer one with the same weight. If several are
-    /// equally near, a second random pick gives each the same probability.
-    fn nearest_equal(
-        &self,
-        rule: &'a RuleSpec,
-        first: usize,
-        state: RequestedModel<'a>,
-        link: u64,
-    ) -> usize {
-        let weight = match rule.targets.get(first) {
-            Some(target) if self.snapshot.is_regional() => target.weight,
-            _ => return first,
+    /// Selects a target by weight. Among targets of that weight, the nearest ones take its place.
+    fn select_target(&self, rule: &'a RuleSpec, state: RequestedModel<'a>) -> usize {
+        let (targets, seed) = (&rule.targets, self.request.seed);
+        let id = |position: usize, target: &RouteTarget| {
+            let names = |it: &RouteTarget| {
+                let [provider, model, credential] = [&it.provider, &it.model, &it.credential]
+                    .map(|name| name.as_deref().unwrap_or_default());
+                id_of(&[&rule.name, provider, model, credential])
+            };
+            // A target that is listed twice has both weights.
+            let id = names(target);
+            let twins = targets[..position].iter().filter(|it| names(it) == id);
+            id.wrapping_add(twins.count() as u64)
         };
-        let equal = rule.targets.iter().enumerate();
-        let equal: Vec<(usize, Nearness)> = equal
-            .filter(|(_, other)| other.weight == weight)
-            .map(|(index, other)| (index, self.nearness(state, other)))
-            .collect();
-        let best = equal.iter().map(|(_, nearness)| *nearness).min();
-        let near: Vec<(usize, u32)> = equal
-            .iter()
-            .filter(|(_, nearness)| Some(*nearness) == best)
-            .map(|(index, _)| (*index, 1))
-            .collect();
-        if near.iter().any(|(index, _)| *index == first) {
-            return first;
-        }
-        let again = order::pick(&near, derive_random(!self.request.random, link));
-        again.map_or(first, |position| near[position].0)
+        let first = select(targets, seed, |position, target| Entry {
+            rank: (),
+            id: id(position, target),
+            weight: target.weight.into(),
+        });
+        let Some(first) = first.filter(|_| self.snapshot.is_regional()) else {
+            return first.unwrap_or(0);
+        };
+        let nearest = select(targets, seed, |position, target| Entry {
+            rank: (
+                target.weight != targets[first].weight,
+                self.nearness(state, &targets[position]),
+            ),
+            id: id(position, target),
+            weight: target.weight.into(),
+        });
+        nearest.unwrap_or(first)
     }
 
     /// The nearness of the nearest model of a target. A target without a usable
@@ -284,14 +275,10 @@ impl<'a> RuleEvaluator<'a> {
         if self.snapshot.is_regional() {
             others.sort_by_key(|target| (Reverse(target.weight), self.nearness(state, target)));
         }
-        for (purpose, target) in
-            (MAX_CHAIN..).zip(rule.targets.get(first).into_iter().chain(others))
-        {
-            let draw = derive_random(self.request.random, purpose);
+        for target in rule.targets.get(first).into_iter().chain(others) {
             self.add(
                 state.after(self.snapshot, target),
                 target.credential.as_ref(),
-                draw,
             );
         }
         let mut fallbacks = Vec::with_capacity(rule.fallbacks.len());
@@ -311,7 +298,7 @@ impl<'a> RuleEvaluator<'a> {
     }
 
     /// Adds the usable models of `state` in their default order.
-    fn add(&mut self, state: RequestedModel<'a>, pinned: Option<&Arc<str>>, random: u64) {
+    fn add(&mut self, state: RequestedModel<'a>, pinned: Option<&Arc<str>>) {
         let models = models_of(self.snapshot, state);
         if models.is_empty() {
             let name = match (state.provider, state.model) {
@@ -327,7 +314,7 @@ impl<'a> RuleEvaluator<'a> {
         let Some(resolved) = order::resolve(self.snapshot, state.model) else {
             return;
         };
-        for id in resolved.arranged(self.snapshot, usable, self.request, random) {
+        for id in resolved.arranged(self.snapshot, usable, self.request) {
             self.push(id, pinned);
         }
     }
@@ -342,7 +329,7 @@ impl<'a> RuleEvaluator<'a> {
                 provider,
                 &model.name,
                 pinned.map(|name| &**name),
-                &[],
+                |_| 0,
                 &[],
                 0,
             )

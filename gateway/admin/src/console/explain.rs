@@ -90,6 +90,7 @@ fn result(api: &Api, response: &ExplainResponse) -> Markup {
             p.fine role="status" { "The request would go to " strong { (chosen) } "." }
         }
         div #explanation {
+            @for reason in &response.reasons { p.quiet { (reason) } }
             @if response.partial { p.quiet { "Limits, rules and provider settings outside your teams apply too, but are not shown." } }
             (table("Content", &["Setting", "Effect"], content(api, response)))
             (table("Routing rules", &["Rule", "Outcome", "Reason"], rules))

@@ -55,7 +55,7 @@ pub struct Provider {
     /// How requests wait while all endpoints are at their capacity, before they go to the next choice.
     /// Default: they wait only at their last choice, for `60s`.
     pub queue: Option<super::Queue>,
-    /// How requests are spread over the endpoints; default: `cache_affinity`.
+    /// How requests are spread over its keys and endpoints; default: `cache_affinity`.
     #[serde(default, skip_serializing_if = "Balancing::is_default")]
     pub balancing: Balancing,
     /// The header that identifies a conversation, for `cache_affinity`; default:
@@ -210,15 +210,15 @@ impl HealthCheck {
     }
 }
 
-/// Which endpoint of a provider a request goes to.
+/// Which key and endpoint of a provider a request goes to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum Balancing {
-    /// The endpoint that has the beginning of the conversation cached.
+    /// Those that have the beginning of the conversation cached.
     #[default]
     CacheAffinity,
-    /// The one with fewer requests in flight of two random ones.
+    /// A random key, and the endpoint with fewer requests in flight of two random ones.
     LeastRequests,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pingora_core::protocols::http::ServerSession;
-use policy::RouteDecision;
+use policy::{Choice, RouteDecision};
 
 use crate::endpoints::objects;
 use crate::hooks::{Flow, HookResult};
@@ -48,13 +48,26 @@ pub(super) fn route(
         query: request.query.as_deref(),
     };
     let endpoint = call.endpoint;
+    let policy = &call.live.policy;
+    // Finding the conversation may need a hash of the prompt, so it is done only where it can matter.
+    let may_select = !policy.rules().is_empty() || policy.is_weighted(&facts.model);
+    let conversation = may_select.then(|| request.find_affinity(call)).flatten();
     let mut route = find_route(
         call,
         &input,
         &facts.model,
         endpoint,
         endpoint.crosses_protocols(),
+        conversation.map(|it| it.hash),
     )?;
+    let has_targets = |choice: &Choice| {
+        let provider = policy.model(choice.model).provider;
+        policy.provider(provider).credentials.len() > 1
+            || call.live.upstreams[usize::from(provider.0)].endpoints.len() > 1
+    };
+    if route.choices.iter().any(has_targets) {
+        request.find_affinity(call);
+    }
     if let Some(holder) = &request.holder {
         holder.keep_account(&call.live, &mut route.choices)?;
     }

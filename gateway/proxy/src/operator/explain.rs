@@ -15,7 +15,6 @@ use policy::{
     RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind, Snapshot, Tenant, Timestamp,
     TokenCount, UsagePredictor, VirtualKey,
 };
-use rand::RngExt;
 
 use crate::intake::auth::{is_key_header, key_error_reply};
 use crate::intake::route::{client_protocol, endpoint_at_path};
@@ -24,7 +23,7 @@ use crate::limits::demand::{self, RequestProfile};
 use crate::operator::explanation::{
     ExplainRequest, ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedKey,
     ExplainedLimit, ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule,
-    ExplainedSkip, content,
+    ExplainedSkip, balancing, content,
 };
 use crate::operator::limit_status::{amount, dollars};
 use crate::operator::share_status::LimitShares;
@@ -144,6 +143,9 @@ fn decide(
     match judged.foreseen.outcome {
         Ok(chosen) => {
             explanation.chosen = choices.get(chosen).map(|one| full_name(live, one.model));
+            let conversation = balancing::conversation(live, question);
+            explanation.reasons =
+                balancing::reasons(live, explanation, &choices, chosen, conversation);
             Ok(())
         }
         Err(rejection) => {
@@ -215,7 +217,7 @@ fn route(
         params: &params,
         user: question.user.as_deref(),
         user_scope,
-        random: rand::rng().random(),
+        seed: balancing::conversation(live, question).unwrap_or_else(rand::random),
         now,
     };
     let mut route = policy::explain_route(&live.policy, key, &call);

@@ -190,7 +190,7 @@ impl<'a> RoutedRequest<'a> {
             params: &[],
             user: record.user.as_deref(),
             user_scope: user.as_ref(),
-            random,
+            seed: random,
             now,
         };
         let mut route =
@@ -330,7 +330,7 @@ impl<'a> RoutedRequest<'a> {
                 provider,
                 &model.name,
                 choice.credential.as_deref(),
-                &[],
+                |_| 0,
                 &[],
                 0,
             )

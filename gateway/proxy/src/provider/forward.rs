@@ -75,6 +75,7 @@ async fn send(
         query: query.as_deref().filter(|_| request.path_model.is_none()),
         plan: request.plan.as_ref().ok_or_else(ErrorReply::internal)?,
         held_at: request.holder.as_ref().map(|holder| holder.object.endpoint),
+        conversation: request.affinity.get().copied().flatten(),
         parsed: ParsedRequest::new(&ctx.live.bounds),
     };
     attempt::send_with_failover(session, ctx, account, &outgoing).await

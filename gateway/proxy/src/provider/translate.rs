@@ -69,6 +69,7 @@ pub(crate) struct OutgoingRequest<'a> {
     pub plan: &'a UpstreamPlan,
     /// The provider's address that has the objects which the request refers to.
     pub held_at: Option<u64>,
+    pub conversation: Option<crate::routing::affinity::Conversation>,
     pub parsed: ParsedRequest,
 }
 

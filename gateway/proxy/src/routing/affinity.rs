@@ -1,9 +1,13 @@
-//! Identifies the conversation of a request, so that its requests go to the endpoint
-//! that has the beginning cached.
+//! Identifies the conversation of a request, so that its requests go to the account or server that has
+//! the beginning cached.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use gateway_config::live::LiveConfig;
 use gateway_protocol::json_index::{JsonIndex, RawJson};
 use http::{HeaderMap, HeaderValue};
+use policy::Timestamp;
 use sha2::{Digest, Sha256};
 
 /// The fields that begin a prompt, and those with its messages, in any protocol.
@@ -18,6 +22,71 @@ const MESSAGES: [&str; 3] = ["messages", "contents", "input"];
 
 /// Most messages that identify a conversation.
 const FIRST_MAX: usize = 64;
+
+/// More requests a minute on one node are no conversation, but a job that shares a key or an opening.
+const MAX_RATE: u64 = 30;
+/// A count that is halved at this interval peaks at the rate per minute.
+const HALF_LIFE_MS: u64 = 30_000;
+const RATE_SLOTS: u64 = 16_384;
+
+/// A request that stays with its cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Conversation {
+    /// The same for all its turns, on every node.
+    pub hash: u64,
+    pub is_first_turn: bool,
+}
+
+/// The recent requests of each conversation on this node.
+///
+/// The table is direct-mapped. A slot has 32 bits of the hash, 16 of the time and 16 of the count. A
+/// collision or a race only lets a job stay in one place for a few more requests.
+#[derive(Debug)]
+pub struct ConversationRates(Box<[AtomicU64]>);
+
+impl Default for ConversationRates {
+    fn default() -> Self {
+        Self((0..RATE_SLOTS).map(|_| AtomicU64::default()).collect())
+    }
+}
+
+impl ConversationRates {
+    /// Counts a request, and returns its conversation; `None` if it should be spread by weight.
+    pub(crate) fn classify(
+        &self,
+        body: &[u8],
+        index: &JsonIndex,
+        session: Option<&HeaderValue>,
+        now: Timestamp,
+    ) -> Option<Conversation> {
+        let is_first_turn = is_first_turn(body, index);
+        let body = index.root(body)?;
+        let is_calm = |earlier: Option<u64>| earlier.is_none_or(|count| count < MAX_RATE);
+        let stated = stated_hash(body, session).filter(|hash| is_calm(self.count(*hash, now)));
+        let hash = stated.or_else(|| {
+            let hash = opening_hash(body)?;
+            let earlier = self.count(hash, now);
+            // Tests and probes repeat one request, and expect the weights to apply.
+            let is_repeated = is_first_turn && earlier.is_some();
+            (is_calm(earlier) && !is_repeated).then_some(hash)
+        })?;
+        Some(Conversation {
+            hash,
+            is_first_turn,
+        })
+    }
+
+    /// Counts a request, and returns the count before it; `None` if the hash is new.
+    fn count(&self, hash: u64, now: Timestamp) -> Option<u64> {
+        let slot = &self.0[(hash % RATE_SLOTS) as usize];
+        let (word, period) = (slot.load(Relaxed), (now.0 / HALF_LIFE_MS) & 0xffff);
+        let halvings = period.wrapping_sub(word >> 16) & 0xffff;
+        let earlier = (word >> 32 == hash >> 32).then(|| (word & 0xffff) >> halvings.min(16));
+        let count = (earlier.unwrap_or(0) + 1).min(0xffff);
+        slot.store((hash >> 32 << 32) | (period << 16) | count, Relaxed);
+        earlier
+    }
+}
 
 /// Returns the first header of the request that a provider has as its `session_header`.
 pub(crate) fn session<'a>(live: &LiveConfig, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
@@ -36,21 +105,28 @@ pub(crate) fn conversation(
     session: Option<&HeaderValue>,
 ) -> Option<u64> {
     let body = index.root(body)?;
+    stated_hash(body, session).or_else(|| opening_hash(body))
+}
+
+fn stated_hash(body: RawJson<'_>, session: Option<&HeaderValue>) -> Option<u64> {
+    let key = body
+        .field("prompt_cache_key")
+        .map(|key| key.get().as_bytes());
+    Some(hash_of([key.or(session.map(HeaderValue::as_bytes))?]))
+}
+
+fn opening_hash(body: RawJson<'_>) -> Option<u64> {
+    let start = prompt_start(body);
+    (!start.is_empty()).then(|| hash_of(start))
+}
+
+/// Returns the number of the conversation that these texts identify.
+pub(crate) fn hash_of(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
     let mut hash = Sha256::new();
-    if let Some(key) = body.field("prompt_cache_key") {
-        hash.update(key.get());
-    } else if let Some(session) = session {
-        hash.update(session);
-    } else {
-        let start = prompt_start(body);
-        if start.is_empty() {
-            return None;
-        }
-        start.iter().for_each(|text| hash.update(text));
-    }
+    texts.into_iter().for_each(|text| hash.update(text));
     let hash = hash.finalize();
     let first = hash.iter().take(8);
-    Some(first.fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    first.fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 /// The JSON of all that comes before the first response.
@@ -81,7 +157,7 @@ fn prompt_start(body: RawJson<'_>) -> Vec<&str> {
 }
 
 /// Returns true if the prompt has no earlier response.
-pub(crate) fn is_first_turn(body: &[u8], index: &JsonIndex) -> bool {
+fn is_first_turn(body: &[u8], index: &JsonIndex) -> bool {
     let lists = MESSAGES
         .iter()
         .filter_map(|name| index.root(body)?.field(name));
@@ -104,6 +180,28 @@ mod tests {
             session.as_ref(),
         )
         .expect("an object")
+    }
+
+    #[test]
+    fn jobs_and_repeated_requests_are_no_conversations() {
+        let rates = ConversationRates::default();
+        let classify = |body: &str, second: u64| {
+            let index = JsonIndex::new(body.as_bytes()).unwrap();
+            let found = rates.classify(body.as_bytes(), &index, None, Timestamp(second * 1_000));
+            found.map(|it| it.hash)
+        };
+        let first = r#"{"messages":[{"role":"user","content":"a"}]}"#;
+        let later = r#"{"messages":[{"role":"user","content":"a"},{"role":"assistant"}]}"#;
+        let hash = Some(of(first, None));
+        assert_eq!([classify(first, 0), classify(first, 600)], [hash, None]);
+        assert!((0..200).all(|turn| classify(later, 1_000 + 3 * turn) == hash));
+        let of_job = (0..100).filter_map(|_| classify(later, 3_000));
+        assert_eq!(of_job.count(), 30);
+        assert_eq!(classify(later, 3_090), hash);
+        // Conversations that share a busy key keep their own places.
+        let keyed = |number| format!(r#"{{"prompt_cache_key":"job","input":"{number}"}}"#);
+        let hashes = (0..100).filter_map(|number| classify(&keyed(number), 0));
+        assert_eq!(std::collections::BTreeSet::from_iter(hashes).len(), 1 + 70);
     }
 
     #[test]

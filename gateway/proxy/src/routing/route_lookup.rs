@@ -2,7 +2,6 @@
 
 use gateway_protocol::ApiOperation;
 use policy::{Choice, RouteDecision, RouteRefusal, RuleOutcome, RuleStep};
-use rand::RngExt;
 
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::routing::provider_api::keep_serving;
@@ -16,6 +15,7 @@ pub(crate) fn find_route(
     model: &str,
     endpoint: ApiOperation,
     is_translated: bool,
+    conversation: Option<u64>,
 ) -> Result<RouteDecision, ErrorReply> {
     let mut routed = route(
         call,
@@ -23,7 +23,7 @@ pub(crate) fn find_route(
         model,
         endpoint,
         is_translated,
-        rand::rng().random(),
+        conversation.unwrap_or_else(rand::random),
     )
     .map_err(|refusal| route_error_reply(refusal, model))?;
     record_rule_matches(call, &routed.trace);
@@ -55,7 +55,7 @@ fn route(
     model: &str,
     endpoint: ApiOperation,
     is_translated: bool,
-    random: u64,
+    seed: u64,
 ) -> Result<RouteDecision, RouteRefusal> {
     let rule_fields = input.rule_fields(&call.live.policy);
     let request = policy::RouteRequest {
@@ -68,7 +68,7 @@ fn route(
         params: &rule_fields.params(),
         user: call.caller.user.as_deref(),
         user_scope: call.caller.user_scope.as_ref(),
-        random,
+        seed,
         now: call.services.clock.now(),
     };
     let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;

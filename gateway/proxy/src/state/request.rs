@@ -1,5 +1,6 @@
 //! The state that Pingora passes from one phase of a request to the next.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,10 +14,11 @@ use crate::endpoints::objects::ObjectHolder;
 use crate::intake::route::RequestTarget;
 use crate::provider::translate::UpstreamPlan;
 use crate::reply::error_reply::ErrorReply;
-use crate::routing::affinity;
+use crate::routing::affinity::{self, Conversation};
 use crate::settlement::account::RequestAccount;
 use crate::settlement::guard::RequestGuard;
-use crate::state::context::RequestContext;
+use crate::state::context::{CallContext, RequestContext};
+
 /// One request to the data port.
 pub struct ProxyRequest {
     pub(crate) ctx: RequestContext,
@@ -44,6 +46,8 @@ pub(crate) struct ModelRequest {
     pub facts: Option<RequestFacts>,
     /// The provider account that has the stored objects which the request refers to.
     pub holder: Option<ObjectHolder>,
+    /// Set by routing if there is a choice of targets. `None` inside: they are drawn at random.
+    pub affinity: OnceLock<Option<Conversation>>,
     pub route: Option<RouteDecision>,
     pub plan: Option<UpstreamPlan>,
     /// Set if the response may be cached.
@@ -95,6 +99,23 @@ impl ModelRequest {
     pub(crate) fn conversation(&self, live: &LiveConfig) -> Option<u64> {
         let session = affinity::session(live, &self.headers);
         affinity::conversation(&self.body, &self.facts.as_ref()?.index, session)
+    }
+
+    /// Returns the conversation that decides among targets. The first call counts the request.
+    pub(crate) fn find_affinity(&self, call: &CallContext) -> Option<Conversation> {
+        *self.affinity.get_or_init(|| {
+            let mut upstreams = call.live.upstreams.iter();
+            if call.endpoint.is_input_only()
+                || upstreams.all(|it| it.config.session_header.is_none())
+            {
+                return None;
+            }
+            let session = affinity::session(&call.live, &self.headers);
+            let (index, services) = (&self.facts.as_ref()?.index, &call.services);
+            services
+                .conversations
+                .classify(&self.body, index, session, services.clock.now())
+        })
     }
 
     /// Fails only for a hook that is listed before the one that parses the body.

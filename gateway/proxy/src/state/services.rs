@@ -37,6 +37,8 @@ pub struct Services {
     pub readiness: Arc<Readiness>,
     /// Predicts the usage of requests from earlier ones.
     pub predictor: Arc<UsagePredictor>,
+    /// Tells conversations from jobs, for balancing.
+    pub conversations: crate::ConversationRates,
     /// Counts the tokens of prompts when a strict limit is nearly used up.
     pub tokens: TokenCounter,
     /// Bytes of request bodies in memory.

@@ -70,6 +70,9 @@ fn write(text: &mut String, explanation: &ExplainResponse) -> std::fmt::Result {
     if let Some(chosen) = &explanation.chosen {
         writeln!(text, "goes to  {chosen}")?;
     }
+    for reason in &explanation.reasons {
+        writeln!(text, "  {reason}")?;
+    }
     if let Some(clamped_to) = explanation.clamped_to {
         writeln!(text, "clamped  to {clamped_to} output tokens")?;
     }

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
@@ -65,7 +66,7 @@ fn request(model: &str, dialect: Dialect, random: u64) -> RouteRequest<'_> {
         params: &[],
         user: None,
         user_scope: None,
-        random,
+        seed: random,
         now: NOW,
     }
 }
@@ -110,10 +111,14 @@ fn routes() {
     use RouteRefusal::{ModelNotAllowed, NoCompatibleProvider};
     let all: &[(u16, &[&str], u32)] = &[(0, ALL, 1), (1, ALL, 3), (2, ALL, 1)];
     // A bare name: weighted, the rest as fallbacks, this dialect only.
-    check(all, "gpt", OpenAi, 0, Ok(&[0, 1]));
-    check(all, "gpt", OpenAi, 1, Ok(&[1, 0]));
-    check(all, "gpt", OpenAi, 3, Ok(&[1, 0]));
-    check(all, "gpt", OpenAi, 4, Ok(&[0, 1]));
+    let mut orders = BTreeMap::new();
+    for seed in 0..4_000 {
+        let routed = route(&snapshot(), &key(all), &request("gpt", OpenAi, seed)).unwrap();
+        let order = Vec::from_iter(routed.choices.iter().map(|it| it.model.0));
+        *orders.entry(order).or_insert(0) += 1;
+    }
+    assert_eq!(Vec::from_iter(orders.keys().cloned()), [[0, 1], [1, 0]]);
+    assert!((900..1_100).contains(&orders[&vec![0, 1]]), "{orders:?}");
     check(all, "gpt", Anthropic, 9, Ok(&[4]));
     check(&[(0, ALL, 0), (1, ALL, 1)], "gpt", OpenAi, 5, Ok(&[1, 0]));
     check(&[(0, ALL, 0), (1, ALL, 0)], "gpt", OpenAi, 5, Ok(&[0, 1]));
@@ -185,7 +190,7 @@ fn refusals_and_aliases() {
 
 #[test]
 fn translated_requests_reach_every_provider_but_prefer_their_own_protocol() {
-    let key = key(&[(0, ALL, 1), (1, ALL, 3), (2, ALL, 9)]);
+    let key = key(&[(0, ALL, 1), (1, ALL, 30_000), (2, ALL, 90_000)]);
     for (model, dialect, expected) in [
         ("gpt", Dialect::OpenAi, &[1, 0, 4][..]),
         ("gpt", Dialect::Anthropic, &[4, 1, 0]),
@@ -244,32 +249,42 @@ fn credentials_are_drawn_by_weight_and_tried_once() {
         region: None,
         scope: None,
     };
-    let draw =
-        |model, tried: &[usize], random| credential(&provider, model, None, tried, &[], random);
-    let drawn: Vec<_> = (0..8)
-        .map(|random| draw("gpt", &[], random).unwrap())
-        .collect();
-    assert_eq!(drawn, [0, 1, 1, 2, 2, 2, 2, 2]);
-    assert_eq!(draw("mini", &[], 3), Some(0));
-    assert_eq!(draw("gpt", &[2], 1), Some(1));
-    assert_eq!(draw("mini", &[0, 1], 7), Some(3));
-    assert_eq!(draw("gpt", &[2, 1, 0], 7), Some(2));
+    let percents = |model, tried: &[usize], health: &[u16]| {
+        let mut counts = [0_u32; 4];
+        for seed in 0..20_000 {
+            let rank = |index| u8::from(tried.contains(&index));
+            counts[credential(&provider, model, None, rank, health, seed).unwrap()] += 1;
+        }
+        counts.map(|count| count / 200)
+    };
+    for (model, tried, health, expected) in [
+        ("gpt", &[][..], &[][..], [12, 25, 62, 0]),
+        ("gpt", &[2], &[], [33, 66, 0, 0]),
+        ("gpt", &[2, 1, 0], &[], [12, 25, 62, 0]),
+        ("mini", &[], &[], [33, 66, 0, 0]),
+        // The spare one steps in for those that were tried or are avoided.
+        ("mini", &[0, 1], &[], [0, 0, 0, 100]),
+        ("mini", &[], &[0, 1_000, 0, 1_000], [0, 100, 0, 0]),
+        ("mini", &[], &[0, 0, 0, 1_000], [0, 0, 0, 100]),
+        // A degraded one gets less than its share.
+        ("mini", &[], &[1_000, 125, 1_000, 1_000], [80, 20, 0, 0]),
+    ] {
+        let found = percents(model, tried, health);
+        let is_near = found
+            .iter()
+            .zip(expected)
+            .all(|(found, expected)| found.abs_diff(expected) <= 1);
+        assert!(is_near, "{model} {tried:?} {health:?}: {found:?}");
+    }
     let only_gpt = Provider {
         credentials: provider.credentials[2..3].to_vec(),
         ..provider.clone()
     };
-    assert_eq!(credential(&only_gpt, "mini", None, &[], &[], 0), None);
-    assert_eq!(credential(&only_gpt, "gpt", None, &[0], &[], 9), Some(0));
-    // The spare one steps in for those that are avoided.
-    let with = |health: [u16; 4]| credential(&provider, "mini", None, &[], &health, 3);
-    assert_eq!(with([0, 1_000, 0, 1_000]), Some(1));
-    assert_eq!(with([0, 0, 0, 1_000]), Some(3));
-    assert_eq!(with([0; 4]), None);
-    // A degraded one gets less than its share.
-    assert_eq!(with([3, 1_000, 1_000, 1_000]), Some(1));
-    assert_eq!(with([1_000, 1, 1_000, 1_000]), Some(0));
+    assert_eq!(credential(&only_gpt, "mini", None, |_| 0, &[], 0), None);
+    assert_eq!(credential(&only_gpt, "gpt", None, |_| 1, &[], 9), Some(0));
+    assert_eq!(credential(&provider, "mini", None, |_| 0, &[0; 4], 3), None);
     // A pinned one stands alone, without weight and when it was tried.
-    let pinned = |name, model| credential(&provider, model, Some(name), &[1, 3], &[], 6);
+    let pinned = |name, model| credential(&provider, model, Some(name), |_| 1, &[], 6);
     assert_eq!(pinned("b", "gpt"), Some(1));
     assert_eq!(pinned("spare", "mini"), Some(3));
     assert_eq!(pinned("spare", "gpt"), None);

@@ -62,13 +62,18 @@ const OF_BOTH: [&str; 4] = ["eu", "", "us", "eu"];
 fn a_bare_name_is_drawn_in_the_nodes_region() {
     let world = world("eu", OF_BOTH, &[]);
     let equal = [1, 1, 1, 1];
+    let orders = |weights| {
+        let all = (0..40).map(|seed| providers(&world, weights, "gpt", seed).join(" "));
+        Vec::from_iter(std::collections::BTreeSet::from_iter(all))
+    };
+    // A heavy weight does not outweigh the region.
+    for weights in [equal, [1, 8, 9, 3]] {
+        assert_eq!(
+            orders(weights),
+            ["azure east openai west", "east azure openai west"]
+        );
+    }
     for (weights, random, expected) in [
-        (equal, 0, ["azure", "east", "openai", "west"]),
-        (equal, 1, ["east", "azure", "openai", "west"]),
-        // A heavy weight does not outweigh the region.
-        ([1, 8, 9, 3], 0, ["azure", "east", "openai", "west"]),
-        ([1, 8, 9, 3], 1, ["east", "azure", "openai", "west"]),
-        ([1, 8, 9, 3], 3, ["east", "azure", "openai", "west"]),
         // Nothing by weight is a last resort, also here.
         ([0, 1, 1, 0], 5, ["openai", "west", "azure", "east"]),
         ([0, 1, 1, 2], 5, ["east", "openai", "west", "azure"]),

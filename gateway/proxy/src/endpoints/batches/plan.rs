@@ -222,6 +222,7 @@ impl Planner {
             &group.facts.model,
             group.endpoint(),
             false,
+            None,
         )?;
         let mut terms = group.facts.named_terms.clone();
         named_models::drop_unknown(live, &mut terms).map_err(invalid_body)?;

@@ -1,5 +1,6 @@
 //! What `POST /api/explain` asks and answers: where a request would go, and which limits apply.
 
+pub(crate) mod balancing;
 pub(crate) mod content;
 mod response;
 
@@ -26,7 +27,7 @@ pub struct ExplainRequest {
     /// `messages`; default: `chat_completions`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Headers that routing rules read.
+    /// Headers that routing rules read, and the `session_header` of a conversation.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     /// Query parameters that routing rules read.

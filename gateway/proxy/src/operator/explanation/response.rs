@@ -51,6 +51,9 @@ pub struct ExplainResponse {
     pub skipped: Vec<ExplainedSkip>,
     /// The first destination, as `provider/model`.
     pub chosen: Option<String>,
+    /// Why it goes to that choice, and to which of its credentials and endpoints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
     /// Limits that apply to every destination.
     pub limits: Vec<ExplainedLimit>,
     /// The part of the key or its team in each fair limit on which it has recent demand.

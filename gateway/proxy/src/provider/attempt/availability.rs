@@ -71,7 +71,7 @@ impl UsableCredentials {
 
     /// Whether one of the allowed credentials is left.
     pub(crate) fn leave_any(&self, query: &TargetQuery<'_>) -> bool {
-        self.health.is_empty() || query.credential(&[], &self.health, 0).is_some()
+        self.health.is_empty() || query.credential(|_| 0, &self.health, 0).is_some()
     }
 }
 

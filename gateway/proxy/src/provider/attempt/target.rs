@@ -1,6 +1,5 @@
 //! Chooses the endpoint and the credential of each attempt at an upstream choice.
 
-use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
 use gateway_net::clock;
@@ -13,7 +12,6 @@ use crate::provider::attempt::availability::UsableCredentials;
 use crate::provider::attempt::choice_queue::Priority;
 use crate::provider::attempt::error::AttemptError;
 use crate::provider::attempt::target_query::TargetQuery;
-use crate::routing::affinity::{conversation, is_first_turn};
 
 /// After so many attempts, a request without another choice also uses endpoints in a cooldown.
 const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
@@ -70,7 +68,6 @@ pub(crate) struct TargetSelector<'a> {
     refused_credentials: Vec<usize>,
     /// One for each failure that may be due to the credential as well as to the endpoint.
     failed_credentials: Vec<usize>,
-    conversation: OnceCell<Option<u64>>,
 }
 
 impl<'a> TargetSelector<'a> {
@@ -84,7 +81,6 @@ impl<'a> TargetSelector<'a> {
             avoided_endpoints: Vec::new(),
             refused_credentials: Vec::new(),
             failed_credentials: Vec::new(),
-            conversation: OnceCell::new(),
         }
     }
 
@@ -233,21 +229,22 @@ impl<'a> TargetSelector<'a> {
     /// Prefers a credential that is in no cooldown where this request has failed, then one that has
     /// failed at no endpoint, then one that is not in `tried`.
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
-        let health = self.credentials(place).health;
-        let pick = |tried: &[usize]| self.query.credential(tried, &health, rand::rng().random());
-        let used = [tried, &self.failed_credentials].concat();
-        // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
-        let is_due = |credential: usize| {
-            self.query.provider.credentials[credential].weight > 0
-                || self.failed_credentials.len() > 1
+        let skipped: Vec<usize> = self.skipped_credentials().collect();
+        let rank = |credential: usize| {
+            // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
+            let is_due = self.query.provider.credentials[credential].weight > 0
+                || self.failed_credentials.len() > 1;
+            if tried.contains(&credential) {
+                3
+            } else if !is_due || self.failed_credentials.contains(&credential) {
+                2
+            } else {
+                u8::from(skipped.contains(&credential))
+            }
         };
-        let pick_outside = |excluded: &[usize]| {
-            pick(excluded).filter(|found| !excluded.contains(found) && is_due(*found))
-        };
-        let suspects: Vec<usize> = self.skipped_credentials().chain(used.clone()).collect();
-        pick_outside(&suspects)
-            .or_else(|| pick_outside(&used))
-            .or_else(|| pick(tried))
+        let seed = self.conversation_hash().unwrap_or_else(rand::random);
+        self.query
+            .credential(rank, &self.credentials(place).health, seed)
     }
 
     /// The credentials that earlier attempts could not use at their endpoints.
@@ -377,19 +374,17 @@ impl<'a> TargetSelector<'a> {
 
     /// A hosted endpoint is never busy, so the hash alone decides there, which is the same on all nodes.
     fn affinity(&self) -> Option<Affinity> {
-        if let Some(hash) = self.query.affinity_hash {
-            return Some(Affinity::from(hash));
-        }
-        let mut affinity = Affinity::from(self.conversation()?);
-        if self.query.upstream.config.is_self_hosted {
+        let mut affinity = Affinity::from(self.conversation_hash()?);
+        if self.query.upstream.config.is_self_hosted
+            && let Some(conversation) = self.query.conversation
+        {
             affinity.cached_at = self
                 .query
                 .upstream
                 .endpoints
                 .iter()
                 .position(|it| it.state.conversations.contains(affinity.conversation));
-            let prompt = self.query.prompt?;
-            affinity.is_new = is_first_turn(prompt.body, prompt.index);
+            affinity.is_new = conversation.is_first_turn;
         }
         Some(affinity)
     }
@@ -398,22 +393,19 @@ impl<'a> TargetSelector<'a> {
         let endpoints = &self.query.upstream.endpoints;
         if self.query.upstream.config.is_self_hosted
             && endpoints.len() > 1
-            && let Some(conversation) = self.conversation()
+            && let Some(conversation) = self.query.conversation
         {
             for (place, endpoint) in endpoints.iter().enumerate() {
                 endpoint
                     .state
                     .conversations
-                    .set(conversation, place == chosen);
+                    .set(conversation.hash, place == chosen);
             }
         }
     }
 
-    fn conversation(&self) -> Option<u64> {
-        *self.conversation.get_or_init(|| {
-            let header = self.query.upstream.config.session_header.as_ref()?;
-            let prompt = self.query.prompt?;
-            conversation(prompt.body, prompt.index, prompt.headers.get(header))
-        })
+    fn conversation_hash(&self) -> Option<u64> {
+        let of_conversation = self.query.conversation.map(|it| it.hash);
+        self.query.affinity_hash.or(of_conversation)
     }
 }

@@ -6,12 +6,11 @@
 
 use gateway_config::live::LiveConfig;
 use gateway_net::upstream::{RequestTraits, Upstream};
-use gateway_protocol::json_index::JsonIndex;
-use http::HeaderMap;
 use policy::{Choice, Provider, VirtualKey};
 
 use crate::intake::auth::TYR_KEY_HEADER;
 use crate::provider::translate::OutgoingRequest;
+use crate::routing::affinity::Conversation;
 
 const BYTES_PER_TOKEN: u64 = 4;
 
@@ -31,8 +30,8 @@ pub(crate) struct TargetQuery<'a> {
     /// The call carries the client's credential, not one of ours.
     pub has_client_credential: bool,
     /// `None` if the call belongs to no conversation.
-    pub prompt: Option<Prompt<'a>>,
-    /// Calls with the same hash prefer the same endpoint. It takes the place of a conversation.
+    pub conversation: Option<Conversation>,
+    /// Calls with the same hash prefer the same target. It takes the place of a conversation.
     pub affinity_hash: Option<u64>,
     /// The call counts against the `capacity` of its endpoint.
     pub needs_slot: bool,
@@ -48,14 +47,6 @@ pub(crate) enum AllowedCredentials<'a> {
     },
     /// Places among the provider's credentials, in the order of preference.
     Ranked(&'a [usize]),
-}
-
-/// The parts of a request that identify its conversation.
-#[derive(Clone, Copy)]
-pub(crate) struct Prompt<'a> {
-    pub body: &'a [u8],
-    pub index: &'a JsonIndex,
-    pub headers: &'a HeaderMap,
 }
 
 impl<'a> TargetQuery<'a> {
@@ -93,28 +84,31 @@ impl<'a> TargetQuery<'a> {
             pinned_endpoint: outgoing.held_at,
             has_client_credential: upstream.config.pass_client_credential
                 && outgoing.client_headers.contains_key(TYR_KEY_HEADER),
-            prompt: Some(Prompt {
-                body: outgoing.body,
-                index: &outgoing.facts.index,
-                headers: outgoing.client_headers,
-            }),
+            conversation: outgoing
+                .conversation
+                .filter(|_| upstream.config.session_header.is_some()),
             affinity_hash: None,
             needs_slot: true,
         }
     }
 
-    /// Returns an allowed credential, if possible one that is not in `tried`. `health` is as for
-    /// `policy::credential`: a credential with 0 is left out.
-    pub(crate) fn credential(&self, tried: &[usize], health: &[u16], random: u64) -> Option<usize> {
+    /// Returns an allowed credential with the lowest `rank`. `health` is as for `policy::credential`: a
+    /// credential with 0 is left out.
+    pub(crate) fn credential(
+        &self,
+        rank: impl Fn(usize) -> u8,
+        health: &[u16],
+        seed: u64,
+    ) -> Option<usize> {
         match self.credentials {
             AllowedCredentials::ForModel { name, pinned } => {
-                policy::credential(self.provider, name, pinned, tried, health, random)
+                policy::credential(self.provider, name, pinned, rank, health, seed)
             }
             AllowedCredentials::Ranked(places) => places
                 .iter()
                 .copied()
                 .filter(|place| health.get(*place) != Some(&0))
-                .min_by_key(|place| tried.contains(place)),
+                .min_by_key(|place| rank(*place)),
         }
     }
 }

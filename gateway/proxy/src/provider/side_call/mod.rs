@@ -133,7 +133,7 @@ impl<'a> SideCall<'a> {
             credentials: AllowedCredentials::Ranked(&self.targets.credentials),
             pinned_endpoint,
             has_client_credential: forwarded.has_client_credential,
-            prompt: None,
+            conversation: None,
             request: RequestTraits {
                 size: Some(self.body.len() as u64),
                 caller: None,

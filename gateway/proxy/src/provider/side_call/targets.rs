@@ -114,7 +114,7 @@ fn ranked(
 ) -> Vec<usize> {
     let credentials = &provider.credentials;
     let shares: Vec<u16> = credentials.iter().map(is_allowed).map(u16::from).collect();
-    let drawn = policy::credential(provider, model, None, &[], &shares, rand::rng().random());
+    let drawn = policy::credential(provider, model, None, |_| 0, &shares, rand::rng().random());
     let mut places: Vec<usize> = (0..shares.len())
         .filter(|place| shares[*place] > 0)
         .collect();

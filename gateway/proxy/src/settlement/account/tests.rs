@@ -91,6 +91,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         recorder: node.recorder(),
         metrics: Arc::new(Metrics::new()),
         readiness: Arc::new(Readiness::default()),
+        conversations: Default::default(),
         predictor: Arc::new(UsagePredictor::default()),
         tokens: TokenCounter::start().unwrap(),
         held_bytes: AtomicU64::new(0),

@@ -1,0 +1,90 @@
+//! The one way in which routing chooses among rule targets, providers, credentials or endpoints.
+//!
+//! It is weighted rendezvous hashing. The seed is the hash of a conversation, or else a random number.
+//! So all nodes send a conversation to the same place without shared state, and if a candidate is
+//! removed or loses weight, only its own conversations move.
+
+/// What selection knows of a candidate.
+pub(super) struct Entry<R> {
+    /// Only the candidates with the lowest rank are considered.
+    pub(super) rank: R,
+    /// The same on every node, and independent of the other candidates.
+    pub(super) id: u64,
+    /// Its share of the seeds. With 0, it is selected only if all of its rank have 0, and it is the first.
+    pub(super) weight: u64,
+}
+
+/// Returns the position of the selected candidate; `None` if there is none.
+pub(super) fn select<T, R: Ord>(
+    candidates: &[T],
+    seed: u64,
+    entry: impl Fn(usize, &T) -> Entry<R>,
+) -> Option<usize> {
+    if candidates.len() == 1 {
+        return Some(0);
+    }
+    let scored = candidates.iter().enumerate().map(|(position, candidate)| {
+        let Entry { rank, id, weight } = entry(position, candidate);
+        (rank, -uniform(seed, id).ln() / weight as f64, position)
+    });
+    let best = scored.min_by(|left, right| left.0.cmp(&right.0).then(left.1.total_cmp(&right.1)));
+    best.map(|(.., position)| position)
+}
+
+/// Returns the id of a candidate with these names (FNV-1a). It must stay the same in every release.
+pub(super) fn id_of(names: &[&str]) -> u64 {
+    let bytes = names.iter().flat_map(|name| name.bytes().chain([0]));
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+/// A number between 0 and 1, both excluded (SplitMix64).
+fn uniform(seed: u64, id: u64) -> f64 {
+    let mut word = seed ^ id.rotate_left(32);
+    word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^= word >> 31;
+    ((word >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn selected(weights: &[u64], seed: u64) -> usize {
+        let entry = |position: usize, weight: &u64| Entry {
+            rank: (),
+            id: id_of(&["key", &position.to_string()]),
+            weight: *weight,
+        };
+        select(weights, seed, entry).unwrap()
+    }
+
+    #[test]
+    fn seeds_are_divided_by_weight() {
+        let mut counts = [0_u32; 4];
+        (0..10_000).for_each(|seed| counts[selected(&[1, 0, 3, 6], seed)] += 1);
+        for (count, expected) in counts.into_iter().zip([1_000, 0, 3_000, 6_000]) {
+            assert!(count.abs_diff(expected) <= expected / 10, "{counts:?}");
+        }
+        assert_eq!(selected(&[0, 0], 7), 0);
+    }
+
+    proptest! {
+        #[test]
+        fn a_lower_weight_moves_only_that_candidates_conversations(
+            weights in prop::collection::vec(1_u64..1_000, 2..6),
+            lowered in any::<prop::sample::Index>(),
+            seed in any::<u64>(),
+        ) {
+            let (before, lowered) = (selected(&weights, seed), lowered.index(weights.len()));
+            let mut weights = weights;
+            weights[lowered] /= 3;
+            prop_assert!(before == lowered || selected(&weights, seed) == before);
+        }
+    }
+}
