@@ -2,7 +2,7 @@
 //!
 //! First the scopes that do not depend on the upstream choice: virtual key,
 //! team, customer, user, global. Then those of the choice: the virtual key at
-//! this provider, the provider, the model by its bare name, the provider's
+//! this provider, the provider, the model by its bare name or identity, the provider's
 //! model. Scopes without limits are left out.
 //!
 //! A limit with `models` belongs to the choice, whatever its scope. So a request
@@ -121,14 +121,18 @@ pub(crate) fn for_model_after<'a>(
     key: &'a VirtualKey,
     model: ModelId,
 ) -> impl Iterator<Item = ApplicableScope<'a>> {
+    let across_providers = snapshot.scopes_of_model(model);
     let model = snapshot.model(model);
     let grant = snapshot.grant_of(key, model);
     let own = [
         grant.and_then(|grant| grant.scope.as_ref()),
         snapshot.provider(model.provider).scope.as_ref(),
-        snapshot.bare_model_scope(&model.name),
-        model.scope.as_ref(),
     ];
+    let own = own
+        .into_iter()
+        .flatten()
+        .chain(across_providers)
+        .chain(&model.scope);
     let model = Some((snapshot, model));
     common
         .map(move |common| ApplicableScope {
@@ -136,7 +140,7 @@ pub(crate) fn for_model_after<'a>(
             model,
             ..common
         })
-        .chain(own.into_iter().flatten().map(move |scope| ApplicableScope {
+        .chain(own.map(move |scope| ApplicableScope {
             scope,
             has_general_limits: true,
             model,

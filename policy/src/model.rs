@@ -70,6 +70,8 @@ pub struct Model {
     pub upstream_name: Arc<str>,
     /// The model behind that name, if it is a deployment or a profile. Otherwise the same name.
     pub base_model: Arc<str>,
+    /// Its name at its maker, which is the same at every cloud and reseller.
+    pub identity: Arc<str>,
     /// What it costs.
     pub price: Price,
     /// How its provider deducts its requests from a token quota.
@@ -107,6 +109,7 @@ impl Model {
         Self {
             upstream_name: Arc::clone(&name),
             base_model: Arc::clone(&name),
+            identity: Arc::clone(&name),
             name,
             provider,
             price,

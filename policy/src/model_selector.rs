@@ -2,7 +2,8 @@
 //!
 //! A selector is compared with the model that serves a request, never with the name that the client
 //! wrote. One model can be reached under several names, so all of them count: its name in Tyr, its name
-//! at the provider, and the model behind a deployment, each with or without a release date.
+//! at the provider, the model behind a deployment, and its name at its maker, each with or without a
+//! release date.
 //!
 //! Selectors keep names instead of `ModelId`s, because a virtual key outlives the models of a snapshot.
 
@@ -72,9 +73,14 @@ impl ModelSelector {
                 .chain(snapshot.qualified().get(name))
                 .any(is_same)
         };
-        [&model.name, &model.upstream_name, &model.base_model]
-            .iter()
-            .any(|name| self.covers_name(provider, name))
+        [
+            &model.name,
+            &model.upstream_name,
+            &model.base_model,
+            &model.identity,
+        ]
+        .iter()
+        .any(|name| self.covers_name(provider, name))
             || self.0.iter().any(|name| resolves_to_model(name))
     }
 

@@ -202,7 +202,10 @@ pub(crate) fn covers_record(
 ) -> bool {
     match policy.model_of(provider, model) {
         Some(id) => models.covers(policy, policy.model(id)),
-        None => models.covers_name(provider, model),
+        None => {
+            models.covers_name(provider, model)
+                || models.covers_name(provider, &gateway_protocol::vendor::model_identity(model))
+        }
     }
 }
 

@@ -75,6 +75,7 @@ mod mcp_oauth;
 mod media;
 mod metering;
 mod mislabelled;
+mod model_identity;
 mod model_limits;
 mod money;
 mod names;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::model::{Model, ModelId, Provider, ProviderId};
+use crate::name_pattern::undated;
 use crate::route::Nearness;
 use crate::rule::RuleSet;
 use crate::scope::{Customer, Scope, Team};
@@ -53,6 +54,8 @@ pub(super) struct IndexedBase {
     pub(super) qualified: HashMap<Box<str>, ModelId>,
     pub(super) aliases: BTreeMap<Arc<str>, Vec<ModelId>>,
     pub(super) model_scopes: HashMap<Arc<str>, Arc<Scope>>,
+    /// Those that apply to each model, by `ModelId`; empty if there are none.
+    pub(super) scopes_by_model: Vec<Vec<Arc<Scope>>>,
     pub(super) teams: HashMap<Arc<str>, Team>,
     pub(super) customers: HashMap<Arc<str>, Customer>,
     pub(super) users: Option<UserLimits>,
@@ -75,6 +78,7 @@ impl IndexedBase {
             .map(|(index, provider)| (Arc::clone(&provider.name), ProviderId(index)))
             .collect();
         Self {
+            scopes_by_model: scopes_by_model(&parts.models, &parts.model_scopes),
             nearness: nearness(parts.region.as_ref(), &parts.providers),
             region: parts.region,
             closed_providers: parts.closed_providers,
@@ -148,6 +152,20 @@ fn bare_names(
         }
     }
     names
+}
+
+fn scopes_by_model(models: &[Model], scopes: &[Arc<Scope>]) -> Vec<Vec<Arc<Scope>>> {
+    let of_model = |model: &Model| {
+        let names = [&*model.name, &*model.identity, undated(&model.identity)];
+        let named = scopes
+            .iter()
+            .filter(|scope| names.contains(&&*scope.entity));
+        named.cloned().collect()
+    };
+    match scopes.is_empty() {
+        true => Vec::new(),
+        false => models.iter().map(of_model).collect(),
+    }
 }
 
 fn nearness(region: Option<&Arc<str>>, providers: &[Provider]) -> Vec<Nearness> {

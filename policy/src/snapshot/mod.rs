@@ -189,6 +189,13 @@ impl Snapshot {
         self.base.model_scopes.get(name)
     }
 
+    /// The limits across providers that apply to a model, by its name or its identity.
+    #[must_use]
+    pub fn scopes_of_model(&self, id: ModelId) -> &[Arc<Scope>] {
+        let scopes = self.base.scopes_by_model.get(id.0 as usize);
+        scopes.map_or(&[], Vec::as_slice)
+    }
+
     /// The team with this name.
     #[must_use]
     pub fn team(&self, name: &str) -> Option<&Team> {

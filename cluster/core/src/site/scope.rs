@@ -80,10 +80,13 @@ impl SiteScope {
                 .filter(|(provider, model)| policy.model_of(provider, model).is_some())
             {
                 Some((provider, _)) => self.providers.contains(provider),
-                None => self
-                    .providers
-                    .iter()
-                    .any(|provider| policy.model_of(provider, entity).is_some()),
+                None => (0..).zip(policy.models()).any(|(id, model)| {
+                    let mut scopes = policy.scopes_of_model(policy::ModelId(id)).iter();
+                    (*model.name == *entity || scopes.any(|scope| *scope.entity == *entity))
+                        && self
+                            .providers
+                            .contains(&*policy.provider(model.provider).name)
+                }),
             },
             ScopeKind::McpServer => false,
         }

@@ -62,7 +62,7 @@ pub struct Limits {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelLimits {
-    /// The model's name, without provider.
+    /// The model's name in Tyr or at its maker, without provider.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub name: String,
     /// Limits on requests, tokens or concurrency.

@@ -117,7 +117,7 @@ fn models(
             &model.name,
             &at.key("name"),
         );
-        if !names.has_bare(&model.name) && !names.is_site {
+        if !names.has_bare(&model.name) && !names.has_identity(&model.name) && !names.is_site {
             let message = match names.has_alias(&model.name) {
                 true => format!("'{}' is an alias: limit its models instead", model.name),
                 false => unknown("model", &model.name, names.bare_names()),

@@ -413,6 +413,7 @@ fn base_plan(
     };
     quota::resolve(checks, file, &mut plan);
     model_warnings::mixed_embeddings(checks, file, &plan);
+    model_warnings::captured_names(checks, file, &plan);
     model_warnings::lost_vendor_defaults(checks, file, &plan);
     plan
 }

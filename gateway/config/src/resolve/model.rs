@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gateway_protocol::bedrock;
+use gateway_protocol::vendor::model_identity;
 use policy::{ModelId, ProviderId, ScopeKind};
 
 use super::limit::{ScopePlan, scope};
@@ -65,6 +66,7 @@ pub(super) fn models(
         let policy = policy::Model {
             upstream_name: upstream_name.as_str().into(),
             base_model: base_model(entry).into(),
+            identity: model_identity(base_model(entry)).into(),
             max_input_tokens: entry.max_input_tokens,
             checks_prompt_length: entry.max_input_tokens.is_some(),
             max_output_tokens: entry.max_output_tokens,

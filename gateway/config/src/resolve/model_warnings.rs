@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use gateway_protocol::bedrock::foundation_model;
 use gateway_protocol::vendor::{self, ResponsesApi};
 use policy::{Dialect, Model};
 
@@ -31,10 +30,7 @@ pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan:
         let mut models = ids
             .iter()
             .filter_map(|id| Some(&plan.models.get(id.0 as usize)?.policy));
-        let names: BTreeSet<&str> = models
-            .clone()
-            .map(|model| foundation_model(&model.base_model))
-            .collect();
+        let names: BTreeSet<&str> = models.clone().map(|model| &*model.identity).collect();
         let embeds = |model: &Model| match listed_mode(model) {
             Some(mode) => mode == ModelMode::Embedding,
             None => says_embed(&model.base_model) || says_embed(alias),
@@ -53,6 +49,29 @@ pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan:
             );
             let at = FieldPath::root().key("models").index(index).key("choices");
             checks.warning(&at, message);
+        }
+    }
+}
+
+/// Bare names are looked up first. So an entry called `openai/gpt-5` at a reseller gets the requests that
+/// were meant for the provider `openai`.
+pub(super) fn captured_names(checks: &mut Checks<'_>, file: &ConfigFile, plan: &BasePlan) {
+    for (index, entry) in file.models.iter().enumerate() {
+        if let Some(owner) = &entry.provider
+            && let Some((provider, model)) = entry.name.split_once('/')
+            && provider != owner
+            && plan.names.has(provider, model)
+            && !plan.names.is_unlisted(provider, model)
+        {
+            let message = format!(
+                "requests for '{}' go to provider '{owner}', and not to model '{model}' of provider \
+                 '{provider}': give this entry another `name`, and keep this one as `upstream_name`",
+                entry.name
+            );
+            checks.warning(
+                &FieldPath::root().key("models").index(index).key("name"),
+                message,
+            );
         }
     }
 }

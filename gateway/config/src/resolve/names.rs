@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gateway_protocol::vendor::model_identity;
 use policy::{ModelId, ModelSelector, ProviderId};
 
 use super::served::ModelPatterns;
@@ -154,10 +155,6 @@ impl EntityNames {
         let may_serve = |provider: &str, model: &str| {
             self.has(provider, model) && !self.is_unlisted(provider, model)
         };
-        let upstream_names = self
-            .upstream_names
-            .iter()
-            .map(|(provider, name)| (&**provider, &**name));
         self.has_alias(pattern)
             || self
                 .provider_names()
@@ -165,9 +162,26 @@ impl EntityNames {
             || pattern
                 .split_once('/')
                 .is_some_and(|(provider, model)| may_serve(provider, model))
-            || upstream_names
-                .chain(self.models())
+            || self
+                .all_names()
                 .any(|(provider, model)| ModelSelector::matches(pattern, provider, model))
+            || self.all_names().any(|(provider, model)| {
+                ModelSelector::matches(pattern, provider, &model_identity(model))
+            })
+    }
+
+    /// Returns true if this is the identity of any model, with or without its date.
+    pub(super) fn has_identity(&self, name: &str) -> bool {
+        let mut identities = self.all_names().map(|(_, model)| model_identity(model));
+        identities.any(|identity| identity == name || policy::undated(&identity) == name)
+    }
+
+    /// Each provider with the names of its models, in Tyr and upstream.
+    fn all_names(&self) -> impl Iterator<Item = (&str, &str)> {
+        let upstream = self.upstream_names.iter();
+        upstream
+            .map(|(provider, name)| (&**provider, &**name))
+            .chain(self.models())
     }
 
     /// Returns true if an entry has this name, or this full name. An alias or another

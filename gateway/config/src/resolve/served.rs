@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_protocol::vendor::MANTLE;
-use gateway_protocol::vendor::embeds_at_bedrock;
+use gateway_protocol::vendor::{embeds_at_bedrock, model_identity};
 use policy::{Dialect, Model, Price, ProviderId, ScopeKind, Timestamp};
 
 use super::Checks;
@@ -359,6 +359,7 @@ fn plan(provider: ProviderId, name: Arc<str>, listed: Option<String>) -> ModelPl
         },
         policy: Model {
             is_implicit: true,
+            identity: model_identity(&name).into(),
             ..Model::new(provider, name, Price::UNKNOWN)
         },
         price: PriceOrigin::List(listed),

@@ -263,6 +263,7 @@ pub(crate) fn escapes_limit_by_model(
                     && (name == ANY_MODEL || is_same_model(&other.upstream_name, name))
             });
             selector.covers_name(provider, name)
+                || selector.covers_name(provider, &gateway_protocol::vendor::model_identity(name))
                 || named.any(|other| selector.covers(policy, other))
         })
 }

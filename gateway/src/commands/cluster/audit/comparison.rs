@@ -61,7 +61,7 @@ pub(super) fn compare(
     let mut models: BTreeMap<&str, (Recorded, TokenTotals)> = BTreeMap::new();
     for model in &own.data {
         let (recorded, _) = models
-            .entry(without_date(&model.upstream_model))
+            .entry(policy::undated(&model.upstream_model))
             .or_default();
         recorded.requests += model.requests;
         recorded.tokens.add(model.tokens);
@@ -69,7 +69,7 @@ pub(super) fn compare(
         recorded.at_midnight.add(model.at_midnight);
     }
     for (model, tokens) in reported {
-        let (_, sum) = models.entry(without_date(model)).or_default();
+        let (_, sum) = models.entry(policy::undated(model)).or_default();
         sum.add(*tokens);
     }
     let models = models.into_iter();
@@ -131,28 +131,6 @@ fn differences(recorded: &Recorded, reported: &TokenTotals) -> Vec<TokenDifferen
     differences
 }
 
-/// `gpt-5-2026-01-31` and `claude-5-20260131` without the date.
-fn without_date(model: &str) -> &str {
-    for shape in ["-dddd-dd-dd", "-dddddddd"] {
-        let Some((name, date)) = model
-            .len()
-            .checked_sub(shape.len())
-            .and_then(|at| model.split_at_checked(at))
-        else {
-            continue;
-        };
-        let mut both = date.bytes().zip(shape.bytes());
-        let fits = both.all(|(byte, shape)| match shape {
-            b'd' => byte.is_ascii_digit(),
-            _ => byte == shape,
-        });
-        if fits && !name.is_empty() {
-            return name;
-        }
-    }
-    model
-}
-
 impl DayComparison {
     /// Returns true if every difference of the day is explained.
     pub(super) fn is_explained(&self) -> bool {
@@ -203,20 +181,6 @@ mod tests {
             assert_eq!(found.map(|one| (one.reason, one.difference)), expected);
             let is_unexplained = expected.is_some_and(|(reason, _)| reason == "unexplained");
             assert_eq!(day.is_explained(), !is_unexplained);
-        }
-    }
-
-    #[test]
-    fn dates_of_versions_do_not_matter() {
-        for (model, name) in [
-            ("gpt-5-2026-01-31", "gpt-5"),
-            ("claude-5-20260131", "claude-5"),
-            ("claude-5-1", "claude-5-1"),
-            ("-20260131", "-20260131"),
-            ("é20260131", "é20260131"),
-            ("", ""),
-        ] {
-            assert_eq!(without_date(model), name);
         }
     }
 }
