@@ -83,9 +83,12 @@ pub struct RequestsArgs {
     min_attempts: Option<String>,
     #[command(flatten)]
     filters: Filters,
-    /// The number of requests.
-    #[arg(long, default_value_t = 20)]
+    /// The number of requests, the newest ones.
+    #[arg(long, default_value_t = 20, default_value_if("trace", "true", "10000"))]
     limit: usize,
+    /// Print only arrival times and token counts, as CSV for k6's replay.js. The default limit is then 10000.
+    #[arg(long, conflicts_with_all = ["json", "id"])]
+    trace: bool,
 }
 
 pub(super) fn usage(
@@ -129,6 +132,7 @@ pub(super) fn usage(
                 count(it.input_tokens + it.cache_read_tokens + it.cache_write_tokens),
                 count(it.output_tokens),
                 money(it.cost_nano_usd),
+                it.cached_percent(),
             ]
         };
         let rows = report.data.iter().map(|it| {
@@ -148,6 +152,7 @@ pub(super) fn usage(
             "INPUT",
             "OUTPUT",
             "COST",
+            "CACHED",
         ];
         table(
             heads,
@@ -189,6 +194,7 @@ pub(super) fn requests(
         min_attempts,
         filters,
         limit,
+        trace,
     } = arguments;
     let parameters = filters.with(&[
         ("id", id),
@@ -206,6 +212,9 @@ pub(super) fn requests(
         return Err(CommandError::CheckFailed(
             "no request has this id".to_owned(),
         ));
+    }
+    if *trace {
+        return node.format(found, |records| as_trace(records, *limit));
     }
     node.format(found, |records: Vec<UsageRecord>| {
         let rows = records.iter().map(|it| {
@@ -238,6 +247,30 @@ pub(super) fn requests(
             .map(details)
             .unwrap_or_default()
     })
+}
+
+/// Returns the requests that have used tokens, oldest first. Times count from the first one.
+fn as_trace(mut records: Vec<UsageRecord>, limit: usize) -> String {
+    if records.len() >= limit {
+        print_error(&format!(
+            "tyr: the trace has only the newest {limit} requests: raise --limit for more"
+        ));
+    }
+    let found = records.len();
+    records.retain(|it| it.usage.prompt() > 0);
+    if let unknown @ 1.. = found - records.len() {
+        let requests = display::counted(unknown as u64, "request");
+        print_error(&format!(
+            "tyr: the trace leaves out {requests} without token counts, such as refused ones"
+        ));
+    }
+    records.sort_by_key(|it| it.started_at);
+    let rows = records.iter().map(|it| {
+        let second = it.started_at.since(records[0].started_at).as_secs_f64();
+        let (input, output) = (it.usage.prompt(), it.usage.answer());
+        format!("{second:.3},{input},{output},{}\n", it.usage.cache_read)
+    });
+    "second,input,output,cached\n".to_owned() + &String::from_iter(rows)
 }
 
 fn details(record: &UsageRecord) -> String {

@@ -170,6 +170,7 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
         "#Failed",
         "#Input tokens",
         "#Cached",
+        "#Cached share",
         "#Output tokens",
         "#Cost",
     ]);
@@ -200,6 +201,7 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
                 count(totals.failed),
                 count(totals.input_tokens + totals.cache_write_tokens),
                 count(totals.cache_read_tokens),
+                totals.cached_percent(),
                 count(totals.output_tokens),
                 money(totals.cost_nano_usd)
             ]);

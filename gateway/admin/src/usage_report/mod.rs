@@ -91,9 +91,18 @@ pub struct ReportTotals {
     /// What they would have cost, in nano-dollars.
     #[serde(default)]
     pub saved_nano_usd: u64,
+    /// The part of all prompt tokens that providers read from their caches, from 0 to 1; null without any.
+    #[serde(default)]
+    pub cached_input_ratio: Option<f64>,
 }
 
 impl ReportTotals {
+    /// `cached_input_ratio` for people, such as `97 %`; empty without prompts.
+    pub fn cached_percent(&self) -> String {
+        let ratio = self.cached_input_ratio;
+        ratio.map_or_else(String::new, |ratio| format!("{:.0} %", ratio * 100.0))
+    }
+
     /// A sentence about the cache, if it had hits.
     pub fn savings(&self) -> Option<String> {
         use crate::display::{counted, money};
@@ -109,7 +118,10 @@ impl ReportTotals {
 
 impl From<UsageTotals> for ReportTotals {
     fn from(totals: UsageTotals) -> Self {
+        let cached = totals.cache_read_tokens as f64;
+        let input = cached + totals.input_tokens as f64 + totals.cache_write_tokens as f64;
         ReportTotals {
+            cached_input_ratio: (input > 0.0).then(|| (cached / input * 1e4).round() / 1e4),
             requests: totals.requests,
             failed: totals.failed,
             cache_hits: totals.cache_hits,
@@ -157,7 +169,7 @@ impl Report {
 
     /// The rows as CSV.
     pub(crate) fn to_csv(&self, with_header: bool) -> Result<Vec<u8>, csv::Error> {
-        const SUMS: [&str; 12] = [
+        const SUMS: [&str; 13] = [
             "requests",
             "failed",
             "input_tokens",
@@ -170,6 +182,7 @@ impl Report {
             "mean_first_byte_ms",
             "cache_hits",
             "saved_usd",
+            "cached_input_ratio",
         ];
         let mut writer = csv::Writer::from_writer(Vec::new());
         let groups = self.group_by.iter().map(String::as_str);
@@ -196,6 +209,10 @@ impl Report {
                 mean(totals.mean_first_byte_ms),
                 totals.cache_hits.to_string(),
                 NanoUsd(totals.saved_nano_usd).to_decimal(),
+                totals
+                    .cached_input_ratio
+                    .map(|it| it.to_string())
+                    .unwrap_or_default(),
             ]);
             writer.write_record(&fields)?;
         }
@@ -247,7 +264,7 @@ mod tests {
         };
         let text = String::from_utf8(report.to_csv(true).expect("CSV")).expect("text");
         let teams: Vec<&str> = text.lines().skip(1).map(|line| &line[42..]).collect();
-        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00";
+        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00,";
         assert_eq!(teams[0], format!("'=1+1{rest}"));
         assert_eq!(teams[1], format!("\"a,\"\"b\"\"\"{rest}"));
         assert_eq!(teams[2], format!("größe 5-2{rest}"));
