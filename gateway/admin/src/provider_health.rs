@@ -59,6 +59,12 @@ pub(crate) struct ReportedQuota {
     pub(crate) requests: Option<u64>,
     /// Tokens per period.
     pub(crate) tokens: Option<u64>,
+    /// Input tokens per period, if they have a limit of their own.
+    pub(crate) input_tokens: Option<u64>,
+    /// The same for output tokens.
+    pub(crate) output_tokens: Option<u64>,
+    /// True if Tyr knows how the provider counts `tokens`, so that a limit can have `count: provider`.
+    pub(crate) has_formula: bool,
 }
 
 /// The health of one address.
@@ -345,6 +351,9 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
                     model: model.to_string(),
                     requests: quota.requests,
                     tokens: quota.tokens,
+                    input_tokens: quota.input_tokens,
+                    output_tokens: quota.output_tokens,
+                    has_formula: upstream.config.facts().quota(&model).is_some(),
                 })
         });
     let best = STATES.into_iter().find(|state| {

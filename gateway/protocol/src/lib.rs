@@ -386,6 +386,9 @@ pub struct LimitLevel {
 pub struct ProviderQuota {
     pub requests: Option<u64>,
     pub tokens: Option<u64>,
+    /// Anthropic limits both separately.
+    pub input_tokens: Option<u64>,
+    pub output_tokens: Option<u64>,
 }
 
 /// Reads the rate-limit headers of a provider's response. Returns its quota, and the thousandths that
@@ -421,6 +424,9 @@ pub fn read_rate_limits(headers: &HeaderMap) -> Option<(ProviderQuota, Option<u1
             least_left = left.into_iter().chain(least_left).min();
         }
     }
+    let size = |name| number(HeaderName::from_static(name)).filter(|limit| *limit > 0);
+    quota.input_tokens = size("anthropic-ratelimit-input-tokens-limit");
+    quota.output_tokens = size("anthropic-ratelimit-output-tokens-limit");
     (quota != ProviderQuota::default()).then_some((quota, least_left))
 }
 

@@ -86,11 +86,44 @@ fn the_page_of_a_provider_offers_its_quota_as_a_fair_limit() {
         &[
             "450,000",
             "Make it a fair limit",
-            "tokens: 450000, every: 1m",
+            "tokens: 405000, every: 1m, count: provider",
         ],
     );
     assert_contains(
         &page("&edit=1&quota=gpt-4o-mini&key=main"),
-        &["/rate_limits/0/fair", "450000"],
+        &[
+            "/rate_limits/0/fair",
+            "405000",
+            "value=\"provider\" selected",
+        ],
     );
+}
+
+#[test]
+fn separate_quotas_of_input_and_output_become_separate_limits() {
+    let upstream = Upstream::start(|exchange| {
+        let headers = [
+            ("content-type", "application/json"),
+            ("anthropic-ratelimit-tokens-limit", "2400000"),
+            ("anthropic-ratelimit-input-tokens-limit", "2000000"),
+            ("anthropic-ratelimit-output-tokens-limit", "400000"),
+        ];
+        let body = json!({"type": "message", "usage": {"input_tokens": 1, "output_tokens": 1}});
+        exchange.reply(200, &headers, body.to_string().as_bytes());
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    assert_eq!(
+        node.post("/v1/messages", &chat("claude-haiku-4-5", 5))
+            .status(),
+        200
+    );
+    let page = node
+        .admin("GET", "/config/providers/one?name=anthropic")
+        .text();
+    let limits = [
+        "tokens: 1800000, every: 1m, count: input",
+        "tokens: 360000, every: 1m, count: output",
+    ];
+    assert_contains(&page, &limits);
+    assert!(!page.contains("count: provider"), "{page}");
 }

@@ -129,6 +129,17 @@ const BUDGET_PERIOD: Field = Field(
 );
 const REQUESTS: Field = Field("/requests", "Requests", Number);
 const TOKENS: Field = Field("/tokens", "Tokens", Number);
+const COUNT: Field = Field(
+    "/count",
+    "Counted tokens",
+    Choice(&[
+        ("", "All but cache reads"),
+        ("provider", "As the provider's quota"),
+        ("input", "Input without cache reads"),
+        ("output", "Output"),
+        ("all", "All"),
+    ]),
+);
 const WINDOW: Field = Field("/every", "Per", Period(&["", "1s", "1m", "1h", "1d"]));
 const CONCURRENT: Field = Field("/concurrent", "Concurrent", Number);
 const ONLY_MODELS: Field = Field("/models", "Only for models", List("all"));
@@ -154,6 +165,7 @@ const RATE_LIMITS: Section = section(
     &[
         REQUESTS,
         TOKENS,
+        COUNT,
         WINDOW,
         CONCURRENT,
         ENFORCEMENT,
@@ -168,6 +180,7 @@ const RATE_LIMITS: Section = section(
 const SHARED_RATE_LIMITS: Section = shared_rate_limits(&[
     REQUESTS,
     TOKENS,
+    COUNT,
     WINDOW,
     CONCURRENT,
     ENFORCEMENT,
@@ -443,7 +456,15 @@ const MODEL: &[Section] = &[
         ],
     ),
     budgets(&[DOLLARS, BUDGET_PERIOD, ENFORCEMENT]),
-    shared_rate_limits(&[REQUESTS, TOKENS, WINDOW, CONCURRENT, ENFORCEMENT, FAIR]),
+    shared_rate_limits(&[
+        REQUESTS,
+        TOKENS,
+        COUNT,
+        WINDOW,
+        CONCURRENT,
+        ENFORCEMENT,
+        FAIR,
+    ]),
     PARAMETERS,
 ];
 const TOKEN: &[Section] = &[section(

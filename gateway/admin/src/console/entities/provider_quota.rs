@@ -15,6 +15,9 @@ use crate::console::widgets::{badge, copyable, table};
 use crate::display::count;
 use crate::provider_health::ReportedQuota;
 
+/// A limit stays a tenth below the quota, because estimates differ and vendors refuse bursts.
+const MARGIN_PARTS: u64 = 10;
+
 async fn quotas(api: &Api, name: &str) -> Vec<ReportedQuota> {
     let health: Value = api.get("/health/providers").await.unwrap_or_default();
     let mut providers = health["providers"].as_array().into_iter().flatten();
@@ -24,10 +27,22 @@ async fn quotas(api: &Api, name: &str) -> Vec<ReportedQuota> {
         .unwrap_or_default()
 }
 
-fn amounts(quota: &ReportedQuota) -> impl Iterator<Item = (&'static str, u64)> {
-    [("requests", quota.requests), ("tokens", quota.tokens)]
-        .into_iter()
-        .filter_map(|(unit, amount)| Some((unit, amount?)))
+/// Returns the unit, `count` and amount of each limit that the offer writes.
+fn amounts(
+    quota: &ReportedQuota,
+) -> impl Iterator<Item = (&'static str, Option<&'static str>, u64)> {
+    // Beside separate limits, Anthropic's `tokens` only repeats the fuller one.
+    let is_split = quota.input_tokens.or(quota.output_tokens).is_some();
+    // Without a formula, only counting everything is safe.
+    let count = if quota.has_formula { "provider" } else { "all" };
+    [
+        ("requests", None, quota.requests),
+        ("tokens", Some(count), quota.tokens.filter(|_| !is_split)),
+        ("tokens", Some("input"), quota.input_tokens),
+        ("tokens", Some("output"), quota.output_tokens),
+    ]
+    .into_iter()
+    .filter_map(|(unit, count, amount)| Some((unit, count, amount? - amount? / MARGIN_PARTS)))
 }
 
 /// Returns the `rate_limits` of a provider with the quota as fair limits.
@@ -37,13 +52,23 @@ fn limits_with(provider: &Value, quota: &ReportedQuota) -> Value {
         .cloned()
         .unwrap_or_default();
     let models = json!([quota.model]);
-    for (unit, amount) in amounts(quota) {
-        match limits.iter_mut().find(|limit| limit["models"] == models && limit["every"] == "1m" && limit[unit].is_u64()) {
-            Some(limit) => {
-                limit[unit] = amount.into();
-                limit["fair"] = true.into();
-            }
-            None => limits.push(json!({unit: amount, "every": "1m", "models": models, "enforcement": "eventual", "fair": true})),
+    for (unit, count, amount) in amounts(quota) {
+        // A limit without `count` is from an earlier offer.
+        let is_same = |limit: &Value| {
+            limit["models"] == models
+                && limit["every"] == "1m"
+                && limit[unit].is_u64()
+                && (limit["count"].is_null() || limit["count"].as_str() == count)
+        };
+        let position = limits.iter().position(is_same).unwrap_or_else(|| {
+            limits.push(json!({"every": "1m", "models": models, "enforcement": "eventual"}));
+            limits.len() - 1
+        });
+        let limit = &mut limits[position];
+        limit[unit] = amount.into();
+        limit["fair"] = true.into();
+        if let Some(count) = count {
+            limit["count"] = count.into();
         }
     }
     limits.into()
@@ -51,8 +76,9 @@ fn limits_with(provider: &Value, quota: &ReportedQuota) -> Value {
 
 fn as_yaml(quota: &ReportedQuota) -> String {
     let models = json!([quota.model]);
-    let lines = amounts(quota).map(|(unit, amount)| {
-        format!("  - {{{unit}: {amount}, every: 1m, models: {models}, fair: true}}")
+    let lines = amounts(quota).map(|(unit, count, amount)| {
+        let count = count.map(|it| format!(" count: {it},")).unwrap_or_default();
+        format!("  - {{{unit}: {amount}, every: 1m,{count} models: {models}, fair: true}}")
     });
     format!("rate_limits:\n{}", Vec::from_iter(lines).join("\n"))
 }
@@ -69,6 +95,7 @@ pub(super) async fn fill_in(api: &Api, name: &str, provider: &mut Value) {
 
 pub(super) async fn section(api: &Api, name: &str, provider: &Value) -> Markup {
     let quotas = quotas(api, name).await;
+    let shown = |amount: Option<u64>| amount.map(count).unwrap_or_default();
     let rows = quotas.iter().map(|quota| {
         let editor = url("/config/providers/one", [("name", name), ("edit", "1"), ("quota", quota.model.as_str()), ("key", quota.key.as_str())]);
         let offer = html! {
@@ -82,12 +109,12 @@ pub(super) async fn section(api: &Api, name: &str, provider: &Value) -> Markup {
             }
             @else if may(api, EntityKind::Provider, "update") { a href=(editor) { "Make it a fair limit" } }
         };
-        row![quota.model, quota.key, quota.requests.map(count).unwrap_or_default(), quota.tokens.map(count).unwrap_or_default(), offer]
+        row![quota.model, quota.key, shown(quota.requests), shown(quota.tokens), shown(quota.input_tokens), shown(quota.output_tokens), offer]
     });
     html! {
-        (table("Quota that the provider reports", &["Model", "API key", "#Requests", "#Tokens", "Fair limit"], rows))
+        (table("Quota that the provider reports", &["Model", "API key", "#Requests", "#Tokens", "#Input tokens", "#Output tokens", "Fair limit"], rows))
         @if !quotas.is_empty() {
-            p.quiet { "The offer assumes a quota per minute, as at OpenAI and Anthropic. If your API keys belong to several accounts, add their quotas up." }
+            p.quiet { "The offer assumes a quota per minute, as at OpenAI and Anthropic, and stays 10 % below it. If your API keys belong to several accounts, add their quotas up." }
         }
     }
 }
