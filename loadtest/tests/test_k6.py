@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 import fleet
 import harness
 
-THRESHOLD_FAILED, ABORTED = 99, 108
+THRESHOLD_FAILED, SCRIPT_FAILED, ABORTED = 99, 107, 108
 # Longer than Tyr holds back the beginning of a stream.
 DELAY_MS = 2500
 
@@ -180,6 +180,31 @@ def test_no_conversation_repeats_within_a_run_or_in_the_next(
         )
         assert figure(summary, "Cache hits") == 0
         assert "$0.15 per million input tokens" in summary
+
+
+def test_a_shipped_trace_is_replayed(k6):
+    rows = (harness.HERE / "k6/traces/azure-conv.csv").read_text().split()[1:]
+    times = [float(row.split(",")[0]) for row in rows]
+    summary = k6("replay", SECONDS=4)
+    assert figure(summary, "Served") == sum(it - times[0] < 4 for it in times) > 5
+
+
+def test_a_trace_is_read_as_people_write_it_and_stays_within_the_cap(k6, tmp_path):
+    trace = tmp_path / "trace.csv"
+    text = "Output, Second,INPUT\r\n7,101,4000\r\n\r\n5,100,1000\r\n"
+    trace.write_text(text, encoding="utf-8-sig")
+    summary = k6("replay", TRACE=trace)
+    assert figure(summary, "Output tokens") == 12
+    assert 4500 < figure(summary, "Input tokens") < 5500
+    summary = k6("replay", ABORTED, TRACE=trace, MAX_USD=0.001)
+    assert "spending cap" in summary and figure(summary, "Served") == 1
+    for wrong, encoding, cause in [
+        (text, "utf-16", "UTF-16"),
+        (text + "1,x,1", "utf-8", "line 5: second must be a number"),
+        ("second,input\n1,1", "utf-8", "lacks the columns output"),
+    ]:
+        trace.write_text(wrong, encoding=encoding)
+        assert cause in k6("replay", SCRIPT_FAILED, TRACE=trace)
 
 
 def test_cache_hits_are_reported_apart(k6, nodes, new_key):

@@ -19,6 +19,7 @@ import { summarize, text } from './summary.js';
  * @property {import('k6/options').Scenario} load
  * @property {Axis} axis
  * @property {number} [largestBody] in bytes, if requests differ in size
+ * @property {() => {bytes: number, output: number}} [sentSoFar] the sums up to and including this iteration, if they are known
  * @property {number} [maxResponseMs] the default of MAX_RESPONSE_MS
  * @property {Record<string, import('k6/options').Threshold[]>} [thresholds]
  * @property {(data: import('./summary.js').Data) => string} [conclusion]
@@ -116,7 +117,7 @@ export function scenario(plan) {
      * @param {import('./gateway.js').Request} request
      */
     measure(model, request) {
-      enforceCap(model, plan.largestBody ?? JSON.stringify(request.body).length);
+      enforceCap(model, plan.sentSoFar?.() ?? mostSoFar(plan.largestBody ?? JSON.stringify(request.body).length));
       const step = Math.min(plan.axis.step(), plan.axis.labels.length - 1);
       const result = send(request, currentNode());
       const tags = { step: String(step) };
@@ -138,12 +139,19 @@ export function scenario(plan) {
 
 /**
  * Clients share nothing but the number of the iteration, so each request counts with its highest possible cost.
- * @param {Model} model
  * @param {number} bytes
  */
-function enforceCap(model, bytes) {
-  const highest = cost({ input: bytes / BYTES_PER_TOKEN, output: settings.maxTokens }, model.price);
-  if (model.probeUsd + (exec.scenario.iterationInTest + 1) * highest > settings.maxUsd) {
+function mostSoFar(bytes) {
+  const requests = exec.scenario.iterationInTest + 1;
+  return { bytes: requests * bytes, output: requests * settings.maxTokens };
+}
+
+/**
+ * @param {Model} model
+ * @param {{bytes: number, output: number}} sent
+ */
+function enforceCap(model, { bytes, output }) {
+  if (model.probeUsd + cost({ input: bytes / BYTES_PER_TOKEN, output }, model.price) > settings.maxUsd) {
     capReached.add(1);
     exec.test.abort(`further requests could exceed the spending cap of $${settings.maxUsd}: raise MAX_USD`);
   }
