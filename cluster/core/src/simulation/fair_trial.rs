@@ -243,6 +243,7 @@ impl FairTrial {
         Request {
             key: team,
             predicted: rng.between(MAX_TOKENS / 5, MAX_TOKENS),
+            cached: 0,
             most: MAX_TOKENS,
             used: rng.between(1, MAX_TOKENS),
             open_for: self.mean_duration().mul_f64(0.2 + 1.6 * rng.unit()),

@@ -60,6 +60,8 @@ pub(super) struct Request {
     pub(super) key: usize,
     /// Of the prompt and the predicted answer.
     pub(super) predicted: u64,
+    /// The part of that which is expected to be read from a cache.
+    pub(super) cached: u64,
     /// Of the prompt and the longest answer that it may ask for: never less than what it uses.
     pub(super) most: u64,
     /// In the end; 0: it failed.
@@ -195,6 +197,7 @@ impl Load {
         Request {
             key,
             predicted: prompt + predicted,
+            cached: 0,
             most: prompt + MOST_ANSWER,
             used: if failed { 0 } else { prompt + used },
             open_for: rng.exponential(self.open_for).min(self.open_for * 6),

@@ -56,6 +56,7 @@ fn probe() -> Request {
     Request {
         key: 1,
         predicted: 10,
+        cached: 0,
         most: 10,
         used: 10,
         open_for: Duration::from_millis(1),

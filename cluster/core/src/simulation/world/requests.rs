@@ -265,6 +265,7 @@ impl World {
 fn demand(request: &Request) -> Demand {
     Demand {
         tokens: Tokens(request.predicted).into(),
+        cached: Tokens(request.cached),
         cost: NanoUsd(request.predicted * TOKEN_COST),
         strict_tokens: Tokens(request.most).into(),
         strict_cost: NanoUsd(request.most * TOKEN_COST),

@@ -27,6 +27,7 @@ fn traffic(limit: &LimitSpec, lasts: Duration) -> Vec<(Duration, Request)> {
         let request = Request {
             key: 0,
             predicted: 100,
+            cached: 0,
             most,
             used: rng.between(20, 200),
             open_for: align(rng.time(SECOND / 4, 2 * SECOND), 10),

@@ -10,6 +10,7 @@ mod outage;
 mod quotas;
 mod replacements;
 mod strict;
+mod traces;
 mod without_store;
 
 use super::*;

@@ -75,6 +75,7 @@ impl World {
         let request = Request {
             key: 0,
             predicted: 1,
+            cached: 0,
             most: 1,
             used: 1,
             open_for: gap / 2,
