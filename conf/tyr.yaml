@@ -116,7 +116,8 @@ virtual_keys:                         # what clients present
       - {name: anthropic, models: ["*"], weight: 1}
     rate_limits:                      # exactly one of requests, tokens, concurrent
       - {requests: 1000, every: 1m}   # window: sliding (default) | smooth | fixed
-      - {tokens: 200000, every: 1m}   # enforcement: eventual (default) | strict
+      - {tokens: 200000, every: 1m, count: input}   # enforcement: eventual (default) | strict
+      - {tokens: 40000, every: 1m, count: output}   # count: also all, or provider on a provider's limits
       - {concurrent: 50}
     budgets:                          # every: 1d 1w 1M 1Q 1Y are calendar periods in UTC
       - {limit_usd: 10, every: 1d, enforcement: strict}
