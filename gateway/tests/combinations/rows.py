@@ -117,6 +117,10 @@ FEATURES = {
         lambda trial: trial.tenants == ["factory"],
         model={"rate_limits": [{"requests": 1000, "every": "1d", "fair": True}]},
     ),
+    "token count": Feature(
+        lambda trial: trial.counted_output > 0,
+        model={"rate_limits": [{"tokens": 10**9, "every": "1d", "count": "output"}]},
+    ),
 }
 DEPLOYMENTS = ["one node", "cluster", "edge site"]
 FAULTS = ["refused credential", "dead endpoint", "disconnect", "reload"]

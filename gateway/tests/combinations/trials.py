@@ -36,6 +36,8 @@ class Trial:
     records: list = field(default_factory=list)
     # Those who have a share of the model's fair limit.
     tenants: list = field(default_factory=list)
+    # What the model's limit with `count: output` has counted.
+    counted_output: int = 0
     content: str = ""
     logs: str = ""
 
@@ -149,6 +151,8 @@ class Runner:
                     await sending
         if row.feature == "fair limit":
             await until(self.read_shares, trial)
+        if row.feature == "token count":
+            await until(self.read_counted_output, trial)
 
     async def send(self, row, node, call):
         """Returns false if a strict budget lacks a lease, which clients retry."""
@@ -188,6 +192,14 @@ class Runner:
             share["name"] for limit in page["data"] for share in limit["shares"]
         ]
         return bool(trial.tenants)
+
+    async def read_counted_output(self, trial):
+        path = f"/api/limits?search=model/{trial.row.name}"
+        page = await self.deployment.gateways[0].api(self.http, path)
+        trial.counted_output = sum(
+            int(it["used"]) for it in page["data"] if it["id"].endswith("count:output")
+        )
+        return trial.counted_output > 0
 
     async def read_content(self, trial):
         node = self.deployment.gateways[0]
