@@ -81,7 +81,9 @@ def quota_row(quota: Json) -> list[str]:
             f"{it['factor']} for {code(*it['models'])}"
             for it in quota.get("factors", [])
         )
-        formula = f"{prompt} plus output times {'; '.join([*factors, f'otherwise {factor}'])}"
+        formula = (
+            f"{prompt} plus output times {'; '.join([*factors, f'otherwise {factor}'])}"
+        )
     else:
         formula = prompt
     if rule == "reserved":
