@@ -1,7 +1,7 @@
 """Counts the instructions of one request with callgrind, which hardly depend on the machine.
 
-Only the threads that work on requests count. The figures are those of a debug build, the one that
-the other tests use.
+Only the threads that work on requests count. The figures are those of a debug build with the
+compiler wrapper of `.ci/run`.
 """
 
 import http.client
@@ -20,14 +20,17 @@ import harness
 import shapes
 import token_issuer
 
-# Lower them with each improvement. Raise them only for a change that is worth its cost.
+# An improvement fails too until it lowers them, or it would hide a later regression.
+# Raise them only for a change that is worth its cost.
 EXPECTED = {
-    "unary": 1_415_000,
-    "stream": 3_900_000,
-    "agent": 28_100_000,
-    "agent-translated": 52_500_000,
+    "unary": 1_187_000,
+    "stream": 3_464_000,
+    "agent": 27_760_000,
+    "agent-translated": 50_940_000,
 }
 TOLERANCE = 0.05
+# Fewer codegen units may save a little.
+IMPROVEMENT = 0.10
 
 TEAMS = 1_000
 ROUNDS = 3
@@ -140,12 +143,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 
 
 @pytest.mark.parametrize("shape", EXPECTED)
-def test_a_request_takes_no_more_instructions_than_before(
+def test_a_request_takes_as_many_instructions_as_before(
     node: Node, shape: str
 ) -> None:
     count, expected = node.instructions(shape), EXPECTED[shape]
     print(f"{shape}: {count:,.0f} instructions")
-    assert count <= expected * (1 + TOLERANCE), (
+    assert 1 - IMPROVEMENT <= count / expected <= 1 + TOLERANCE, (
         f"{count:,.0f} instructions instead of {expected:,}"
     )
 
