@@ -143,9 +143,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 
 
 @pytest.mark.parametrize("shape", EXPECTED)
-def test_a_request_takes_as_many_instructions_as_before(
-    node: Node, shape: str
-) -> None:
+def test_a_request_takes_as_many_instructions_as_before(node: Node, shape: str) -> None:
     count, expected = node.instructions(shape), EXPECTED[shape]
     print(f"{shape}: {count:,.0f} instructions")
     assert 1 - IMPROVEMENT <= count / expected <= 1 + TOLERANCE, (
