@@ -44,6 +44,7 @@ mod crowd;
 mod dangling;
 mod deadline;
 mod disconnect;
+mod early_head;
 mod edges;
 mod egress;
 mod embeddings;

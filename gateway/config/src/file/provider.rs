@@ -320,7 +320,8 @@ pub struct Timeouts {
     /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
     pub dead_connection: Option<DurationText>,
     /// From sending the request to receiving the response headers; default: `60s`
-    /// for streams, and see `first_byte_unary` for other responses.
+    /// for streams, or `600s` at your own server if no other provider can take over. See
+    /// `first_byte_unary` for other responses.
     pub first_byte: Option<DurationText>,
     /// Replaces `first_byte` for responses that are not streamed, whose headers arrive only when
     /// they are complete. Default: `first_byte`, else `600s`, or `300s` if `total` is not set and

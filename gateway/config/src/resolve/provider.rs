@@ -246,6 +246,8 @@ fn plan(
     let server = provider.server().and_then(|it| it.server.as_ref());
     let vendor = Vendor::of(checks.references, provider);
     let is_called = checks.is_site || !provider.site_local;
+    let is_self_hosted =
+        server.is_some() || provider.allow_private_addresses && !vendor.is_hosted(dialect);
     let upstream = UpstreamConfig {
         name: Arc::clone(&name),
         dialect,
@@ -258,13 +260,17 @@ fn plan(
         vendor: vendor.name.and_then(vendor::find),
         profile: profile(checks, at, provider),
         is_hosted: vendor.is_hosted(dialect),
-        is_self_hosted: server.is_some()
-            || provider.allow_private_addresses && !vendor.is_hosted(dialect),
+        is_self_hosted,
         server,
         discovers_models: is_called
             && server.is_some_and(|it| it.truncation.is_some() || !provider.models.is_empty()),
         queue: queue(checks, &at.key("queue"), provider),
-        timeouts: timeouts(checks, &at.key("timeouts"), &provider.timeouts),
+        timeouts: timeouts(
+            checks,
+            &at.key("timeouts"),
+            &provider.timeouts,
+            is_self_hosted,
+        ),
         retries,
         responses_api: responses_api(checks, provider),
         usage_in_stream: provider.usage_in_stream == UsageInStream::Always,
@@ -376,7 +382,12 @@ const UNARY_HEAD_WITH_FALLBACK: Duration = Duration::from_secs(300);
 const DEAD_CONNECTION_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(5)..=Duration::from_secs(3_600);
 
-fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) -> Timeouts {
+fn timeouts(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    timeouts: &file::Timeouts,
+    is_self_hosted: bool,
+) -> Timeouts {
     let mut given = |name: &str, length: &Option<file::DurationText>| {
         length
             .as_ref()
@@ -391,21 +402,27 @@ fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) 
         checks.problem(&at.key("dead_connection"), "must be between 5s and 1h");
     }
     let has_unary_defaults = unary.or(first_byte).or(total).is_none();
-    let first_byte = ResponseTimeout {
-        stream: first_byte.unwrap_or(STREAM_HEAD),
-        unary: unary.or(first_byte).unwrap_or(WHOLE_RESPONSE),
+    // A model server may have to load its model, and sends its headers only with the first token.
+    let last_stream_head = if is_self_hosted {
+        WHOLE_RESPONSE
+    } else {
+        STREAM_HEAD
     };
+    let unary = unary.or(first_byte).unwrap_or(WHOLE_RESPONSE);
     Timeouts {
         connect: checks.positive(&at.key("connect"), &timeouts.connect),
         dead_connection,
-        first_byte,
-        first_byte_with_fallback: if has_unary_defaults {
-            ResponseTimeout {
-                unary: UNARY_HEAD_WITH_FALLBACK,
-                ..first_byte
-            }
-        } else {
-            first_byte
+        first_byte: ResponseTimeout {
+            stream: first_byte.unwrap_or(last_stream_head),
+            unary,
+        },
+        first_byte_with_fallback: ResponseTimeout {
+            stream: first_byte.unwrap_or(STREAM_HEAD),
+            unary: if has_unary_defaults {
+                UNARY_HEAD_WITH_FALLBACK
+            } else {
+                unary
+            },
         },
         is_total_per_choice: total.is_none(),
         idle: checks.positive(&at.key("idle"), &timeouts.idle),
@@ -414,7 +431,7 @@ fn timeouts(checks: &mut Checks<'_>, at: &FieldPath, timeouts: &file::Timeouts) 
             Some(total) => ResponseTimeout::both(total),
             None => ResponseTimeout {
                 stream: ResponseTimeout::NEVER,
-                unary: WHOLE_RESPONSE.max(first_byte.unary),
+                unary: WHOLE_RESPONSE.max(unary),
             },
         },
     }

@@ -120,6 +120,29 @@ fn timeouts_that_are_not_set_differ_by_the_kind_of_answer() {
 }
 
 #[test]
+fn only_the_last_choice_waits_long_for_the_stream_of_an_own_server() {
+    for (fields, last, with_fallback) in [
+        ("profile: ollama", 600, 60),
+        ("profile: ollama, timeouts: {first_byte: 5s}", 5, 5),
+        ("kind: gemini", 60, 60),
+    ] {
+        let text = format!(
+            "version: 1\nproviders: [{{name: p, base_url: 'http://127.0.0.1:1/v1', \
+             allow_private_addresses: true, keys: [{{value: k}}], {fields}}}]\n"
+        );
+        let timeouts = resolved(&text, &Arc::default()).live.upstreams[0]
+            .config
+            .timeouts;
+        let both = [timeouts.first_byte, timeouts.first_byte_with_fallback];
+        assert_eq!(
+            both.map(|it| it.stream.as_secs()),
+            [last, with_fallback],
+            "{fields}"
+        );
+    }
+}
+
+#[test]
 fn providers_and_models() {
     let live = resolved(TEXT, &Arc::default()).live;
     let snapshot = &live.policy;

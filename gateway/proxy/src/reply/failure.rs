@@ -10,7 +10,7 @@ use pingora_core::{Error, ErrorType};
 
 use crate::intake::{body, overload};
 use crate::reply::error_reply::{ErrorReply, truncated_name};
-use crate::reply::response;
+use crate::reply::{early_head, response};
 use crate::settlement::guard::RequestGuard;
 use crate::state::request::ProxyRequest;
 use crate::state::request_error::{Flow, RequestError};
@@ -66,9 +66,9 @@ async fn respond(
 fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError {
     tracing::error!(request_id = %request.ctx.origin.request_id, "a request panicked");
     set_end(request, EndReason::Panic);
-    match session.response_written() {
-        Some(head) if !head.status.is_informational() => RequestError::Abort,
-        _ => ErrorReply::internal().into(),
+    match early_head::is_sent(session) {
+        true => RequestError::Abort,
+        false => ErrorReply::internal().into(),
     }
 }
 
@@ -98,7 +98,17 @@ async fn refuse(
     // The head shows the reservation, which must be gone before the client can retry.
     let (head, error) = response::error_parts(&request.ctx, request.account.as_ref(), reply);
     request.settle();
-    let sent = response::send_whole(session, head, error).await;
+    let sent = match request
+        .ctx
+        .endpoint
+        .filter(|_| early_head::is_sent(session))
+    {
+        Some(endpoint) => {
+            let event = early_head::error_event(endpoint, &request.ctx.origin.request_id, &error);
+            response::write_body(session, event, true).await
+        }
+        None => response::send_whole(session, head, error).await,
+    };
     if sent.is_ok() && !session.is_body_done() {
         // This may take seconds, which are not part of the request.
         request.finish();

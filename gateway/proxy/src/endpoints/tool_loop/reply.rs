@@ -13,8 +13,8 @@ use policy::NanoUsd;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
+use crate::reply::early_head::KEEP_ALIVE;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
-use crate::reply::relay::KEEP_ALIVE;
 use crate::reply::{response, stream_timing};
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};

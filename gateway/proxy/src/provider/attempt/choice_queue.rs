@@ -45,6 +45,10 @@ impl ChoiceQueue {
             .any(|(index, priority)| *priority != Priority::LastResort && accepts(*index))
     }
 
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|(index, _)| *index)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

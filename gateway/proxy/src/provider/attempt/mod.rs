@@ -56,6 +56,7 @@ use crate::intake::headers::{self, UpstreamHeaderOptions};
 use crate::provider::provider_error::{self, ProviderError};
 use crate::provider::translate::{Exchange, OutgoingRequest, ProviderRequest};
 use crate::provider::upstream_response::{Body, UpstreamResponse};
+use crate::reply::early_head;
 use crate::settlement::account::{AttemptTarget, RequestAccount};
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_cancel, until_disconnect};
@@ -68,6 +69,8 @@ struct ChoiceTarget<'a> {
     is_last_resort: bool,
     /// Another choice is left, so a slow one can be given up.
     has_alternative: bool,
+    /// The client's stream may begin before the provider's.
+    may_begin_early: bool,
     /// Shared by its attempts, so that a retry takes another address.
     progress: SendProgress,
 }
@@ -85,16 +88,20 @@ pub(crate) async fn send_with_failover(
 ) -> Result<UpstreamResponse, RequestError> {
     let live = ctx.live.clone();
     let start = clock::monotonic();
+    let is_stream = outgoing.facts.stream;
+    let may_begin_early = is_stream && early_head::suits(outgoing.endpoint);
     let mut last = None;
     // The choice that the reservation is for.
     let mut reserved = Some(outgoing.plan.first);
     let choices = &outgoing.plan.choices;
     let provider_of = |index: usize| live.policy.model(choices[index].model).provider;
+    let upstream_of = |index| &live.upstreams[usize::from(provider_of(index).0)];
+    let is_own = |index| upstream_of(index).config.is_self_hosted;
     let mut queue = ChoiceQueue::new(outgoing.plan.first..choices.len());
     while let Some((index, priority)) = queue.pop() {
         let choice = &choices[index];
         let provider = provider_of(index);
-        let upstream = live.upstreams[usize::from(provider.0)].clone();
+        let upstream = upstream_of(index).clone();
         let is_last_resort = priority != Priority::Planned;
         if !is_last_resort {
             let query = TargetQuery::for_choice(
@@ -122,7 +129,6 @@ pub(crate) async fn send_with_failover(
         // A timeout rules out the other models of the same provider.
         let has_fallback = queue.has_promising(|other| provider_of(other) != provider)
             && AttemptError::FirstByteTimeout.action(&config.retries.policy) != RetryAction::Stop;
-        let is_stream = outgoing.facts.stream;
         let now = clock::monotonic();
         let time_limits = TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
         let deadline = time_limits.deadline;
@@ -132,6 +138,8 @@ pub(crate) async fn send_with_failover(
             time_limits,
             is_last_resort,
             has_alternative: !queue.is_empty(),
+            // The errors of hosted providers must keep their status.
+            may_begin_early: may_begin_early && queue.indexes().chain([index]).all(is_own),
             progress: SendProgress::for_model(
                 live.policy.model(choice.model).upstream_name.clone(),
             ),
@@ -156,12 +164,7 @@ pub(crate) async fn send_with_failover(
         }
         let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
         // The response of a provider says more than a choice that was not tried.
-        if last.is_none()
-            || !matches!(
-                failure,
-                AttemptError::Paused(_) | AttemptError::Guardrail(_)
-            )
-        {
+        if last.is_none() || !is_untried(&failure) {
             last = Some(FailedChoice {
                 model: choice.model,
                 failure,
@@ -179,6 +182,13 @@ pub(crate) async fn send_with_failover(
             AttemptError::NoCredential.reply(""),
         ))),
     }
+}
+
+fn is_untried(failure: &AttemptError) -> bool {
+    matches!(
+        failure,
+        AttemptError::Paused(_) | AttemptError::Guardrail(_)
+    )
 }
 
 /// Makes all attempts at one choice. After a success, `omitted` has the parameters that were left out.
@@ -382,8 +392,8 @@ async fn send_once(
         let send = &choice.progress;
         let query = written.query.as_deref();
         let calling = endpoint.send_to(request, prefix.as_deref(), &written.path, query, send);
-        let sending =
-            tokio::time::timeout_at(choice.time_limits.head_deadline(now).into(), calling);
+        let mut calling = pin!(calling);
+        let head_by = choice.time_limits.head_deadline(now);
         let must_complete = || send.started() && account.must_complete();
         let on_disconnect = || {
             if let Some(attempt) = sent_attempt(account, upstream, target, &active) {
@@ -391,7 +401,20 @@ async fn send_once(
             }
             must_complete()
         };
-        let sent = until_cancel(session, &mut is_gone, on_disconnect, pin!(sending)).await?;
+        let sent = loop {
+            let until = match choice.may_begin_early {
+                true => head_by.min(clock::monotonic() + ctx.live.bounds.keep_alive),
+                false => head_by,
+            };
+            let sending = pin!(tokio::time::timeout_at(until.into(), calling.as_mut()));
+            match until_cancel(session, &mut is_gone, on_disconnect, sending).await? {
+                // The next wait notices a client that has left.
+                Err(_) if until < head_by => {
+                    let _ = Box::pin(early_head::keep_alive(session, ctx, account)).await;
+                }
+                sent => break sent,
+            }
+        };
         match sent {
             Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
                 if let Some((quota, left)) = gateway_protocol::read_rate_limits(response.headers())

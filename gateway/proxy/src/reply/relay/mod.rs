@@ -42,7 +42,7 @@ use crate::intake::encoding::{Coding, ResponseDecoder};
 use crate::provider::provider_error;
 use crate::provider::upstream_response::{Body, UpstreamResponse};
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
-use crate::reply::{response, stream_timing};
+use crate::reply::{early_head, response, stream_timing};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
@@ -55,11 +55,6 @@ const USAGE_BYTES_MAX: usize = 64 * 1024;
 /// The same before the finish reason, if the model hides its reasoning: the relayed text says little
 /// about the cost then. It is short, because the provider may still be generating.
 const HIDDEN_USAGE_WAIT: Duration = Duration::from_millis(500);
-
-/// A comment that every client skips (WHATWG HTML, section 9.2.6). No blank
-/// line follows: it would end an event, and once a stream has had an `id`,
-/// some clients take that for an event without data.
-pub(crate) const KEEP_ALIVE: Bytes = Bytes::from_static(b": keep-alive\n");
 
 /// A response that is being relayed.
 struct ResponseRelay<'a> {
@@ -119,6 +114,7 @@ pub(crate) async fn relay(
     let body = from.body;
     account.active = from.active;
     let coding = Coding::of(&parts.headers);
+    let has_head = early_head::is_sent(session);
     let mut relay = ResponseRelay {
         session,
         account,
@@ -137,7 +133,7 @@ pub(crate) async fn relay(
         timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
         keep_alive: Duration::ZERO,
         last_sent: from.head_at,
-        commented: false,
+        commented: has_head,
         last_byte: None,
         reports_timing: false,
         cut,
@@ -162,6 +158,9 @@ pub(crate) async fn relay(
         document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
         ours_since = clock::monotonic();
     }
+    if has_head && document.is_none() && !(events && coding == Some(Coding::Identity)) {
+        document = Some(Box::pin(relay.as_events(coding, events)).await?);
+    }
     let metered = relay.meter_ahead(coding, events);
     relay.account.overhead += ours_since.elapsed();
     let account = Some(&*relay.account);
@@ -179,7 +178,9 @@ pub(crate) async fn relay(
     if ctx.services.readiness.is_draining() {
         relay.session.set_keepalive(None);
     }
-    relay.write_head(head).await?;
+    if !has_head {
+        relay.write_head(head).await?;
+    }
     if let Some(document) = document {
         return relay.send_whole(document).await;
     }
@@ -264,6 +265,20 @@ impl ResponseRelay<'_> {
                 return Ok(begins);
             }
         }
+    }
+
+    /// Reads a response that cannot be relayed as it is, because the client has the head of a stream.
+    async fn as_events(
+        &mut self,
+        coding: Option<Coding>,
+        events: bool,
+    ) -> Result<Bytes, RequestError> {
+        let body = self.read_whole(coding).await?;
+        if events {
+            return Ok(body.into());
+        }
+        let endpoint = self.account.request.profile.endpoint;
+        Ok(early_head::error_event(endpoint, self.request_id, &body))
     }
 
     fn refuse(&mut self, lost: UpstreamLost) -> RequestError {

@@ -12,8 +12,9 @@ use gateway_net::clock;
 use gateway_protocol::ApiOperation;
 use pingora::http::ResponseHeader;
 
+use super::ResponseRelay;
 use super::guarded::StreamFilter;
-use super::{KEEP_ALIVE, ResponseRelay};
+use crate::reply::early_head::{BLANK_LINE, KEEP_ALIVE};
 use crate::reply::{response, stream_timing};
 use crate::state::request_error::RequestError;
 
@@ -24,9 +25,6 @@ const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// [`KEEP_ALIVE`] after a CR. If the LF of that line end is still to come, it joins
 /// the comment's, where it would be a blank line after an LF.
 const KEEP_ALIVE_AFTER_CR: Bytes = Bytes::from_static(b": keep-alive\r");
-
-/// Google's SDKs take a comment for data. They skip blank lines.
-const BLANK_LINE: Bytes = Bytes::from_static(b"\n");
 
 impl ResponseRelay<'_> {
     pub(super) async fn write_head(
