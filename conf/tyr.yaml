@@ -24,8 +24,9 @@ server:                               # most fields need a restart
   idle_timeout: 60s                   # a kept connection without a request is closed after it
   max_connections: 10000              # at the same time
   # max_connections_per_address: 1024 # at the same time from one IP address; default: max_connections
-  max_body: 32MiB                     # largest decoded body
-  max_held_bodies: 1GiB               # of all requests together; beyond it new ones get 503
+  # max_memory: 1GiB                  # bounds of bodies, queues and caches follow from it; default: 90 % of the container's limit
+  # max_body: 32MiB                   # largest decoded body
+  # max_held_bodies: 1GiB             # of all requests together; beyond it new ones get 503
   body_min_rate: 1KiB                 # slowest accepted upload, per second
   max_json_depth: 128                 # deepest nesting of a JSON body
   max_json_values: 250000             # most values of a JSON body that is translated or gets MCP tools

@@ -1,5 +1,14 @@
-//! Transparent huge pages save a busy node CPU time, but would double the memory of an idle site.
-//! Pages stay huge once they are mapped, so they are disabled until the role of the node is known.
+//! Transparent huge pages save a busy node CPU time, but more than double the memory of an idle one.
+//! Pages stay huge once they are mapped, so they are disabled until the node is busy.
+
+use std::time::Duration;
+
+use gateway_telemetry::process::cpu_time;
+
+/// A node is busy once it has used half a core for this long.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+/// With less `max_memory`, room for requests is worth more than the CPU time.
+const MEMORY_MIN: u64 = 1 << 30;
 
 /// Remembers the setting that the process inherited.
 pub(super) struct Disabled {
@@ -14,9 +23,18 @@ pub(super) fn disable() -> Disabled {
 }
 
 impl Disabled {
-    /// Returns to the inherited setting.
-    pub(super) fn restore(self) {
-        replace_disabled(self.were_disabled);
+    /// Returns to the inherited setting once the node is busy.
+    pub(super) async fn restore_when_busy(self, max_memory: u64) {
+        let mut before = cpu_time();
+        while max_memory >= MEMORY_MIN && before.is_some() {
+            tokio::time::sleep(BUSY_FOR).await;
+            let used = cpu_time();
+            if used > before.map(|before| before + BUSY_FOR / 2) {
+                replace_disabled(self.were_disabled);
+                return;
+            }
+            before = used;
+        }
     }
 }
 

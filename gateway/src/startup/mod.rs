@@ -52,7 +52,6 @@ use gateway_mcp::McpServerPool;
 use gateway_net::clock::{NodeClock, ShiftedClock, SystemClock};
 use gateway_net::edge::TrustedProxies;
 use gateway_net::upstream::ClientPool;
-use gateway_proxy::content_log::ContentLog;
 use gateway_proxy::object_directory::ObjectDirectory;
 use gateway_proxy::{Overload, PendingJobs, Services, TokenCounter, WaitQueues, watch_jobs};
 use gateway_telemetry::metrics::OTHER;
@@ -66,7 +65,7 @@ use tokio::sync::watch;
 
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
-use self::recording::{start_otlp, tool_audit};
+use self::recording::{content_log, start_otlp, tool_audit};
 use crate::budget_warnings::BudgetWarnings;
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
@@ -215,10 +214,14 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     open_files::raise_limit();
     // All TLS of the process uses one provider; a second call changes nothing.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut parts = build(conf, upgrade, huge_pages)?;
+    let mut parts = build(conf, upgrade)?;
     let (stop, stopped) = watch::channel(false);
     let (close_admin, admin_closed) = watch::channel(false);
     let (background_tasks, tasks, subscribers) = parts.background_tasks();
+    let huge_pages = huge_pages.restore_when_busy(parts.startup.memory.total);
+    let background_tasks = async {
+        tokio::join!(background_tasks, huge_pages);
+    };
     let side = ConfigWatcher::start(parts.watched(), background_tasks, stopped)?;
     upstreams::await_credentials(&parts.live);
     let peers = start_cluster_listener(&parts, tasks, subscribers, stop.subscribe())?;
@@ -310,7 +313,7 @@ struct LoadedConfig {
     readiness: Arc<Readiness>,
 }
 
-fn load_config(conf: &Path, huge_pages: huge_pages::Disabled) -> anyhow::Result<LoadedConfig> {
+fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
     let time = Arc::new(NodeClock::new(wall_clock()?));
     let clock: Arc<dyn Clock> = time.clone();
     let metrics = Arc::new(Metrics::new());
@@ -326,9 +329,6 @@ fn load_config(conf: &Path, huge_pages: huge_pages::Disabled) -> anyhow::Result<
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
     let started = started.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
-    if started.startup.site.is_none() {
-        huge_pages.restore();
-    }
     upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
         tracing::warn!(problem = %warning, "configuration warning");
@@ -352,18 +352,14 @@ fn predecessor_usage(node: &mut Node, counters: &Arc<CounterTable>) -> Option<Pr
     })
 }
 
-fn build(
-    conf: &Path,
-    upgrade: bool,
-    huge_pages: huge_pages::Disabled,
-) -> anyhow::Result<NodeComponents> {
+fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     let LoadedConfig {
         started,
         time,
         metrics,
         counters,
         readiness,
-    } = load_config(conf, huge_pages)?;
+    } = load_config(conf)?;
     let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time.clone();
@@ -421,10 +417,10 @@ fn build(
         mcp: McpServerPool::new(Some(started.entity_service.clone())),
         tool_audit: tool_audit(&started.entity_service).context("audit of tools")?,
         cache: gateway_proxy::ResponseCache::new(startup.cache_size),
-        verdicts: Default::default(),
+        verdicts: gateway_proxy::VerdictCache::new(startup.memory.verdicts()),
         clean_messages: Default::default(),
         refused_parameters: Default::default(),
-        content_log: ContentLog::start(node.usage_log(), metrics.clone()).context("content log")?,
+        content_log: content_log(&node, &startup, &metrics).context("content log")?,
         overload: Overload::default(),
         trusted_proxies: TrustedProxies::new(&startup.trusted_proxies),
         exporter,

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use cluster::Node;
 use gateway_config::{EntityService, StartupConfig};
 use gateway_net::upstream::ClientPool;
+use gateway_proxy::content_log::ContentLog;
 use gateway_telemetry::Metrics;
 use gateway_telemetry::otlp::{self, OtlpExport, RequestExporter};
 use gateway_telemetry::tool_audit::ToolCallAudit;
@@ -12,6 +14,15 @@ use gateway_telemetry::tool_audit::ToolCallAudit;
 pub(super) fn tool_audit(entity_service: &Arc<EntityService>) -> std::io::Result<ToolCallAudit> {
     let entity_service = entity_service.clone();
     ToolCallAudit::start(move |change| entity_service.record(change))
+}
+
+pub(super) fn content_log(
+    node: &Node,
+    startup: &StartupConfig,
+    metrics: &Arc<Metrics>,
+) -> std::io::Result<ContentLog> {
+    let queue_bytes = startup.memory.content_queue();
+    ContentLog::start(node.usage_log(), queue_bytes, metrics.clone())
 }
 
 /// Starts to export traces and metrics, if there is a collector.
@@ -25,6 +36,7 @@ pub(super) fn start_otlp(
     let clients = ClientPool::new();
     Ok(Some(otlp::start(
         settings,
+        startup.memory.trace_queue() as usize,
         &startup.node_id,
         &clients,
         metrics,

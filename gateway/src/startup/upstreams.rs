@@ -13,7 +13,7 @@ use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{CooldownSharing, Upstream};
 use gateway_proxy::{Services, WaitQueues};
-use gateway_telemetry::process::resident_bytes;
+use gateway_telemetry::process::anonymous_bytes;
 use outbound::ProxyRules;
 use tokio::time::MissedTickBehavior;
 
@@ -61,7 +61,7 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
         evaluated = now;
         services
             .overload
-            .set_memory(resident_bytes().unwrap_or_default());
+            .set_memory(anonymous_bytes().unwrap_or_default());
         for upstream in upstreams.iter() {
             upstream.maintain_health(elapsed, clock::monotonic());
             if let Some(checks) = upstream.due_checks(now) {

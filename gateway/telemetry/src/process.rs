@@ -4,6 +4,7 @@
 //! and its metric keeps its last value.
 
 use std::fs;
+use std::time::Duration;
 
 /// Clock ticks per second in `/proc/*/stat`. The kernel uses this unit on every
 /// supported architecture.
@@ -32,7 +33,7 @@ pub(crate) fn read() -> ProcessFacts {
     let kernel = fs::read_to_string("/proc/stat").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     ProcessFacts {
-        resident_bytes: resident_bytes(),
+        resident_bytes: first_number(&status, "VmRSS:").map(|kib| kib * 1024),
         // The reading itself holds one descriptor open.
         open_fds: fs::read_dir("/proc/self/fd")
             .ok()
@@ -44,10 +45,18 @@ pub(crate) fn read() -> ProcessFacts {
     }
 }
 
-/// Returns the resident memory of this process.
-pub fn resident_bytes() -> Option<u64> {
+/// Returns the resident memory of this process without mapped files, which the kernel can reclaim.
+pub fn anonymous_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    first_number(&status, "VmRSS:").map(|kib| kib * 1024)
+    // Sandboxes such as gVisor report only the total.
+    let kib = first_number(&status, "RssAnon:").or_else(|| first_number(&status, "VmRSS:"));
+    kib.map(|kib| kib * 1024)
+}
+
+/// Returns the CPU time that this process has used.
+pub fn cpu_time() -> Option<Duration> {
+    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    Duration::try_from_secs_f64(cpu_seconds(&stat)?).ok()
 }
 
 /// The first number of the line that starts with `label`.

@@ -299,11 +299,12 @@ fn unfinished_uploads_beyond_the_bound_are_shed() {
     assert_eq!(node.ask(&openai).status(), 200, "it fits alone");
     let unfinished = padded(CHAT, "gpt-4o-mini", MIB - 1024);
     let wire = unfinished.wire();
-    let mut held = Connection::open(node.data);
-    held.send(&wire[..MIB * 3 / 4]).expect("sent");
-    let shed = eventually("uploads are shed", || {
+    let (held, shed) = eventually("uploads are shed", || {
+        // It is refused itself if the other request is faster.
+        let mut held = Connection::open(node.data);
+        let _ = held.send(&wire[..MIB * 3 / 4]);
         let answer = node.ask(&openai);
-        (answer.status() != 200).then_some(answer)
+        (answer.status() != 200).then_some((held, answer))
     });
     assert_eq!(shed.status(), 503, "{}", shed.text());
     assert!(shed.header("retry-after").is_some(), "{:?}", shed.head);

@@ -75,6 +75,7 @@ mod many_connections;
 mod mcp_gateway;
 mod mcp_oauth;
 mod media;
+mod memory;
 mod metering;
 mod mislabelled;
 mod model_identity;

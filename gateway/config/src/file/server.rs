@@ -19,8 +19,9 @@ pub struct Server {
     /// monitoring on other machines; default: `admin_listen` alone serves them.
     /// Read at startup only.
     pub health_listen: Option<AddressText>,
-    /// Maximum size of a decoded request body.
-    pub max_body: ByteSize,
+    /// Maximum size of a decoded request body; default: `32MiB`, or a sixteenth of `max_memory` if
+    /// that is less.
+    pub max_body: Option<ByteSize>,
     /// How long requests in flight may continue during a shutdown. Read at startup
     /// only.
     pub drain_grace: DurationText,
@@ -70,17 +71,20 @@ pub struct Server {
     pub max_connections_per_address: Option<u32>,
     /// Maximum total size of the request bodies in memory, at least `max_body`. A body is held
     /// until its response begins. Beyond this size, new requests get 503 (Anthropic: 529).
-    pub max_held_bodies: ByteSize,
-    /// Maximum total size of the cached responses. Read at startup only.
-    pub cache_size: ByteSize,
+    /// Default: an eighth of `max_memory`, at most `1GiB`, and at least twice `max_body`.
+    pub max_held_bodies: Option<ByteSize>,
+    /// Maximum total size of the cached responses; default: an eighth of `max_memory`, at most
+    /// `256MiB`. Read at startup only.
+    pub cache_size: Option<ByteSize>,
     /// Maximum number of concurrent requests. Further ones get 503 (Anthropic: 529).
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_requests: u32,
     /// A thread starts to shed load once new requests have waited this long for it during a whole
     /// second.
     pub max_thread_delay: DurationText,
-    /// New requests get 503 (Anthropic: 529) while the process uses more memory than this; default:
-    /// no limit.
+    /// The memory that the node may use. The bounds of bodies, queues and caches follow from it, and
+    /// above it new requests get 503 (Anthropic: 529). Default: 90 % of the container's limit, or no
+    /// limit.
     pub max_memory: Option<ByteSize>,
     /// Minimum upload rate of a request body, per second.
     pub body_min_rate: ByteSize,
@@ -106,7 +110,7 @@ impl Default for Server {
             listen: Listen(vec![AddressText("127.0.0.1:8080".to_owned())]),
             admin_listen: AddressText("127.0.0.1:9090".to_owned()),
             health_listen: None,
-            max_body: ByteSize::mib(32),
+            max_body: None,
             drain_grace: DurationText::seconds(60),
             shutdown_delay: DurationText::seconds(10),
             tls: None,
@@ -122,8 +126,8 @@ impl Default for Server {
             idle_timeout: DurationText::seconds(60),
             max_connections: 10_000,
             max_connections_per_address: None,
-            cache_size: ByteSize::kib(256 * 1024),
-            max_held_bodies: ByteSize::kib(1024 * 1024),
+            cache_size: None,
+            max_held_bodies: None,
             max_requests: 10_000,
             max_thread_delay: DurationText::millis(500),
             max_memory: None,

@@ -31,6 +31,7 @@ mod limit;
 mod lint;
 mod mcp;
 mod mcp_access;
+mod memory;
 mod merge;
 mod model;
 mod model_warnings;
@@ -73,6 +74,7 @@ use gateway_telemetry::otlp::OtlpSettings;
 use ipnet::IpNet;
 pub(crate) use key::KeyPlan;
 pub(crate) use lint::lint_entity;
+pub use memory::MemoryBudget;
 pub(crate) use names::EntityNames;
 use policy::{CounterTable, Timestamp};
 pub(crate) use removed_names::keys_losing_a_reference;
@@ -159,6 +161,8 @@ pub struct StartupConfig {
     pub max_connections_per_address: usize,
     /// Maximum total size of the cached responses, in bytes.
     pub cache_size: u64,
+    /// `server.max_memory` at the start, from which the sizes of queues follow.
+    pub memory: MemoryBudget,
     /// The OpenTelemetry collector.
     pub otlp: Option<OtlpSettings>,
     /// True if there are webhooks. A cluster registers its leader tasks at the start.

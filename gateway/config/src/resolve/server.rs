@@ -9,8 +9,8 @@ use ipnet::IpNet;
 
 use super::governance::networks;
 use super::url::PrivateNetworks;
-use super::{Checks, StartupConfig, TlsFiles, store, telemetry};
-use crate::file::{AddressText, ByteSize, ConfigFile, Server, ServerTls};
+use super::{Checks, MemoryBudget, StartupConfig, TlsFiles, store, telemetry};
+use crate::file::{AddressText, ConfigFile, Server, ServerTls};
 use crate::live::RequestBounds;
 use crate::problem::FieldPath;
 use crate::reference::{TextSource, host_name, text_source};
@@ -44,6 +44,7 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
             "is also an address of `server.listen` or `server.admin_listen`",
         );
     }
+    let memory = MemoryBudget::of(server);
     StartupConfig {
         listen,
         admin_listen,
@@ -74,7 +75,8 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
         threads: server.threads.map(usize::from),
         header_timeout: checks.positive(&at.key("header_timeout"), &server.header_timeout),
         idle_timeout: checks.positive(&at.key("idle_timeout"), &server.idle_timeout),
-        cache_size: server.cache_size.bytes(),
+        cache_size: memory.cache(server),
+        memory,
         max_connections: server.max_connections as usize,
         max_connections_per_address: server
             .max_connections_per_address
@@ -111,10 +113,12 @@ fn node_id(file: &ConfigFile) -> String {
 pub(super) fn bounds(checks: &mut Checks<'_>, file: &ConfigFile) -> RequestBounds {
     let server = &file.server;
     let at = FieldPath::root().key("server");
-    if server.max_body.bytes() == 0 {
+    let memory = MemoryBudget::of(server);
+    let (max_body, max_held_bodies) = memory.bodies(server);
+    if max_body == 0 {
         checks.problem(&at.key("max_body"), "must be more than zero");
     }
-    if server.max_held_bodies.bytes() < server.max_body.bytes() {
+    if max_held_bodies < max_body {
         checks.problem(
             &at.key("max_held_bodies"),
             "must not be less than `max_body`",
@@ -130,11 +134,11 @@ pub(super) fn bounds(checks: &mut Checks<'_>, file: &ConfigFile) -> RequestBound
         }
     }
     RequestBounds {
-        max_body: server.max_body.bytes(),
-        max_held_bodies: server.max_held_bodies.bytes(),
+        max_body,
+        max_held_bodies,
         max_requests: server.max_requests.into(),
         max_thread_delay: checks.positive(&at.key("max_thread_delay"), &server.max_thread_delay),
-        max_memory: server.max_memory.as_ref().map_or(u64::MAX, ByteSize::bytes),
+        max_memory: memory.total,
         body_min_rate: server.body_min_rate.bytes(),
         max_json_depth: server.max_json_depth as usize,
         max_json_values: server.max_json_values as usize,

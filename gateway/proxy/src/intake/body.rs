@@ -39,9 +39,6 @@ const SMALL_BODY_WITHIN: Duration = Duration::from_millis(100);
 /// OpenAI's limit for the files of batches.
 const UPLOAD_MAX: u64 = 200 * 1024 * 1024;
 
-/// Largest allocation that relies on `content-length` alone.
-const TRUSTED_CAPACITY: u64 = 1024 * 1024;
-
 /// Reading or scanning a larger body at once would delay the other requests of the thread.
 pub(crate) const LARGE_BODY: usize = 512 * 1024;
 
@@ -61,6 +58,8 @@ pub(crate) async fn read(
     if declared.is_some_and(|length| length > bounds.max_body) {
         return Err(too_large(bounds.max_body));
     }
+    // Before its first byte, so that a burst does not fill the memory with bodies that cannot end.
+    ctx.hold_body(declared.unwrap_or(0))?;
     if expects_continue(headers) {
         // The client waits for this before it sends a byte of its body.
         let sent = session.write_continue_response().await;
@@ -141,20 +140,24 @@ async fn read_raw(
         if size + chunk.len() as u64 > bounds.max_body {
             return Err(too_large(bounds.max_body));
         }
-        ctx.hold_bytes(chunk.len())?;
+        let total = size + chunk.len() as u64;
         if first.is_empty() && rest.is_empty() {
             first = chunk;
             continue;
         }
-        if rest.is_empty() {
-            let expected = declared.unwrap_or(0).min(TRUSTED_CAPACITY);
-            rest.reserve(usize::try_from(expected).unwrap_or(0).max(2 * first.len()));
-            rest.extend_from_slice(&std::mem::take(&mut first));
-        }
-        if rest.capacity() - rest.len() < chunk.len() {
-            // Each growth copies all of it, so the trust in the declared length grows quickly.
-            let expected = declared.unwrap_or(0).saturating_sub(size).min(7 * size);
-            rest.reserve(usize::try_from(expected).unwrap_or(0));
+        // Each growth copies all of it, so a body of unknown length doubles its room.
+        let room = declared.unwrap_or(total.next_power_of_two().min(bounds.max_body));
+        // A client that takes its time keeps no room for what it has yet to send.
+        ctx.hold_body(if start.elapsed() < RATE_GRACE {
+            room
+        } else {
+            total
+        })?;
+        if room > rest.capacity() as u64 {
+            let mut larger = BytesMut::with_capacity(room as usize);
+            larger.extend_from_slice(&std::mem::take(&mut first));
+            larger.extend_from_slice(&rest);
+            rest = larger;
         }
         rest.extend_from_slice(&chunk);
         // A fast client always has more, and would keep the thread to itself.
@@ -167,6 +170,7 @@ async fn read_raw(
     } else {
         rest.freeze()
     };
+    ctx.hold_body(whole.len() as u64)?;
     match declared {
         Some(length) if length != whole.len() as u64 => Err(ErrorReply::invalid(format!(
             "the body ended after {} of {length} bytes",

@@ -43,6 +43,7 @@ async fn respond(
     request.model.body = Bytes::new();
     request.model.unchecked_body = None;
     request.model.cache_fill = None;
+    request.ctx.release_bytes();
     match error {
         RequestError::Reply(reply) if reply.reason == ErrorReason::Overloaded => {
             // Reporting is much of the cost of a refusal, so it counts towards their budget.

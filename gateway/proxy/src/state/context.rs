@@ -133,6 +133,14 @@ impl RequestContext {
         }
     }
 
+    /// The same for a body that is being read, with all its bytes.
+    pub(crate) fn hold_body(&mut self, bytes: u64) -> Result<(), ErrorReply> {
+        match self.held_bytes.resize(bytes as usize) {
+            true => Ok(()),
+            false => Err(held_bytes::refusal()),
+        }
+    }
+
     /// Ends the count of the body as held.
     pub(crate) fn release_bytes(&mut self) {
         self.held_bytes.release();

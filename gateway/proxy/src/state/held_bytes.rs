@@ -6,6 +6,9 @@ use std::sync::atomic::Ordering;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
 use crate::state::services::Services;
 
+/// Bodies above this size leave an eighth of the limit to smaller ones.
+const SMALL_MAX: u64 = 128 * 1024;
+
 /// A part of the bytes of all bodies. It counts until it is released or dropped.
 #[derive(Debug)]
 pub(crate) struct HeldBytes {
@@ -28,15 +31,36 @@ impl HeldBytes {
 
     /// Counts more bytes. Returns false if all bodies together exceed the limit.
     pub(crate) fn add(&mut self, bytes: usize) -> bool {
+        let own = self.bytes;
         let bytes = bytes as u64;
         self.bytes += bytes;
         let before = self.services.held_bytes.fetch_add(bytes, Ordering::AcqRel);
-        before.saturating_add(bytes) <= self.services.live.load().bounds.max_held_bodies
+        let mut limit = self.services.live.load().bounds.max_held_bodies;
+        // A body of `max_body` must pass when it is alone.
+        if self.bytes > SMALL_MAX && before > own {
+            limit -= limit / 8;
+        }
+        before.saturating_add(bytes) <= limit
+    }
+
+    /// Counts `bytes` in all from now on. If there is no room for more, returns false and counts none.
+    pub(crate) fn resize(&mut self, bytes: usize) -> bool {
+        let Some(less) = self.bytes.checked_sub(bytes as u64) else {
+            let fits = self.add(bytes - self.bytes as usize);
+            if !fits {
+                self.release();
+            }
+            return fits;
+        };
+        if less > 0 {
+            self.bytes -= less;
+            self.services.held_bytes.fetch_sub(less, Ordering::AcqRel);
+        }
+        true
     }
 
     pub(crate) fn release(&mut self) {
-        let bytes = std::mem::take(&mut self.bytes);
-        self.services.held_bytes.fetch_sub(bytes, Ordering::AcqRel);
+        self.resize(0);
     }
 }
 

@@ -49,8 +49,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const EXPORT_DEADLINE: Duration = Duration::from_secs(30);
 /// Maximum time for the last requests when the process ends.
 const LAST_EXPORT: Duration = Duration::from_secs(5);
-/// Maximum size of all prompts and responses in the queue.
-const MAX_CONTENT: usize = 32 * 1024 * 1024;
 
 /// The collector, and what it gets.
 #[derive(Clone, Debug, PartialEq)]
@@ -176,6 +174,8 @@ pub struct Attempt {
 pub struct RequestExporter {
     queue: mpsc::Sender<FinishedRequest>,
     content_bytes: Arc<AtomicUsize>,
+    /// Maximum size of all prompts and responses in the queue.
+    max_content: usize,
     metrics: Arc<Metrics>,
     sample: f64,
     has_content: bool,
@@ -196,7 +196,7 @@ impl RequestExporter {
     pub fn export(&self, mut request: FinishedRequest) {
         let size = request.content.as_ref().map_or(0, Content::size);
         let held = self.content_bytes.fetch_add(size, Ordering::AcqRel);
-        if held.saturating_add(size) > MAX_CONTENT && request.content.take().is_some() {
+        if held.saturating_add(size) > self.max_content && request.content.take().is_some() {
             self.content_bytes.fetch_sub(size, Ordering::AcqRel);
         }
         if let Err(error) = self.queue.try_send(request) {
@@ -239,6 +239,7 @@ impl OtlpExport {
 /// Starts to export. Connects with the first message.
 pub fn start(
     settings: &OtlpSettings,
+    max_content: usize,
     node: &str,
     clients: &ClientPool,
     metrics: &Arc<Metrics>,
@@ -281,6 +282,7 @@ pub fn start(
         queue,
         content_bytes,
         metrics: Arc::clone(metrics),
+        max_content,
         sample: settings.sample,
         has_content: settings.content.is_some(),
     };

@@ -34,12 +34,15 @@ fn request(content: Option<Content>) -> FinishedRequest {
     }
 }
 
+const MAX_CONTENT: usize = 1 << 20;
+
 fn exporter(queue: usize) -> (RequestExporter, mpsc::Receiver<FinishedRequest>) {
     let (queue, received) = mpsc::channel(queue);
     let exporter = RequestExporter {
         queue,
         content_bytes: Arc::default(),
         metrics: Arc::default(),
+        max_content: MAX_CONTENT,
         sample: 1.0,
         has_content: true,
     };

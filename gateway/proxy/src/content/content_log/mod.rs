@@ -20,7 +20,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::state::services::Services;
 
 const QUEUE_REQUESTS: usize = 4_096;
-const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 /// The most requests that are written together.
 const BATCH: usize = 100;
 /// After a batch, requests collect for this long, so that a busy node has few transactions.
@@ -53,13 +52,17 @@ struct Exchange {
 
 impl ContentLog {
     /// Starts the thread, which ends with the log.
-    pub fn start(usage: UsageLog, metrics: Arc<Metrics>) -> std::io::Result<Self> {
+    pub fn start(
+        usage: UsageLog,
+        queue_bytes: u64,
+        metrics: Arc<Metrics>,
+    ) -> std::io::Result<Self> {
         let (queue, jobs) = sync_channel(QUEUE_REQUESTS);
         let store = ContentStore::new(usage);
         let log = Self {
             store: store.clone(),
             queue,
-            free_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            free_bytes: Arc::new(Semaphore::new(queue_bytes as usize)),
         };
         std::thread::Builder::new()
             .name("tyr-content".to_owned())

@@ -25,7 +25,6 @@ use super::service_call::{CheckError, ServiceCall};
 use crate::content::cache::{Digest, digest};
 use crate::state::offload::Offload;
 
-const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 /// A change of the service's own rules applies after this time at the latest.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 /// The most calls of one check that run at the same time.
@@ -37,8 +36,9 @@ static READERS: Offload = Offload::new();
 #[derive(Debug)]
 pub struct VerdictCache(Cache<Digest, Arc<[Change]>>);
 
-impl Default for VerdictCache {
-    fn default() -> Self {
+impl VerdictCache {
+    /// Creates a cache of this size.
+    pub fn new(bytes: u64) -> Self {
         let weigh = |_: &Digest, changes: &Arc<[Change]>| {
             crate::content::cache::weight(
                 changes
@@ -49,7 +49,7 @@ impl Default for VerdictCache {
         };
         Self(
             Cache::builder()
-                .max_capacity(CACHE_BYTES)
+                .max_capacity(bytes)
                 .weigher(weigh)
                 .eviction_policy(moka::policy::EvictionPolicy::lru())
                 .time_to_live(REMEMBERED_FOR)

@@ -102,11 +102,12 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         mcp: McpServerPool::new(None),
         tool_audit: ToolCallAudit::start(|_| Ok(())).unwrap(),
         cache: crate::ResponseCache::new(0),
-        verdicts: Default::default(),
+        verdicts: crate::VerdictCache::new(0),
         clean_messages: Default::default(),
         refused_parameters: Default::default(),
         content_log: crate::content::content_log::ContentLog::start(
             node.usage_log(),
+            0,
             Arc::new(Metrics::new()),
         )
         .unwrap(),
