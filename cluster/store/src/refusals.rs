@@ -58,7 +58,7 @@ pub(super) fn find(
 ) -> Result<Vec<UsageRecord>, StoreError> {
     let has_end = filter.ends.is_empty() || filter.ends.contains(&EndReason::Refused);
     let needs_admission = filter.provider.is_some()
-        || filter.tag.is_some()
+        || !filter.tags.is_empty()
         || filter.min_duration_ms.max(filter.min_attempts) > Some(0);
     if !filter.has_refusals || !has_end || needs_admission {
         return Ok(Vec::new());

@@ -33,8 +33,8 @@ pub struct RequestFilter {
     pub customer: Option<String>,
     /// The provider of the last attempt.
     pub provider: Option<String>,
-    /// The name and value of a tag. Only admitted requests are found by it.
-    pub tag: Option<(String, String)>,
+    /// The names and values of tags. Only admitted requests are found by them.
+    pub tags: Vec<(String, String)>,
     /// The `reason` of the record: lowercase letters and underscores.
     pub cause: Option<String>,
     /// The model that was requested or served.
@@ -185,7 +185,7 @@ impl Search<'_> {
         if let Some(provider) = &filter.provider {
             select.push(" AND provider = ").push_text(provider);
         }
-        if let Some((name, value)) = filter.tag.clone() {
+        for (name, value) in filter.tags.clone() {
             select.push_any_of(&[(UsageGroup::Tag(name), value)], self.store.dialect());
         }
         filter.push_cause(select, "details");

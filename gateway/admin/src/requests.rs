@@ -30,6 +30,7 @@ pub(crate) struct RequestQuery {
     customer: Option<String>,
     provider: Option<String>,
     tag: Option<String>,
+    site: Option<String>,
     cause: Option<String>,
     model: Option<String>,
     min_duration_ms: Option<u64>,
@@ -98,11 +99,7 @@ async fn search(
         user: query.user,
         customer: query.customer,
         provider: query.provider,
-        tag: query
-            .tag
-            .as_deref()
-            .map(usage_report::tag_filter)
-            .transpose()?,
+        tags: usage_report::tag_filters(query.tag.as_deref(), query.site.as_deref())?,
         cause: query.cause.as_deref().map(cause).transpose()?,
         model: query.model,
         min_duration_ms: query.min_duration_ms,

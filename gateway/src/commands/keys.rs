@@ -192,6 +192,7 @@ pub(super) fn run(
         ),
         KeysCommand::Revoke { name } => {
             node.format(post(name, "revoke", json!({}))?, |done: Value| {
+                print_warnings(&done["warnings"]);
                 format!(
                     "'{name}' is revoked on {} nodes\n",
                     done["applied_on"].as_str().unwrap_or_default()

@@ -28,6 +28,9 @@ struct Filters {
     /// Only this model.
     #[arg(long)]
     model: Option<String>,
+    /// Only this edge site.
+    #[arg(long)]
+    site: Option<String>,
 }
 
 impl Filters {
@@ -43,6 +46,7 @@ impl Filters {
                 ("team", &self.team),
                 ("user", &self.user),
                 ("model", &self.model),
+                ("site", &self.site),
             ],
             more,
         ]

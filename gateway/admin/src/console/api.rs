@@ -59,6 +59,8 @@ pub(super) struct Api {
     page: String,
     pub(super) now: Timestamp,
     pub(super) me: Arc<Identity>,
+    /// True if this node belongs to a hub with edge sites.
+    pub(super) has_sites: bool,
     /// The parameters of the page that are not empty.
     pub(super) query: Vec<(String, String)>,
 }
@@ -103,6 +105,7 @@ impl FromRequestParts<ConsoleState> for Api {
             query: query.filter(|(_, value)| !value.is_empty()).collect(),
             routes: state.api.clone(),
             now: state.clock.now(),
+            has_sites: !state.live.load().sites.0.is_empty(),
             headers,
             peer: parts.extensions.get().copied(),
             page: page.map_or("/", |page| page.as_str()).to_owned(),

@@ -17,7 +17,7 @@ use super::widgets::{badge, empty, facts, filter, link, or_problems, select, tab
 use crate::client::url;
 use crate::display::{self, count, duration, money, outcome};
 
-const FILTERS: [&str; 12] = [
+const FILTERS: [&str; 13] = [
     "id",
     "outcome",
     "key",
@@ -27,6 +27,7 @@ const FILTERS: [&str; 12] = [
     "provider",
     "customer",
     "tag",
+    "site",
     "cause",
     "min_duration_ms",
     "min_attempts",
@@ -68,6 +69,7 @@ pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
             label { "Cause" input name="cause" value=(api.parameter("cause")) placeholder="such as budget"; }
             (range.fields(&api))
             @for name in ["key", "team", "user", "model", "provider"] { (filter(&api, &title(name), name, "text")) }
+            @if super::sites::is_filterable(&api) { (filter(&api, "Site", "site", "text")) }
             @for name in ["customer", "tag"] { @if !api.parameter(name).is_empty() { (filter(&api, &title(name), name, "text")) } }
             (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
             (filter(&api, "Attempts (at least)", "min_attempts", "number"))

@@ -17,8 +17,8 @@ use crate::usage_report::{Report, ReportRow};
 const ROWS_MAX: usize = 1_000;
 
 const GROUPS: [&str; 6] = ["team", "customer", "key", "user", "model", "provider"];
-const FILTERS: [&str; 7] = [
-    "team", "customer", "key", "user", "model", "provider", "tag",
+const FILTERS: [&str; 8] = [
+    "team", "customer", "key", "user", "model", "provider", "tag", "site",
 ];
 const PERIODS: [(&str, &str); 4] = [
     ("", "One sum"),
@@ -140,6 +140,7 @@ fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
                 @for name in GROUPS {
                     @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {name}"), name, "text")) }
                 }
+                @if super::sites::is_filterable(api) { (filter(api, "Only site", "site", "text")) }
                 label { "Only tag" input name="tag" value=(api.parameter("tag")) placeholder="project=search"; }
             }
             div.filters {

@@ -45,7 +45,7 @@ pub(crate) struct ApiRoute {
     serve: MethodRouter<AdminContext>,
 }
 
-const REQUEST_FILTERS: [&Parameter; 16] = [
+const REQUEST_FILTERS: [&Parameter; 17] = [
     &LIMIT,
     &AFTER,
     &REQUEST_ID,
@@ -59,6 +59,7 @@ const REQUEST_FILTERS: [&Parameter; 16] = [
     &ONLY_CUSTOMER,
     &ONLY_PROVIDER,
     &ONLY_TAG,
+    &ONLY_SITE,
     &CAUSE,
     &MIN_DURATION,
     &MIN_ATTEMPTS,
@@ -435,6 +436,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
                 &ONLY_MODEL,
                 &ONLY_PROVIDER,
                 &ONLY_TAG,
+                &ONLY_SITE,
             ])
             .with_response(200, schema_of::<crate::usage_report::Report>)
             .with_errors(&[400, 503]),

@@ -60,6 +60,8 @@ pub(super) const ONLY_CUSTOMER: Parameter = text("customer", "Only requests of t
 pub(super) const ONLY_USER: Parameter = text("user", "Only requests of this user.");
 pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this model.");
 pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");
+pub(super) const ONLY_SITE: Parameter =
+    text("site", "Only requests that this edge site has served.");
 pub(super) const ONLY_TAG: Parameter = text("tag", "Only requests with this tag: `name=value`.");
 pub(super) const ROWS: Parameter = integer(
     "limit",

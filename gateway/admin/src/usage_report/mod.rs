@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{ReportCoverage, ReportGap};
 use self::query::group_name;
-pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, tag_filter, time};
+pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, tag_filters, time};
 pub use self::refusals::{RefusalReportRow, ReportRefusals};
 
 /// A header of CSV responses: `true` if the file has all usage of its range, else `false`.

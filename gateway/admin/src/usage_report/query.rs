@@ -51,6 +51,7 @@ pub(crate) struct ReportQuery {
     pub provider: Option<String>,
     /// `name=value`.
     pub tag: Option<String>,
+    pub site: Option<String>,
 }
 
 /// Why a query is refused.
@@ -121,8 +122,8 @@ impl ReportQuery {
     }
 
     fn filters(&self) -> Result<Vec<(UsageGroup, String)>, ReportError> {
-        let tag = self.tag.as_deref().map(tag_filter).transpose()?;
-        let tag = tag.map(|(name, value)| (UsageGroup::Tag(name), value));
+        let tags = tag_filters(self.tag.as_deref(), self.site.as_deref())?.into_iter();
+        let tags = tags.map(|(name, value)| (UsageGroup::Tag(name), value));
         let fields = [
             (UsageGroup::Key, &self.key),
             (UsageGroup::Team, &self.team),
@@ -134,7 +135,7 @@ impl ReportQuery {
         let fields = fields
             .into_iter()
             .filter_map(|(group, value)| Some((group, value.clone()?)));
-        Ok(fields.chain(tag).collect())
+        Ok(fields.chain(tags).collect())
     }
 
     /// Returns `from..to`. The default ends with today, or with the current step if periods are
@@ -185,8 +186,17 @@ impl ReportQuery {
     }
 }
 
+/// Returns the tags that the parameters `tag` and `site` ask for. The hub tags the records of its sites.
+pub(crate) fn tag_filters(
+    tag: Option<&str>,
+    site: Option<&str>,
+) -> Result<Vec<(String, String)>, ReportError> {
+    let site = site.map(|name| Ok(("site".to_owned(), name.to_owned())));
+    tag.map(tag_filter).into_iter().chain(site).collect()
+}
+
 /// Reads `name=value`.
-pub(crate) fn tag_filter(text: &str) -> Result<(String, String), ReportError> {
+fn tag_filter(text: &str) -> Result<(String, String), ReportError> {
     let (name, value) = text.split_once('=').ok_or(ReportError::Tag)?;
     Ok((name.to_lowercase(), value.to_owned()))
 }
