@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 pub const CONNECTED_FOR: Duration = Duration::from_secs(25);
 const MESSAGE_BYTES: usize = 500;
 const WORD_BYTES: usize = 32;
-/// The most warnings, and the most degraded parts, that are kept of one report.
+const NAME_BYTES: usize = 128;
+/// The most warnings, conditions and degraded parts that are kept of one report.
 const LIST_MAX: usize = 10;
 
 /// What a site reported at its last contact.
@@ -89,8 +90,40 @@ pub struct ReportedHealth {
 pub struct Findings {
     pub rejection: Option<Rejection>,
     pub warnings: Vec<String>,
+    /// All that a site of 0.4.0 reports of its conditions, and a node of 0.4.0 reads.
     pub degraded: Vec<String>,
     pub missing_leases: u64,
+    pub conditions: Vec<SiteCondition>,
+}
+
+/// Something that needs attention, and that only the installation can know.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct SiteCondition {
+    /// Its name in the runbook: lowercase letters and underscores.
+    pub reason: String,
+    pub subject: String,
+    pub text: String,
+    pub since_ms: u64,
+}
+
+fn conditions(sent: &[wire::Condition]) -> Vec<SiteCondition> {
+    let kept = sent.iter().take(LIST_MAX).map(|condition| {
+        let mut reason = plain_text(&condition.reason, WORD_BYTES);
+        reason.retain(|it| it.is_ascii_lowercase() || it == '_');
+        SiteCondition {
+            reason,
+            subject: plain_text(&condition.subject, NAME_BYTES),
+            text: plain_text(&condition.text, MESSAGE_BYTES),
+            since_ms: condition.since_ms,
+        }
+    });
+    let rest = sent.get(LIST_MAX).map(|first| SiteCondition {
+        reason: "too_many_conditions".to_owned(),
+        subject: String::new(),
+        text: format!("Its own status lists {} more.", sent.len() - LIST_MAX),
+        since_ms: first.since_ms,
+    });
+    kept.chain(rest).collect()
 }
 
 /// A bundle that an installation could not apply.
@@ -115,6 +148,7 @@ impl From<&wire::Health> for ReportedHealth {
                 warnings: plain_texts(&health.warnings, MESSAGE_BYTES),
                 degraded: plain_texts(&health.degraded, WORD_BYTES),
                 missing_leases: health.missing_leases,
+                conditions: conditions(&health.conditions),
             }),
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use policy::{NanoUsd, Timestamp};
 use proto::site as wire;
 
-pub use crate::site_contact::{Findings, Rejection, ReportedHealth, SiteStatus};
+pub use crate::site_contact::{Findings, Rejection, ReportedHealth, SiteCondition, SiteStatus};
 
 /// An allowance or an offline time nears its end once only this part of it is left.
 const LOW_PERCENT: u128 = 20;
@@ -139,16 +139,17 @@ pub enum SiteProblem<'a> {
     AllowanceLow { left: NanoUsd, is_estimate: bool },
     TokenEnded,
     TokenRetiring { until: Timestamp },
+    Condition(&'a SiteCondition),
     Degraded(&'a [String]),
     BundleWarning(&'a str),
     ClockOffset { millis: i64 },
     LeasesMissing(u64),
 }
 
-impl SiteProblem<'_> {
+impl<'a> SiteProblem<'a> {
     /// Its name in the admin API, in metrics and in the runbook.
     #[must_use]
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> &'a str {
         match self {
             Self::BundleRejected(_) => "bundle_rejected",
             Self::OfflineTimeEnded => "offline_time_ended",
@@ -156,6 +157,7 @@ impl SiteProblem<'_> {
             Self::AllowanceLow { .. } => "allowance_low",
             Self::TokenEnded => "token_ended",
             Self::TokenRetiring { .. } => "token_retiring",
+            Self::Condition(condition) => &condition.reason,
             Self::Degraded(_) => "site_degraded",
             Self::BundleWarning(_) => "bundle_warning",
             Self::ClockOffset { .. } => "site_clock",
@@ -201,6 +203,9 @@ impl fmt::Display for SiteProblem<'_> {
                     "still uses a former token, which ends at {}",
                     utc_minute(*until)
                 )
+            }
+            Self::Condition(condition) => {
+                write!(f, "reports: {}", condition.text.trim_end_matches('.'))
             }
             Self::Degraded(parts) => write!(f, "is degraded: {}", parts.join(", ")),
             Self::BundleWarning(warning) => write!(f, "warns: {warning}"),
@@ -287,7 +292,11 @@ impl SiteOverview {
             return problems;
         };
         let findings = &health.findings;
-        if !findings.degraded.is_empty() {
+        // The rejection says more than the condition that follows from it.
+        let conditions = findings.conditions.iter();
+        let conditions = conditions.filter(|it| rejection.is_none() || it.reason != "entities");
+        problems.extend(conditions.map(SiteProblem::Condition));
+        if findings.conditions.is_empty() && !findings.degraded.is_empty() {
             problems.push(SiteProblem::Degraded(&findings.degraded));
         }
         problems.extend(

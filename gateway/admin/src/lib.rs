@@ -78,7 +78,7 @@ pub use choices::KeyChoices;
 pub use cluster::{
     ClusterBackend, ClusterResponse, DegradedResponse, DiagnosisLine, Finding, ForgetResponse,
     InstallationResponse, LimitRightsResponse, MemberResponse, Rollout, RolloutMember,
-    RolloutState, SiteDetailsResponse, SiteResponse, report_degraded_to_hub,
+    RolloutState, SiteDetailsResponse, SiteResponse, report_conditions_to_hub,
 };
 pub use configuration::{ReloadProblem, ReloadResponse};
 pub use entities::EntityBackend;

@@ -25,6 +25,8 @@ use crate::response::ApiError;
 /// A description counts the models of a symptom if there are more.
 const NAMED_MODELS_MAX: usize = 5;
 
+const UNKNOWN: &str = "unknown";
+
 /// The health of all providers, as this node sees it.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ProvidersHealth")]
@@ -37,7 +39,8 @@ pub(crate) struct ProvidersHealthResponse {
 pub(crate) struct ProviderHealth {
     /// Its name.
     name: String,
-    /// The best state of its endpoints.
+    /// The best state of its endpoints, or `unknown` in place of `healthy` until a request of this node
+    /// has succeeded.
     state: &'static str,
     /// Its addresses.
     endpoints: Vec<EndpointHealth>,
@@ -177,6 +180,19 @@ pub(crate) fn state_of(live: &LiveConfig, name: &str, wall: Timestamp) -> Option
         .into_iter()
         .chain([state])
         .max_by_key(rank)
+        .map(|worst| {
+            if worst == HealthState::Healthy.as_str() {
+                state
+            } else {
+                worst
+            }
+        })
+}
+
+/// The providers whose state is unknown.
+pub(crate) fn unreached(live: &LiveConfig, wall: Timestamp) -> Vec<String> {
+    let unknown = all(live, wall).into_iter().filter(|it| it.state == UNKNOWN);
+    unknown.map(|provider| provider.name).collect()
 }
 
 /// The provider and a description for each endpoint, credential and model that is not healthy.
@@ -360,9 +376,13 @@ fn health(live: &LiveConfig, upstream: &Upstream, now: Instant, wall: Timestamp)
         let mut endpoints = endpoints.iter();
         endpoints.any(|endpoint| endpoint.health.state == state.as_str())
     });
+    let has_served = |endpoint: &Endpoint| endpoint.state.health.last_success().is_some();
     ProviderHealth {
         name: upstream.config.name.as_ref().to_owned(),
-        state: best.unwrap_or_default().as_str(),
+        state: match best.unwrap_or_default() {
+            HealthState::Healthy if !upstream.endpoints.iter().any(has_served) => UNKNOWN,
+            best => best.as_str(),
+        },
         keys: keys.collect(),
         quotas: quotas.collect(),
         endpoints,

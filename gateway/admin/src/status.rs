@@ -37,6 +37,9 @@ pub(crate) struct Status {
     pub(crate) sites: Vec<String>,
     /// By provider: what is wrong with its endpoints and credentials.
     pub(crate) providers: BTreeMap<String, Vec<String>>,
+    /// The providers from which this node has had no successful response, and that show no problem.
+    #[serde(default)]
+    pub(crate) unreached_providers: Vec<String>,
     /// The budgets that are spent, or have too little left for a request of the last hour.
     pub(crate) refusing_budgets: Vec<LimitStanding>,
     /// True if so many budgets have refused requests that `refusing_budgets` may omit some.
@@ -89,6 +92,7 @@ pub(crate) async fn show(
             .collect();
     }
     if sees_providers {
+        status.unreached_providers = provider_health::unreached(&live, now);
         for (provider, problem) in provider_health::problems(&live, now) {
             status.providers.entry(provider).or_default().push(problem);
         }

@@ -3,6 +3,8 @@
 //! A leader task sends what is new. Its outcome, which all nodes get and the store keeps, lists what
 //! was sent, so that the next leader does not send it again. Earlier versions read the same list. What
 //! could not be delivered is sent with the next run, as long as its condition holds.
+//!
+//! The conditions of sites with one cause share a message. Sites that follow wait for the next one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use cluster::{Outcome, Task, TaskScope};
 use gateway_admin::AdminState;
-use gateway_admin::conditions::{Condition, NODE_DOWN, NodeConditions};
+use gateway_admin::conditions::{Condition, NODE_DOWN, NodeConditions, by_cause};
 use gateway_config::cluster_events::{TaskCommand, TaskCommands};
 use gateway_config::live::AlertChannel;
 use policy::Timestamp;
@@ -29,6 +31,9 @@ const NODE_EVERY: Duration = Duration::from_secs(2);
 
 /// A condition that returns within this time is the same one.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
+
+/// The least time between two messages about one cause, like Alertmanager's `group_interval`.
+const GROUP_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Maximum number of messages of one run. The others follow with the next one.
 pub(super) const MESSAGES: usize = 20;
@@ -121,20 +126,27 @@ impl AlertTask {
                 .cloned(),
         );
         let now = self.state.clock.now();
-        let new = sent.new_ones(&live.alerts, &current, now).into_iter();
-        let messages: Vec<_> = new
-            .map(|(channel, condition)| Message {
+        let groups = sent.new_ones(&live.alerts, &current, now);
+        let merged = groups
+            .iter()
+            .map(|(_, group)| group[0].with_sites_of(group));
+        let merged = Vec::from_iter(merged);
+        let messages = groups
+            .iter()
+            .zip(&merged)
+            .map(|((channel, _), condition)| Message {
                 channel,
                 condition,
                 status: AlertStatus::Firing,
                 text: condition.text.clone(),
                 deduplication_key: condition.id.clone(),
-            })
-            .collect();
+            });
+        let messages = Vec::from_iter(messages);
         let delivered = webhook::deliver(&live.alerts, &messages, &self.state.node, now).await;
-        for message in &delivered {
-            sent.0
-                .insert(key(message.channel, &message.condition.id), now.0);
+        for ((channel, group), message) in groups.iter().zip(&messages) {
+            if delivered.iter().any(|it| std::ptr::eq(*it, message)) {
+                sent.record(channel, group, now);
+            }
         }
         !delivered.is_empty()
     }
@@ -144,23 +156,38 @@ pub(super) fn key(channel: &AlertChannel, id: &str) -> String {
     format!("{} {id}", channel.name)
 }
 
+fn cause_key(channel: &AlertChannel, condition: &Condition) -> Option<String> {
+    Some(key(
+        channel,
+        &format!("cause {}", condition.cause.as_ref()?),
+    ))
+}
+
 impl SentAlerts {
+    pub(super) fn record(&mut self, channel: &AlertChannel, group: &[&Condition], now: Timestamp) {
+        for condition in group {
+            self.0.insert(key(channel, &condition.id), now.0);
+            self.0
+                .extend(cause_key(channel, condition).map(|key| (key, now.0)));
+        }
+    }
+
     /// The first key that begins with `start`.
     fn starting(&self, start: &str) -> Option<String> {
         let (key, _) = self.0.range(start.to_owned()..).next()?;
         key.starts_with(start).then(|| key.clone())
     }
 
-    /// Returns what has to be sent, and forgets conditions that ended long ago.
+    /// Returns the conditions of each message that is due, and forgets conditions that ended long ago.
     pub(super) fn new_ones<'a>(
         &mut self,
         channels: &'a [AlertChannel],
         current: &'a [Condition],
         now: Timestamp,
-    ) -> Vec<(&'a AlertChannel, &'a Condition)> {
+    ) -> Vec<(&'a AlertChannel, Vec<&'a Condition>)> {
         let mut new = Vec::new();
         for channel in channels {
-            let first = new.len();
+            let mut unsent = Vec::new();
             for alert in current.iter().filter(|it| channel.on.contains(&it.kind)) {
                 // A budget at 80 % is past 50 %, too, so nothing is sent if its limit is raised.
                 let own = Some(key(channel, &alert.id)).filter(|key| self.0.contains_key(key));
@@ -170,9 +197,15 @@ impl SentAlerts {
                     Some(known) => {
                         self.0.insert(known, now.0);
                     }
-                    None => new.push((new.len() - first, (channel, alert))),
+                    None => unsent.push(alert),
                 }
             }
+            unsent.retain(|alert| {
+                let last = cause_key(channel, alert).and_then(|key| self.0.get(&key));
+                last.is_none_or(|sent| now.since(Timestamp(*sent)) >= GROUP_INTERVAL)
+            });
+            let groups = by_cause(unsent).into_iter();
+            new.extend(groups.map(|group| (channel, group)).enumerate());
         }
         // Last, so that a condition that held while no node ran is still the same one.
         self.0

@@ -35,7 +35,7 @@ fn a_condition_is_sent_once_and_again_after_a_pause() {
     let at = |minutes: u64| Timestamp(1 + minutes * 60_000);
     let mut new = |current: &[Condition], now: Timestamp| {
         let new = sent.new_ones(&channels, current, now);
-        let ids: Vec<String> = new.iter().map(|(_, alert)| alert.id.clone()).collect();
+        let ids: Vec<String> = new.iter().map(|(_, group)| group[0].id.clone()).collect();
         for id in &ids {
             sent.0.insert(key(&channels[0], id), now.0);
         }
@@ -62,6 +62,39 @@ fn a_webhook_gets_its_kinds_and_few_messages_at_a_time() {
         new.iter()
             .all(|(channel, _)| channel.on.contains(&AlertKind::Budget))
     );
+}
+
+#[test]
+fn sites_with_one_cause_share_a_message_and_later_ones_wait_for_the_next() {
+    let channels = [channel(&[AlertKind::Budget])];
+    let at_site = |site: &str, cause: &str| Condition {
+        sites: vec![site.to_owned()],
+        cause: Some(cause.to_owned()),
+        ..alert(&format!("{site} {cause}"), &[])
+    };
+    let mut current = Vec::from_iter((0..200).map(|site| at_site(&site.to_string(), "disk")));
+    let mut sent = SentAlerts::default();
+    let mut send = |current: &[Condition], second: u64| {
+        let now = Timestamp(second * 1_000);
+        Vec::from_iter(
+            sent.new_ones(&channels, current, now)
+                .iter()
+                .map(|(channel, group)| {
+                    sent.record(channel, group, now);
+                    group[0].with_sites_of(group).sites.len()
+                }),
+        )
+    };
+    assert_eq!(send(&current, 1), [200]);
+    current.extend([
+        at_site("a", "disk"),
+        at_site("b", "disk"),
+        at_site("a", "provider"),
+    ]);
+    assert_eq!(send(&current, 16), [1]);
+    assert_eq!(send(&current, 300), [0; 0]);
+    assert_eq!(send(&current, 301), [2]);
+    assert_eq!(send(&current, 900), [0; 0]);
 }
 
 const RECOVERED: IncidentState = IncidentState::Ended(Ending::Recovered);

@@ -131,6 +131,7 @@ fn request(message: &Message<'_>, node: &str, now: Timestamp) -> Request<Full<By
         "part": condition.part,
         "region": condition.named_region(),
         "nodes": condition.nodes,
+        "sites": condition.sites,
         "at": now.to_rfc3339(),
         "node": node,
     });

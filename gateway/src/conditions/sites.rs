@@ -51,6 +51,7 @@ fn condition(
         SiteProblem::TokenRetiring { until } if until <= site.now.plus(TOKEN_NOTICE) => {
             Some(until.0)
         }
+        SiteProblem::Condition(condition) => Some(condition.since_ms),
         _ => None,
     };
     let name = &site.terms.name;
@@ -65,15 +66,24 @@ fn condition(
             "{subject} rejects its bundle: {}.",
             chat_literal(&rejection.reason)
         ),
+        SiteProblem::Condition(condition) => {
+            format!("{subject} reports: {}", chat_literal(&condition.text))
+        }
         _ => format!("{subject} {problem}."),
     };
     let reason = problem.reason();
+    let cause = match problem {
+        SiteProblem::Condition(condition) => format!("{reason} {}", condition.subject),
+        _ => reason.to_owned(),
+    };
     let id = format!(
-        "site {name} {id} {reason} {}",
+        "site {name} {id} {cause} {}",
         occurrence.unwrap_or_default()
     );
     Condition {
         is_silent: occurrence.is_none(),
+        sites: vec![name.clone()],
+        cause: Some(cause),
         ..Condition::new(AlertKind::Site, reason, name, id, text)
     }
 }

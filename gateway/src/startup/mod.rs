@@ -184,7 +184,7 @@ impl NodeComponents {
             .tls
             .report_expiry(self.metrics.clone(), self.clock.clone());
         let models = crate::model_discovery::follow(self.live.clone(), self.reloader.clone());
-        let site_health = gateway_admin::report_degraded_to_hub(admin::state(self));
+        let site_health = gateway_admin::report_conditions_to_hub(admin::state(self));
         let all = async {
             tokio::join!(
                 mcp,

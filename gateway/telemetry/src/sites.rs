@@ -114,6 +114,9 @@ impl SiteMetrics {
             set(&self.problem, &[problem.reason()], 1.0);
         }
         if let Some(health) = &installation.health {
+            if !health.findings.degraded.is_empty() {
+                set(&self.problem, &["site_degraded"], 1.0);
+            }
             set(&self.backlog, &[], health.unsent_records as f64);
             set(&self.clock_offset, &[], health.clock_offset_ms as f64 / 1e3);
         }

@@ -233,6 +233,10 @@ fn everything(node: &Node, cases: &[Case]) -> Vec<Value> {
     let shown = cases.iter().map(|case| {
         let mut shown = node.shown(&case.path());
         shown["standing"].take();
+        // The health of a provider is unknown again after a restart.
+        if shown["base_url"].is_string() {
+            shown["state"].take();
+        }
         shown
     });
     shown.collect()

@@ -169,7 +169,7 @@ pub struct RefusalTotal {
     #[prost(uint64, tag = "4")]
     pub requests: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Health {
     /// The bundle that the site serves.
     #[prost(fixed64, tag = "1")]
@@ -182,7 +182,7 @@ pub struct Health {
     /// What the site cannot apply of its bundle.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// As in `/readyz`.
+    /// The reasons of `conditions`, for a hub of 0.4.0. From a site of 0.4.0, `degraded` of `/readyz`.
     #[prost(string, repeated, tag = "5")]
     pub degraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "6")]
@@ -193,6 +193,23 @@ pub struct Health {
     /// The number of leases that `offline_for` needs beyond the most that a site keeps.
     #[prost(uint64, tag = "8")]
     pub missing_leases: u64,
+    /// What needs attention, and only the site can know. None from a site of 0.4.0.
+    #[prost(message, repeated, tag = "9")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    /// Its name in the runbook.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The provider or file; empty if there is none.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// When it began, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {

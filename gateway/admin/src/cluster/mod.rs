@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 pub(crate) use self::rollout::rollout;
 pub use self::rollout::{Rollout, RolloutMember, RolloutState};
 pub use self::sites::{
-    InstallationResponse, SiteDetailsResponse, SiteResponse, report_degraded_to_hub,
+    InstallationResponse, SiteDetailsResponse, SiteResponse, report_conditions_to_hub,
 };
 pub(crate) use self::sites::{site_details, sites};
 use crate::AdminContext;

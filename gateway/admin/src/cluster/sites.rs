@@ -2,28 +2,34 @@
 //!
 //! The list comes from memory, so it works without the store. Only the leases of one site need a query.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use cluster::hub::Hub;
-use cluster::site::Site;
+use cluster::site::{Site, wire};
 use cluster_store::StoreError;
 use cluster_store::site_overview::{BudgetLeases, Installation, SiteOverview, hex_id};
+use gateway_config::entities::{EntityKind, SiteChange};
+use gateway_config::file::AlertKind;
+use gateway_config::live::LiveConfig;
+use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_proxy::limit_status::{Amount, amount};
 use policy::{CounterId, NanoUsd, Timestamp, Unit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::auth::AdminCaller;
 use crate::input::named;
 use crate::response::ApiError;
 use crate::{AdminContext, AdminState, Degraded, display};
 
 const LEASES_LISTED: usize = 1_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How soon a site notices that it is degraded.
-const DEGRADED_EVERY: Duration = Duration::from_secs(1);
+/// How soon a condition of a site is in its reports.
+const CONDITIONS_EVERY: Duration = Duration::from_secs(1);
 
 /// One site. Its state, contact, allowance and version are those of its first installation.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -274,6 +280,35 @@ impl AdminContext {
         }
     }
 
+    /// Warns of the sites that cannot follow a change. Only a caller who may list sites gets their names.
+    pub(crate) fn site_warnings(
+        &self,
+        caller: &AdminCaller,
+        change: SiteChange<'_>,
+    ) -> Vec<String> {
+        let Some(hub) = &self.state.hub else {
+            return Vec::new();
+        };
+        let may_read = |resource| caller.rights.contains(resource, AdminOperation::Read);
+        let shows_names = may_read(AdminResource::Cluster) || may_read(AdminResource::Sites);
+        change.warnings(&hub.overview(), shows_names)
+    }
+
+    /// The same for a completed write of one entity.
+    pub(crate) fn site_warnings_of(
+        &self,
+        caller: &AdminCaller,
+        before: &LiveConfig,
+        entity: (EntityKind, &str),
+    ) -> Vec<String> {
+        let change = SiteChange {
+            before,
+            after: &self.state.live.load(),
+            entity: Some(entity),
+        };
+        self.site_warnings(caller, change)
+    }
+
     async fn leases_of_site(&self, name: &str) -> Option<Vec<BudgetLeases>> {
         let live = self.state.live.load_full();
         let site = live
@@ -339,21 +374,35 @@ pub(crate) async fn site_details(
     }))
 }
 
-/// At a site: keeps `degraded` in its reports equal to that of `/readyz`, even without probes.
-pub async fn report_degraded_to_hub(state: AdminState) {
+/// At a site: keeps the conditions in its reports equal to those of its own status.
+pub async fn report_conditions_to_hub(state: AdminState) {
     let shared = AdminContext::new(state);
     let Some(site) = shared.site() else {
         return;
     };
+    let mut began = BTreeMap::new();
     loop {
-        shared.refresh();
-        // A report that arrives disproves `hub`.
-        let degraded: Vec<_> = Degraded::ALL
-            .into_iter()
-            .filter(|part| *part != Degraded::Hub && shared.state.readiness.is_degraded(*part))
-            .map(|part| part.as_str().to_owned())
-            .collect();
-        site.update_health(|health| health.degraded.clone_from(&degraded));
-        tokio::time::sleep(DEGRADED_EVERY).await;
+        let mut conditions = shared.conditions(&shared.health());
+        // The hub knows budgets, keys and the link itself.
+        conditions.retain(|it| {
+            !it.is_silent
+                && !matches!(
+                    it.kind,
+                    AlertKind::Budget | AlertKind::Key | AlertKind::Site
+                )
+        });
+        began.retain(|id, _| conditions.iter().any(|condition| condition.id == *id));
+        let now = shared.state.clock.now();
+        let conditions = Vec::from_iter(conditions.into_iter().map(|it| wire::Condition {
+            since_ms: *began.entry(it.id).or_insert(now.0),
+            reason: it.reason,
+            subject: it.subject,
+            text: it.text,
+        }));
+        site.update_health(|health| {
+            health.degraded = conditions.iter().map(|it| it.reason.clone()).collect();
+            health.conditions.clone_from(&conditions);
+        });
+        tokio::time::sleep(CONDITIONS_EVERY).await;
     }
 }

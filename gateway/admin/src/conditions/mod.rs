@@ -7,7 +7,7 @@
 pub mod budgets;
 mod node;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use gateway_config::file::AlertKind;
@@ -20,6 +20,9 @@ use crate::cluster::ClusterResponse;
 
 /// The region of a single node, and the default of `cluster.region`.
 pub const UNKNOWN_REGION: &str = "unknown";
+
+/// The most further sites that the text of a condition names.
+const NAMED_SITES_MAX: usize = 20;
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,6 +47,12 @@ pub struct Condition {
     /// The nodes that it affects, if it does not affect all alike.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
+    /// The edge sites that it affects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<String>,
+    /// For a condition of a site: equal for those of all sites that have the same cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The beginnings of the ids of conditions that include this one.
     #[serde(skip)]
     pub included_in: Vec<String>,
@@ -76,6 +85,8 @@ impl Condition {
             region: None,
             part: None,
             nodes: Vec::new(),
+            sites: Vec::new(),
+            cause: None,
             included_in: Vec::new(),
             is_silent: false,
         }
@@ -92,6 +103,29 @@ impl Condition {
             format!("too_many_conditions {name}"),
             text,
         )
+    }
+
+    /// Returns this condition with the sites of others that have its cause.
+    pub fn with_sites_of(&self, others: &[&Self]) -> Self {
+        let mut all = self.clone();
+        let sites = others.iter().flat_map(|other| &other.sites);
+        let more = BTreeSet::from_iter(sites.filter(|site| !self.sites.contains(site)));
+        if !more.is_empty() {
+            let named = more.iter().take(NAMED_SITES_MAX).map(|site| site.as_str());
+            let rest = if more.len() > NAMED_SITES_MAX {
+                " and others"
+            } else {
+                ""
+            };
+            all.text = format!(
+                "{} The same holds for {}: {}{rest}.",
+                self.text,
+                crate::display::counted(more.len() as u64, "more site"),
+                Vec::from_iter(named).join(", ")
+            );
+        }
+        all.sites.extend(more.into_iter().cloned());
+        all
     }
 
     /// Identifies the condition in the whole cluster.
@@ -113,6 +147,21 @@ impl Condition {
     pub fn provider(&self) -> Option<&str> {
         (self.kind == AlertKind::Provider && !self.subject.is_empty()).then_some(&self.subject)
     }
+}
+
+/// Groups conditions by their `cause`, in the order of their first ones. Others stay alone.
+pub fn by_cause<'a>(
+    conditions: impl IntoIterator<Item = &'a Condition>,
+) -> Vec<Vec<&'a Condition>> {
+    let (mut groups, mut positions) = (Vec::new(), BTreeMap::new());
+    for condition in conditions {
+        let next = groups.len();
+        let cause = condition.cause.as_ref();
+        let position = cause.map_or(next, |cause| *positions.entry(cause).or_insert(next));
+        groups.resize_with(next.max(position + 1), Vec::new);
+        groups[position].push(condition);
+    }
+    groups
 }
 
 /// The conditions that background tasks have found.

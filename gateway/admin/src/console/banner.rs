@@ -7,7 +7,7 @@ use super::api::Api;
 use super::limits;
 use super::page::title;
 use super::widgets::entity_url;
-use crate::conditions::Condition;
+use crate::conditions::{Condition, by_cause};
 use crate::display;
 use crate::status::Status;
 
@@ -35,6 +35,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
         providers,
         refusing_budgets,
         has_store,
+        unreached_providers,
         ..
     } = status;
     if conditions.is_empty() && sites.is_empty() && providers.is_empty() && alarms.is_empty() {
@@ -42,7 +43,15 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
         let sees_all = ["cluster:read", "providers:read", "limits:read"]
             .iter()
             .all(|it| api.me.may_everywhere(it));
-        return html! { @if sees_all && *has_store { p.fine { "All nodes and providers are healthy, and no budget refuses requests." } } };
+        return html! {
+            @if sees_all && *has_store {
+                @if unreached_providers.is_empty() {
+                    p.fine { "All nodes and providers are healthy, and no budget refuses requests." }
+                } @else {
+                    p.fine { "All nodes are healthy, and no budget refuses requests. No request of this node has succeeded yet at: " (unreached_providers.join(", ")) "." }
+                }
+            }
+        };
     }
     let budgets = refusing_budgets.iter().map(|limit| html! {
         li {
@@ -62,6 +71,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
             AlertKind::Budget | AlertKind::Key | AlertKind::Site
         )
     });
+    let at_sites = by_cause(conditions.iter().filter(|it| it.kind == AlertKind::Site));
     // What this node sees at a provider before it has lasted long enough to be a condition.
     let symptoms = providers.iter().filter(|(name, _)| {
         conditions
@@ -74,6 +84,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
             ul {
                 @for alarm in alarms { li { (alarm) } }
                 @for condition in faults { (item(condition)) }
+                @for group in at_sites.iter().take(MAX_SHOWN) { (item(&group[0].with_sites_of(group))) }
                 @if !sites.is_empty() {
                     li { strong { "Problems at " (display::counted(sites.len() as u64, "edge site")) } ". " a href="/sites" { "Open the list" } }
                 }

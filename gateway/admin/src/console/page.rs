@@ -76,7 +76,9 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
     let (title, is_allowed) = match name {
         "" => ("Overview".to_owned(), true),
         "me" => ("My keys and spend".to_owned(), me.own_keys.is_some()),
-        _ if path == "/sites" => ("Site health".to_owned(), me.may("cluster:read")),
+        _ if path == "/sites" => (title(name), me.may("cluster:read")),
+        // Without their health, the reader gets the list of their settings.
+        "sites" => (title(name), me.may("sites:read") && !me.may("cluster:read")),
         "requests" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),

@@ -1,4 +1,4 @@
-//! The health of edge sites. With hundreds of them, those that need attention must come first.
+//! The edge sites and their health. With hundreds of them, those that need attention must come first.
 
 use std::cmp::Reverse;
 
@@ -17,6 +17,11 @@ use crate::display;
 /// The number of sites on the page of the cluster.
 const SUMMARY_SITES: usize = 5;
 const STATES: [&str; 4] = ["connected", "offline", "expired", "pending"];
+
+/// Returns true if forms offer the filter `site`.
+pub(super) fn is_filterable(api: &Api) -> bool {
+    api.has_sites || !api.parameter("site").is_empty()
+}
 
 /// The sites that most need attention.
 pub(super) fn summary(sites: &[SiteResponse]) -> Markup {
@@ -47,6 +52,7 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
         )
     };
     let content = html! {
+        p.quiet { "Nodes outside the cluster that serve some teams, also offline." }
         form.filters {
             (filter(&api, "Name contains", "search", "search"))
             label { "Health" (choice("health", &healths)) }
@@ -66,7 +72,8 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
             (sites_table(&caption(&sites), found.into_iter()))
         }))
     };
-    Ok(api.page("Site health", content))
+    let actions = html! { @if api.me.may("sites:create") { a.button.primary href="/config/sites/one" { "New site" } } };
+    Ok(api.page("Sites", content).with_actions(actions))
 }
 
 fn caption(sites: &[SiteResponse]) -> String {
@@ -154,7 +161,13 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
         @if details.leases.is_none() { (empty("This node cannot read the leases from the database of the hub.")) }
         @if details.has_more_leases { p.notice { "The site has further leases, which are no larger than these." } }
     };
-    let actions = html! { @if api.me.may("sites:read") { a.button href=(entity_url("sites", name)) { "Settings and token" } } };
+    let actions = html! {
+        @if api.me.may("usage:read") {
+            a.button href=(url("/requests", [("site", name)])) { "Requests" }
+            a.button href=(url("/usage", [("site", name)])) { "Usage" }
+        }
+        @if api.me.may("sites:read") { a.button href=(entity_url("sites", name)) { "Settings and token" } }
+    };
     Ok(api.page(name, content).with_actions(actions))
 }
 

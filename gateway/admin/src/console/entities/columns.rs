@@ -30,9 +30,7 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         EntityKind::McpServer => "Servers whose tools the gateway offers at one address.",
         EntityKind::McpToolGroup => "Named selections of tools, to grant to keys and teams.",
         EntityKind::McpApproval => "An approval lets one key call a tool that needs one.",
-        EntityKind::Site => {
-            "Nodes outside the cluster that serve some teams, also offline. The page Site health shows their state."
-        }
+        EntityKind::Site => "Nodes outside the cluster that serve some teams, also offline.",
         EntityKind::Guardrail => {
             "A guardrail blocks, masks or logs what it finds in requests and responses."
         }

@@ -84,6 +84,9 @@ fn writable(mut entity: Value) -> Value {
 
 pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, ApiRefusal> {
     let kind = kind_at(&api, &path)?;
+    if kind == EntityKind::Site && api.me.may("cluster:read") {
+        return super::sites::list(api).await;
+    }
     let has_usage = kind == EntityKind::VirtualKey && api.me.may("usage:read");
     let paging = [
         ("after", api.parameter("after")),

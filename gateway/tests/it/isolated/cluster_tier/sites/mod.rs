@@ -2,6 +2,7 @@
 
 mod applies;
 mod bundle;
+mod conditions;
 mod differential;
 mod erasure;
 mod guards;

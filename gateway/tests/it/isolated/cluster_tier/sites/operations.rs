@@ -60,7 +60,7 @@ pub(super) fn await_installation(
     })
 }
 
-fn page(node: &Node, path: &str) -> String {
+pub(super) fn page(node: &Node, path: &str) -> String {
     client::ask(
         node.admin,
         &Ask::get(path).header("cookie", &crate::console::sign_in(node)),
@@ -107,7 +107,7 @@ fn another_node_shows_the_health_and_the_leases_of_a_site() {
     });
     site.write_text("no: configuration");
     await_installation(&hub, "the refused file shows", |shown| {
-        shown["problems"][0]["message"] == "is degraded: configuration"
+        shown["problems"][0]["reason"] == "configuration"
     });
     assert_eq!(node.shown("/api/status")["sites"], json!(["plant-7"]));
 
