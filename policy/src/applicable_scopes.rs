@@ -90,6 +90,20 @@ pub fn scopes_of_key<'a>(
         .chain(grants)
 }
 
+/// The budgets that count a request with `key`. `model` is `None` if the snapshot does not know it.
+pub fn budgets_of_request<'a>(
+    snapshot: &'a Snapshot,
+    key: &'a VirtualKey,
+    user: Option<&'a Arc<Scope>>,
+    model: Option<ModelId>,
+) -> impl Iterator<Item = &'a Limit> {
+    let of_model = model.map(|model| for_model(snapshot, key, model));
+    for_request(snapshot, key, user)
+        .chain(of_model.into_iter().flatten())
+        .flat_map(ApplicableScope::limits)
+        .filter(|limit| limit.id.unit == Unit::Usd)
+}
+
 /// The `models` of each limit that can refuse a request with `key` at the provider of `model`.
 /// Leaves out the provider's rate limits: they mirror its quota, which it enforces itself.
 pub fn model_selectors<'a>(

@@ -58,7 +58,7 @@ pub use admit::{
     AdmissionPreview, Candidate, LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck,
     admit, admit_after, check_limits, is_near_strict_limit, preview, readmit,
 };
-pub use applicable_scopes::{model_selectors, scopes_of_key};
+pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
 pub use cache_predictor::CachePredictor;
 pub use capability::{Capabilities, Capability};
 pub use counter::{

@@ -2,6 +2,7 @@
 //!
 //! A record outside the scope is not dropped, because the scope may have changed while the site was
 //! offline. It is booked on the site itself, and counts only against the limits that still apply there.
+//! It also counts against the budgets that the site did not know.
 
 use cluster_core::is_ahead;
 use cluster_store::UsageRecord;
@@ -92,8 +93,58 @@ pub(super) fn confine(
             expires_at: id.expires_at(epoch)?,
         })
     };
-    record.charges = record.charges.iter().filter_map(allowed).collect();
+    let unknown = charges_of_unknown_budgets(&record, policy, now);
+    let charges = record.charges.iter().chain(&unknown);
+    record.charges = charges.filter_map(allowed).collect();
     Ok(record)
+}
+
+/// Returns the charges that a record lacks because its site was offline, or too old for a budget.
+fn charges_of_unknown_budgets(
+    record: &UsageRecord,
+    policy: &Snapshot,
+    now: Timestamp,
+) -> Vec<Charge> {
+    let key = policy.seen_key(&record.key);
+    let Some(key) = key.filter(|key| key.team.as_deref() == record.team.as_deref()) else {
+        return Vec::new();
+    };
+    let charged = record.charges.iter().map(|charge| charge.counter.parse());
+    let charged: Vec<CounterId> = charged.flatten().collect();
+    // Whatever its owner and generation: a reset or a move of the key must not count a request again.
+    let is_charged = |id: &CounterId| {
+        let budget = (id.scope, id.unit, id.period, &id.name);
+        let mut charged = charged.iter();
+        charged.any(|it| (it.scope, it.unit, it.period, &it.name) == budget)
+    };
+    let user = record.user.as_deref();
+    let user = user.and_then(|user| policy.scope(ScopeKind::User, user, now));
+    let served = record
+        .provider
+        .as_deref()
+        .zip(record.model_served.as_deref());
+    let model = served.and_then(|(provider, model)| policy.model_of(provider, model));
+    let attempts = record.details.iter().flat_map(|details| &details.attempts);
+    let at_served_model = attempts.fold(record.cost.0, |left, it| left.saturating_sub(it.cost.0));
+    let budgets = policy::budgets_of_request(policy, &key, user.as_ref(), model);
+    let charges = budgets.filter(|limit| !is_charged(&limit.id)).map(|limit| {
+        let is_of_choice = limit.models.is_some()
+            || matches!(
+                limit.id.scope,
+                ScopeKind::Provider | ScopeKind::VirtualKeyProvider | ScopeKind::Model
+            );
+        Charge {
+            counter: limit.id.to_string().into(),
+            epoch: limit.id.epoch(record.started_at),
+            amount: if is_of_choice {
+                at_served_model
+            } else {
+                record.cost.0
+            },
+            expires_at: Timestamp::NEVER,
+        }
+    });
+    charges.filter(|charge| charge.amount > 0).collect()
 }
 
 /// Returns the distinct counts that are about keys of the site, or about no key.

@@ -198,7 +198,7 @@ pub(crate) async fn logout(
             peer: sign_in::address(peer).to_string(),
             ..Actor::of_node(person)
         };
-        crate::entities::revoke_as(&shared, key.name.to_string(), actor).await?;
+        crate::entities::revoke_as(&shared, key.name.to_string(), actor, Vec::new()).await?;
     }
     Ok(Json(json!({})))
 }

@@ -10,6 +10,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use gateway_config::EntityService;
+use gateway_config::entities::SiteChange;
 use gateway_config::entities::apply::{
     ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
     PlannedApply, Proposal,
@@ -170,9 +171,15 @@ async fn plan_of(
     let authority = CallerAuthority::for_plan(shared, caller);
     let shows_spend = caller.rights.contains(AdminResource::Usage, Read);
     let now = shared.state.clock.now();
+    let (context, caller) = (shared.clone(), caller.clone());
     shared
         .change(move |entities| {
             let mut planned = service(entities)?.plan(proposal.borrowed(), &authority)?;
+            let change = SiteChange::between(&planned.before, &planned.after);
+            planned
+                .plan
+                .warnings
+                .extend(context.site_warnings(&caller, change));
             planned.plan.warnings.extend(spent_budgets::warnings(
                 &planned.before,
                 &planned.after.policy,
@@ -193,11 +200,19 @@ async fn commit(
 ) -> Result<Json<ApplyOutcome>, ApiError> {
     let authority = CallerAuthority::for_write(shared, caller);
     let before = shared.state.live.load_full();
+    let (context, writer) = (shared.clone(), caller.clone());
     let mut outcome = shared
         .change(move |entities| {
-            service(entities)?
-                .apply(proposal.borrowed(), &authority, state.as_deref(), watch)
-                .map_err(ApiError::from)
+            let (service, live) = (service(entities)?, &context.state.live);
+            let before = live.load_full();
+            let mut outcome =
+                service.apply(proposal.borrowed(), &authority, state.as_deref(), watch)?;
+            let after = live.load_full();
+            let change = SiteChange::between(&before, &after);
+            outcome
+                .warnings
+                .extend(context.site_warnings(&writer, change));
+            Ok::<_, ApiError>(outcome)
         })
         .await??;
     outcome.record.iter_mut().for_each(watch::hide_reach);

@@ -170,7 +170,7 @@ pub(crate) async fn create(
         })
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
-    warnings.extend(budget_warnings(&shared, &caller, before, &written).await);
+    warnings.extend(effect_warnings(&shared, &caller, before, &written).await);
     Ok(answer(&shared, written, StatusCode::CREATED, &warnings).await)
 }
 
@@ -213,7 +213,7 @@ pub(crate) async fn replace(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    warnings.extend(budget_warnings(&shared, &caller, before, &written).await);
+    warnings.extend(effect_warnings(&shared, &caller, before, &written).await);
     Ok(answer(&shared, written, status, &warnings).await)
 }
 
@@ -239,7 +239,9 @@ pub(crate) async fn delete(
     access::check_privilege_escalation(&shared, kind, &caller, found.as_ref(), None)?;
     let expected = expected(kind, &scope, &condition, found.as_ref());
     let actor = caller.actor_in(&scope);
-    let before = scope.is_all.then(|| shared.state.live.load_full());
+    let live = shared.state.live.load_full();
+    let at_sites = shared.site_warnings_of(&caller, &live, (kind, &name));
+    let before = scope.is_all.then_some(live);
     let (revision, warnings) = shared
         .change(move |entities| {
             let deleted = entities.delete(kind, &name, expected, &actor);
@@ -257,7 +259,7 @@ pub(crate) async fn delete(
         .await;
     Ok((
         StatusCode::NO_CONTENT,
-        warnings::headers(warnings),
+        warnings::headers([at_sites, warnings].concat()),
         in_force.header(),
     )
         .into_response())
@@ -292,21 +294,24 @@ fn current(
         .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
-/// Warns of earlier spend that the budgets of a write do not count.
-async fn budget_warnings(
+/// Warns of sites that cannot follow a write, and of earlier spend that its budgets do not count.
+async fn effect_warnings(
     shared: &AdminContext,
     caller: &AdminCaller,
     before: Arc<LiveConfig>,
     written: &WriteOutcome,
 ) -> Vec<String> {
-    let part = match written.shown.kind {
+    let EntityView { kind, name, .. } = &written.shown;
+    let mut warnings = shared.site_warnings_of(caller, &before, (*kind, name));
+    let part = match kind {
         // A new key has spent nothing, and scripts create thousands.
-        EntityKind::VirtualKey if written.created => return Vec::new(),
-        EntityKind::VirtualKey => ChangedPart::Key(written.shown.name.clone()),
+        EntityKind::VirtualKey if written.created => return warnings,
+        EntityKind::VirtualKey => ChangedPart::Key(name.clone()),
         EntityKind::AccessProfile => ChangedPart::All,
         _ => ChangedPart::Base,
     };
-    opening_balance::warnings(shared, caller, before, part).await
+    warnings.extend(opening_balance::warnings(shared, caller, before, part).await);
+    warnings
 }
 
 /// The response to a write, with the secret that Tyr generated, if any. Waits up

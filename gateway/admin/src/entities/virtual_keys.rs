@@ -43,6 +43,9 @@ pub(crate) struct RevokeKeyResponse {
     /// it within two seconds, this node keeps it and stores it as soon as
     /// possible.
     persisted: bool,
+    /// The edge sites that cannot follow. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Maximum time until the response. The revocation is in force before.
@@ -71,12 +74,22 @@ pub(crate) async fn rotate(
     };
     let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
     let actor = caller.actor_in(&scope);
-    let (written, warnings) = shared
+    let at_sites = site_warnings(&shared, &caller, &name);
+    let (written, mut warnings) = shared
         .checked_write(serde_json::Value::Null, false, move |entities| {
             entities.rotate(&name, grace, &actor)
         })
         .await??;
+    warnings.extend(at_sites);
     Ok(answer(&shared, written, StatusCode::OK, &warnings).await)
+}
+
+fn site_warnings(shared: &AdminContext, caller: &AdminCaller, name: &str) -> Vec<String> {
+    shared.site_warnings_of(
+        caller,
+        &shared.state.live.load(),
+        (EntityKind::VirtualKey, name),
+    )
 }
 
 pub(crate) async fn revoke(
@@ -89,13 +102,15 @@ pub(crate) async fn revoke(
     if !scope.has_key_named(&shared.state.live.load().policy, &name) {
         return Err(unknown());
     }
-    revoke_as(&shared, name, caller.actor()).await
+    let warnings = site_warnings(&shared, &caller, &name);
+    revoke_as(&shared, name, caller.actor(), warnings).await
 }
 
 pub(crate) async fn revoke_as(
     shared: &AdminContext,
     name: String,
     actor: Actor,
+    warnings: Vec<String>,
 ) -> Result<Response, ApiError> {
     let begun = gateway_net::clock::monotonic();
     // First, because everything below may wait, even for a thread.
@@ -122,6 +137,7 @@ pub(crate) async fn revoke_as(
     let body = RevokeKeyResponse {
         applied_on: in_force,
         persisted: revoked.persisted,
+        warnings,
     };
     Ok((in_force.header(), Json(body)).into_response())
 }

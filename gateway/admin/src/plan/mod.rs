@@ -135,6 +135,11 @@ pub(crate) async fn run(
                     shows_spend,
                     now,
                 ));
+                let change = gateway_config::entities::SiteChange::between(
+                    &current.config,
+                    &proposed.config,
+                );
+                warnings.extend(shared.site_warnings(&caller, change));
                 let replay = since
                     .zip(shared.state.usage.as_deref())
                     .map(|(since, usage)| {

@@ -6,6 +6,7 @@ mod conditions;
 mod differential;
 mod erasure;
 mod guards;
+mod late_changes;
 mod ledger;
 mod offline;
 mod online;

@@ -1,0 +1,103 @@
+//! Changes that a site cannot follow, because it is offline or too old.
+
+use super::operations::{await_installation, report};
+use super::*;
+use crate::harness::command::assert_contains;
+use crate::isolated::harness::cable::State;
+
+fn key(name: &str, team: &str, budgets: &Value) -> Value {
+    json!({"name": name, "team": team, "providers": [{"name": "openai"}], "budgets": budgets})
+}
+
+fn warnings(node: &Node, method: &str, path: &str, body: &Value) -> String {
+    let response = node.call(method, path, body);
+    assert!(response.status() < 300, "{}", response.text());
+    match response.header("x-tyr-warning") {
+        Some(warning) => warning.to_owned(),
+        None => response.json()["warnings"].to_string(),
+    }
+}
+
+#[test]
+fn a_write_warns_of_an_offline_site_and_its_spend_counts_when_it_arrives() {
+    const OFFLINE: &str = "until they connect again: plant-7";
+    let hub = Hub::start(1);
+    let node = hub.node();
+    let value = node.made_key(&key("till", "factory", &json!([])));
+    let site = hub.site(50, "");
+    assert_eq!(
+        warnings(
+            node,
+            "PUT",
+            "/api/virtual-keys/a",
+            &key("a", "factory", &json!([]))
+        ),
+        "null"
+    );
+    hub.cable.set(State::Cut);
+    eventually("the hub knows", || {
+        hub.rows("UPDATE site_node SET seen_at = now() - interval '1 minute'");
+        (status(node)["state"] == "offline").then_some(())
+    });
+
+    let strict = json!([{"limit_usd": 5, "every": "never", "enforcement": "strict"}]);
+    let desired = json!({"source": "git", "entities": [{"kind": "virtual-keys", "body": key("b", "factory", &strict)}]});
+    for (method, path, body) in [
+        (
+            "PUT",
+            "/api/virtual-keys/till",
+            &key("till", "factory", &strict),
+        ),
+        ("POST", "/api/virtual-keys/a/revoke", &json!({})),
+        ("DELETE", "/api/virtual-keys/a", &Value::Null),
+        ("POST", "/api/applies/plan", &desired),
+        ("POST", "/api/applies", &json!({"desired": desired})),
+    ] {
+        assert_contains(&warnings(node, method, path, body), &[OFFLINE]);
+    }
+    assert_eq!(
+        warnings(
+            node,
+            "PUT",
+            "/api/virtual-keys/c",
+            &key("c", "office", &strict)
+        ),
+        "null"
+    );
+
+    for _ in 0..7 {
+        assert_eq!(site.ask(&request(&value, "cent", 100)).status(), 200);
+    }
+    hub.cable.set(State::Up);
+    eventually("the new budget counts it", || {
+        (node.limit("virtual_key/till/usd/never/fixed")["used"] == "7").then_some(())
+    });
+    assert_eq!(node.limit(BUDGET)["used"], "7");
+    assert_eq!(ask(node, &value, "cent").status(), 429);
+    eventually("the site refuses too", || {
+        (ask(&site, &value, "cent").status() == 429).then_some(())
+    });
+}
+
+#[test]
+fn a_write_warns_of_a_site_that_is_too_old_for_one_of_its_fields() {
+    let hub = Hub::start(1);
+    report(&hub, &hub.create("--offline-allowance 10"), 1, None).unwrap();
+    await_installation(&hub, "it has reported", |shown| shown["id"].is_string());
+    let write = |budget: Value| {
+        warnings(
+            hub.node(),
+            "PUT",
+            "/api/virtual-keys/a",
+            &key("a", "factory", &json!([budget])),
+        )
+    };
+    assert!(!write(json!({"limit_usd": 1, "every": "1M"})).contains("version"));
+    assert_contains(
+        &write(json!({"limit_usd": 1, "every": "1M", "models": ["cent"]})),
+        &[
+            "before version 0.4 cannot apply virtual-keys/a/budgets/0/models",
+            "plant-7",
+        ],
+    );
+}
