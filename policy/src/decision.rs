@@ -320,6 +320,13 @@ impl Rejection {
                     self.plain(self.requested)
                 );
             }
+            NodeRefusal::DiskFull => {
+                return write!(
+                    f,
+                    "the disk of this node is full or fails, so it cannot record what is spent of \
+                     the strict {noun}"
+                );
+            }
             NodeRefusal::Stranded => write!(
                 f,
                 "the rest of the strict {noun} is blocked, because a failed node or an offline \

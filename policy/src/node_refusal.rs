@@ -21,4 +21,6 @@ pub enum NodeRefusal {
     Stranded,
     /// This node is an edge site that cannot reach its hub, and has used what it leased.
     SiteOffline,
+    /// The budget is strict, and this node could not record what the request would spend.
+    DiskFull,
 }

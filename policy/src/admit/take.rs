@@ -57,6 +57,10 @@ pub(crate) fn reserve_selected_limits<'a>(
         let scope = applicable.scope;
         let limits = applicable.indexed_limits();
         for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
+            if let Some(rejection) = disk_rejection(limit, demand, now) {
+                reservations.release(now);
+                return Err(rejection);
+            }
             let claim = ShareClaim::new(limit, caller, demand, now);
             let discount = limit.take_discount(demand, now);
             let discounted = discount.as_ref().map(|it| demand.discounted(it.amount));
@@ -136,8 +140,29 @@ pub(super) fn preview_rejection(
         Some(claim) if claim.exceeds_share(now) => {
             Some(share_rejection(limit, &claim, demand, now))
         }
-        _ => refusal_kind(limit, demand, now).map(|kind| reject(limit, demand, kind, now)),
+        _ => disk_rejection(limit, demand, now).or_else(|| {
+            Some(reject(
+                limit,
+                demand,
+                refusal_kind(limit, demand, now)?,
+                now,
+            ))
+        }),
     }
+}
+
+/// The refusal of a strict budget whose spend the node cannot record.
+fn disk_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Rejection> {
+    let is_strict_budget = limit.id.unit == Unit::Usd && limit.enforcement == Enforcement::Strict;
+    if !is_strict_budget || limit.shadow || !limit.table().is_disk_full() {
+        return None;
+    }
+    let requested = limit.requested(demand);
+    (requested > 0).then(|| Rejection {
+        node_refusal: Some(NodeRefusal::DiskFull),
+        retry_after: TEMPORARY_RETRY,
+        ..refusal(limit, requested, RejectionKind::Budget, now)
+    })
 }
 
 /// The refusal of a tenant that has used its share. No lease or shorter response changes it.

@@ -6,7 +6,7 @@
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
@@ -25,6 +25,7 @@ pub struct CounterTable {
     pub(crate) fair: FairRegistry,
     /// The nodes of the cluster; 0 without one.
     nodes: AtomicU64,
+    is_disk_full: AtomicBool,
 }
 
 /// A counter that is hashed and compared by its identity, so that the identity
@@ -66,6 +67,7 @@ impl CounterTable {
             tracker: Some(Arc::default()),
             counters: papaya::HashMap::default(),
             nodes: AtomicU64::default(),
+            is_disk_full: AtomicBool::default(),
             limits: OnceLock::new(),
             fair: FairRegistry::default(),
         }
@@ -120,6 +122,15 @@ impl CounterTable {
 
     pub(crate) fn nodes(&self) -> u64 {
         self.nodes.load(Ordering::Relaxed).max(1)
+    }
+
+    /// While usage cannot be recorded, strict budgets admit nothing, because a restart would forget it.
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.is_disk_full.store(is_full, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_disk_full.load(Ordering::Relaxed)
     }
 
     /// Sets when other nodes became unreachable, for the messages of refusals.

@@ -125,6 +125,7 @@ impl ErrorReply {
                     NodeRefusal::Quota { .. } | NodeRefusal::NoLease | NodeRefusal::LeasedElsewhere,
                 ),
             ) => (ErrorReason::NodeQuotaUsed, Some(true)),
+            (_, Some(NodeRefusal::DiskFull)) => (ErrorReason::NotReady, Some(true)),
             (_, Some(NodeRefusal::GuardBand)) => (ErrorReason::RateLimited, Some(true)),
             (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
                 (ErrorReason::BudgetSpent, Some(false))
