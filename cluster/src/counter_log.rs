@@ -363,6 +363,14 @@ fn read(path: &Path) -> io::Result<(CounterLogContents, u64, u64)> {
 }
 
 impl CounterLogContents {
+    pub(crate) fn of(cells: Vec<(Origin, Cell)>) -> Self {
+        let mut contents = Self::default();
+        for (origin, cell) in cells {
+            contents.sums.entry(origin).or_default().add(cell);
+        }
+        contents
+    }
+
     /// Returns the offset up to which a usage file is included.
     pub(crate) fn offset(&self, boot: u64, number: u64) -> u64 {
         self.offsets.get(&(boot, number)).copied().unwrap_or(0)

@@ -14,12 +14,13 @@ use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_store::replace_file;
 use policy::Timestamp;
 
+use crate::disk_reserve::DiskReserve;
 use crate::error::StartError;
 
 const LOCK: &str = "lock";
@@ -44,6 +45,7 @@ pub(crate) struct DataDir {
     boot: u64,
     predecessor: Option<u64>,
     locks: Mutex<Locks>,
+    pub(crate) reserve: Arc<DiskReserve>,
 }
 
 /// The locks of this process: both at the start, only `lock` in the end.
@@ -78,6 +80,7 @@ impl DataDir {
             .create(path)
             .map_err(failed("create", path))?;
         let (mut locks, predecessor) = enter(path, lock_mode)?;
+        let reserve = DiskReserve::open(path).map_err(failed("reserve space in", path))?;
         let node_key = node_key(path)?;
         let boot = next_boot(path, now)?;
         if let Some(lock) = &locks.lock {
@@ -90,6 +93,7 @@ impl DataDir {
             boot,
             predecessor,
             locks: Mutex::new(locks),
+            reserve: Arc::new(reserve),
         })
     }
 

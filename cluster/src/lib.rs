@@ -36,6 +36,7 @@
 mod cell_log;
 mod counter_log;
 mod data_dir;
+mod disk_reserve;
 mod driver;
 mod entity_log;
 mod error;

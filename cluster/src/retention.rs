@@ -9,12 +9,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use cluster_store::site::SiteStore;
 use cluster_store::{
     Archive, RetainedData, Retention, SqlStore, Store, StoreError, content, expiry,
 };
 use policy::{Clock, Timestamp};
 use tokio::time::sleep;
 
+use crate::disk_reserve::DiskSpace;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::status::NodeStatus;
@@ -34,6 +36,11 @@ const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How far a clock may be ahead while rows are removed, and the time to correct one that has jumped.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+/// While the disk is short of room, this much is kept free inside the database of a site, and checked
+/// this often. That suffices for thousands of requests a second.
+const SPARE_BYTES: u64 = 8 << 20;
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pauses the retention while a clock may be far ahead, because removed rows do not come back.
 #[derive(Debug, Default)]
@@ -132,12 +139,44 @@ impl Purger {
                 sleep(SETTINGS_POLL_INTERVAL).await;
                 continue;
             };
-            let next_pass = sleep(PASS_INTERVAL);
+            let next_pass = Instant::now() + PASS_INTERVAL;
             if let Err(error) = self.pass(retention, clock.now()).await {
                 log_failure(&error);
             }
-            next_pass.await;
+            while Instant::now() < next_pass {
+                if let Err(error) = self.make_room(retention).await {
+                    tracing::debug!(%error, "cannot remove old rows from the store");
+                }
+                sleep(ROOM_INTERVAL).await;
+            }
         }
+    }
+
+    /// Keeps the files of SQLite from growing on a disk that is short of room. A site removes the records
+    /// that its hub has for this, oldest first.
+    async fn make_room(&self, retention: &Retention) -> Result<(), StoreError> {
+        let mut records = 0;
+        while self.status.disk() >= DiskSpace::Tight
+            && self
+                .store
+                .reusable_bytes()?
+                .is_some_and(|it| it < SPARE_BYTES)
+            && SiteStore(Arc::clone(&self.store)).is_of_site()?
+        {
+            let (begun, all) = (Instant::now(), Timestamp(0)..Timestamp::NEVER);
+            match self.store.purge_usage(all, retention.archive.as_ref())? {
+                0 => break,
+                removed => records += removed,
+            }
+            yield_to_writers(begun.elapsed(), &self.status).await;
+        }
+        if records > 0 {
+            tracing::info!(
+                records,
+                "usage records that the hub has were removed to make room"
+            );
+        }
+        Ok(())
     }
 
     /// Removes what has expired by now, for at most [`PASS_INTERVAL`]. Blocks its thread for each batch.

@@ -4,9 +4,12 @@
 //! The values are independent of each other: a reader may see one updated before the other.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster_store::RetainedData;
+use policy::CounterTable;
+
+use crate::disk_reserve::DiskSpace;
 
 /// Live status of one node, shared by `Arc`.
 #[derive(Debug)]
@@ -15,6 +18,11 @@ pub struct NodeStatus {
     journal_ok: AtomicBool,
     taking_over: AtomicBool,
     last_error: Mutex<Option<String>>,
+    disk: Mutex<DiskSpace>,
+    /// The counters whose strict budgets stop while usage cannot be recorded.
+    counters: Arc<CounterTable>,
+    /// False if the store is on another machine, and so takes records without the disk.
+    is_store_local: bool,
     pub(crate) queue_depth: AtomicU64,
     pub(crate) written: AtomicU64,
     pub(crate) stored: AtomicU64,
@@ -35,8 +43,10 @@ pub struct StatusSnapshot {
     pub store_ok: bool,
     /// True if the database has shown corruption since the start.
     pub store_damaged: bool,
-    /// True if the last write to the write-ahead log succeeded.
+    /// True if the last write to the write-ahead log succeeded, and its disk is not full.
     pub journal_ok: bool,
+    /// True if the disk of `data_dir` is nearly full, or full.
+    pub is_disk_low: bool,
     /// True while the previous process runs, or has usage that is not stored yet.
     pub taking_over: bool,
     /// The newest failure, kept after recovery so that it can be read.
@@ -65,8 +75,16 @@ pub struct StatusSnapshot {
 }
 
 impl NodeStatus {
+    #[cfg(test)]
     pub(crate) fn new() -> Self {
+        Self::of_node(Arc::default(), true)
+    }
+
+    pub(crate) fn of_node(counters: Arc<CounterTable>, is_store_local: bool) -> Self {
         Self {
+            disk: Mutex::default(),
+            counters,
+            is_store_local,
             store_ok: AtomicBool::new(true),
             journal_ok: AtomicBool::new(true),
             taking_over: AtomicBool::new(false),
@@ -112,7 +130,8 @@ impl NodeStatus {
         StatusSnapshot {
             store_ok: self.store_ok(),
             store_damaged: cluster_store::damage::is_damaged(),
-            journal_ok: self.journal_ok(),
+            journal_ok: self.journal_ok() && self.disk() != DiskSpace::Full,
+            is_disk_low: self.disk() >= DiskSpace::Low,
             taking_over: self.taking_over(),
             last_error: self.last_error_slot().clone(),
             queue_depth: read(&self.queue_depth),
@@ -139,6 +158,33 @@ impl NodeStatus {
         self.note(&self.journal_ok, failure)
     }
 
+    pub(crate) fn disk(&self) -> DiskSpace {
+        *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the room on the disk, and logs a change that an operator should know of.
+    pub(crate) fn note_disk(&self, space: DiskSpace) {
+        let mut disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut *disk, space);
+        drop(disk);
+        self.guard_strict_budgets();
+        match space {
+            _ if space == before => {}
+            DiskSpace::Full => tracing::error!("the disk of data_dir is full"),
+            DiskSpace::Low => tracing::warn!("the disk of data_dir is nearly full"),
+            _ if before >= DiskSpace::Low => tracing::info!("the disk of data_dir has room again"),
+            _ => {}
+        }
+    }
+
+    fn guard_strict_budgets(&self) {
+        // Held until the end, so that an earlier result cannot replace a later one.
+        let disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_disk = self.journal_ok() && *disk != DiskSpace::Full;
+        let has_other_place = !self.is_store_local && self.store_ok();
+        self.counters.set_disk_full(!has_disk && !has_other_place);
+    }
+
     pub(crate) fn add(&self, figure: &AtomicU64, amount: u64) {
         figure.fetch_add(amount, Ordering::Relaxed);
     }
@@ -147,7 +193,11 @@ impl NodeStatus {
         if let Some(failure) = failure {
             *self.last_error_slot() = Some(failure.to_string());
         }
-        flag.swap(failure.is_none(), Ordering::Relaxed) != failure.is_none()
+        let has_changed = flag.swap(failure.is_none(), Ordering::Relaxed) != failure.is_none();
+        if has_changed {
+            self.guard_strict_budgets();
+        }
+        has_changed
     }
 
     fn last_error_slot(&self) -> std::sync::MutexGuard<'_, Option<String>> {

@@ -49,7 +49,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk of {{ $labels.instance }} refuses writes again and again"
-          runbook_url: docs/runbook.md#a-nodes-disk-is-full-usage_file
+          runbook_url: docs/runbook.md#a-nodes-disk-is-full-usage_file-disk_low
       - alert: TyrOverloaded
         expr: rate(tyr_refusals_total{reason="overloaded"}[5m]) > 0
         for: 10m
@@ -165,7 +165,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} lost usage records: disk, database and memory are full or unreachable"
-          runbook_url: docs/runbook.md#a-nodes-disk-is-full-usage_file
+          runbook_url: docs/runbook.md#a-nodes-disk-is-full-usage_file-disk_low
       - alert: TyrUsageRecordsWait
         expr: tyr_usage_waiting_bytes > 1e9
         labels: {severity: ticket}

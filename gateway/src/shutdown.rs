@@ -209,6 +209,7 @@ impl GracefulShutdown {
             }
             ShutdownKind::HandedOver => {
                 self.services.jobs.hand_over();
+                self.services.recorder.stop_pacing();
                 // The new process takes the place of this one in the cluster.
                 if let Some(cluster) = &self.cluster {
                     cluster.leave();

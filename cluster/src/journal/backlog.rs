@@ -11,11 +11,12 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster_store::UsageRecord;
 use policy::Timestamp;
 
+use super::pacer::{ENOUGH_RECORDS, Pacer};
 use super::segment::{CHUNK_RECORDS, SegmentId};
 use crate::counter_log::SegmentOffset;
 use crate::error::FlushError;
@@ -53,6 +54,8 @@ struct BacklogState {
     closing: bool,
     closed: bool,
     losses: LogThrottle,
+    /// `None` if records go to the store at once.
+    pacer: Option<Pacer>,
 }
 
 /// The progress of one segment, in bytes.
@@ -199,7 +202,9 @@ impl Backlog {
         let mut complaint = None;
         self.change(|state| {
             for record in records {
-                if state.held.len() < self.hold_limit {
+                // Free requests must not crowd out those that cost money.
+                let is_paid = record.cost.0 > 0;
+                if state.held.len() < self.hold_limit / if is_paid { 1 } else { 2 } {
                     state.held.push_back(record);
                 } else {
                     lost += 1;
@@ -228,6 +233,31 @@ impl Backlog {
         let taken = state.held.drain(..count).collect();
         self.publish(&state);
         taken
+    }
+
+    /// Returns copies of up to `most` of the records in memory.
+    pub(super) fn in_memory(
+        &self,
+        most: usize,
+        is_wanted: impl Fn(&UsageRecord) -> bool,
+    ) -> Vec<UsageRecord> {
+        let state = self.lock();
+        let handed = state.handed.iter().flat_map(|batch| &batch.records);
+        let wanted = handed.chain(&state.held).filter(|record| is_wanted(record));
+        wanted.take(most).cloned().collect()
+    }
+
+    pub(super) fn count_in_memory(&self) -> usize {
+        let state = self.lock();
+        state.handed_records + state.held.len()
+    }
+
+    pub(super) fn set_pacer(&self, pacer: Option<Pacer>) {
+        self.change(|state| state.pacer = pacer);
+    }
+
+    pub(super) fn is_paced(&self) -> bool {
+        self.lock().pacer.is_some()
     }
 
     /// Returns true if records wait in memory for the disk.
@@ -321,10 +351,18 @@ impl Backlog {
                 .map(|at| at.saturating_duration_since(now))
                 .filter(|pause| !pause.is_zero());
             let urgent = state.closing || !state.waiters.is_empty();
-            if urgent || (pause.is_none() && state.has_work()) {
-                return state.pending_work();
+            let delay = if urgent { None } else { state.delay(now) };
+            let has_records = delay.is_none() && state.has_records();
+            if urgent || (pause.is_none() && (has_records || state.has_requests())) {
+                let mut work = state.pending_work();
+                if delay.is_some() {
+                    work.segments.clear();
+                } else if let Some(pacer) = state.pacer.as_mut().filter(|_| has_records) {
+                    pacer.on_write(now);
+                }
+                return work;
             }
-            state = match pause {
+            state = match pause.or(delay) {
                 None => self
                     .changed
                     .wait(state)
@@ -429,14 +467,32 @@ impl BacklogState {
         batches
     }
 
-    fn has_work(&self) -> bool {
+    fn has_requests(&self) -> bool {
         self.prune.is_some()
             || self.check_takeover
             || self.sync_revocations
             || self.check
             || self.recover.is_some()
-            || !self.held.is_empty()
-            || self.segments.values().any(Progress::has_work)
+    }
+
+    fn has_records(&self) -> bool {
+        !self.held.is_empty() || self.segments.values().any(Progress::has_work)
+    }
+
+    /// Returns how long the records may wait for more. Only a few do, and only from memory: after a
+    /// start or a failure they are in files. Later requests look up the objects of a record.
+    fn delay(&self, now: Instant) -> Option<Duration> {
+        let delay = self.pacer.as_ref()?.delay(now);
+        let first = self.handed.front()?;
+        let is_next = |(id, progress): (&SegmentId, &Progress)| {
+            (*id, progress.stored) == (first.segment, first.bytes.start) && !progress.sealed
+        };
+        let mut records = self.handed.iter().flat_map(|batch| &batch.records);
+        let may_wait = self.handed_records < ENOUGH_RECORDS
+            && self.held.is_empty()
+            && self.segments.iter().all(is_next)
+            && records.all(|record| record.objects.is_empty());
+        (may_wait && !delay.is_zero()).then_some(delay)
     }
 
     fn waiting(&self) -> Vec<(SegmentId, Range<u64>)> {

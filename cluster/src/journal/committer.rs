@@ -2,7 +2,7 @@
 //!
 //! It accesses only usage files, so the time until a record is durable depends on the disk alone.
 //! It wakes once per commit interval while there are records. Only a flush, a stop or an almost
-//! full queue wakes it earlier.
+//! full queue wakes it earlier. It also watches the room on the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,10 +14,14 @@ use cluster_store::UsageRecord;
 
 use super::recorder::{JournalShared, Overflow};
 use super::writer::{self, BatchWriter};
+use crate::disk_reserve::Purpose;
 
 /// Minimum time between two syncs of the usage file. A crash can lose records that are younger. A
 /// flush or an almost full queue syncs at once.
 pub const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often the room on the disk is checked.
+const DISK_CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The journal thread before and while it runs.
 #[derive(Debug)]
@@ -27,6 +31,7 @@ pub(super) struct Committer {
     writer: BatchWriter,
     batch_limit: usize,
     last_commit: Option<Instant>,
+    last_disk_check: Instant,
 }
 
 impl Committer {
@@ -44,6 +49,7 @@ impl Committer {
             writer,
             batch_limit,
             last_commit: None,
+            last_disk_check: Instant::now(),
         }
     }
 
@@ -64,6 +70,7 @@ impl Committer {
                 self.last_commit = Some(Instant::now());
             }
             self.writer.commit(batch, urgent);
+            self.use_reserve();
             for Overflow { writer, records } in self.shared.take_overflow() {
                 self.writer.add_segment(writer, records);
             }
@@ -78,14 +85,29 @@ impl Committer {
         }
     }
 
+    /// Saves what a full disk has refused, and keeps the reserve as large as the disk permits.
+    fn use_reserve(&mut self) {
+        let reserve = &self.shared.data_dir.reserve;
+        if self.writer.is_out_of_space {
+            self.writer.commit_from(reserve, Purpose::Records);
+        }
+        if self.last_disk_check.elapsed() >= DISK_CHECK_EVERY {
+            self.last_disk_check = Instant::now();
+            self.shared.status.note_disk(reserve.refill());
+        }
+    }
+
     /// Waits for work, then until a commit is due: at once after an idle period, else one interval
     /// after the last commit.
     fn pause(&self) {
         let shared = &self.shared;
         let has_failed = shared.backlog.has_held_records() || !shared.status.journal_ok();
-        let retry = has_failed.then_some(writer::RETRY);
+        let timeout = match has_failed {
+            true => writer::RETRY,
+            false => DISK_CHECK_EVERY,
+        };
         let is_idle = || self.depth() == 0 && !shared.has_requests();
-        shared.waker.sleep(retry, is_idle);
+        shared.waker.sleep(timeout, is_idle);
         if shared.is_crowded(self.depth()) || shared.has_requests() {
             return;
         }

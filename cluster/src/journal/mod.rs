@@ -13,8 +13,8 @@
 //! A crash loses records younger than one commit interval. Otherwise records are lost only if disk
 //! and store both fail for long:
 //! - If the queue is full, the caller appends its own line to a file.
-//! - If the disk is full, records wait in a bounded backlog in memory and go to the store from
-//!   there.
+//! - If the disk is full, records that cost money go into the space of its reserve. Others wait in a
+//!   bounded backlog in memory, and go to the store from there or into the reserve at the stop.
 //! - If that backlog is full too, records are dropped, counted and logged.
 
 mod backlog;
@@ -23,6 +23,7 @@ mod committer;
 #[path = "../../../fuzz/private/journal.rs"]
 pub(crate) mod fuzzing;
 mod line;
+mod pacer;
 mod recorder;
 mod recovery;
 mod segment;
@@ -38,13 +39,16 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use cluster_core::origin::Origin;
-use cluster_store::Store;
+use cluster_store::{CellLoadOptions, Store};
+use policy::Timestamp;
 
 use self::backlog::Backlog;
 pub use self::committer::COMMIT_INTERVAL;
 use self::committer::Committer;
+use self::pacer::Pacer;
 use self::recorder::JournalShared;
 pub use self::recorder::Recorder;
 pub(crate) use self::recovery::StoreRecovery;
@@ -54,6 +58,7 @@ use self::uploader::SegmentUploader;
 use self::writer::BatchWriter;
 use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
+use crate::disk_reserve::{DiskSpace, Purpose};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::status::NodeStatus;
@@ -94,6 +99,8 @@ pub(crate) struct StoreMaintenance {
     pub(crate) recovery: Arc<StoreRecovery>,
     /// True if the node is part of a cluster, whose leader seals windows that have ended.
     pub(crate) in_cluster: bool,
+    /// True if the store is a SQLite file, whose writes are paced.
+    pub(crate) is_local: bool,
 }
 
 /// The parts of a journal before its threads run.
@@ -155,6 +162,15 @@ impl Journal {
                 tracing::error!("a thread of the usage journal panicked");
             }
         }
+        // Only now, because the store thread has had these records in its hands.
+        let shared = &self.recorder.shared;
+        let mut writer = BatchWriter::new(
+            Arc::clone(&shared.segment_dir),
+            Arc::clone(&shared.backlog),
+            Arc::clone(&shared.status),
+            u64::MAX,
+        );
+        writer.commit_from(&shared.data_dir.reserve, Purpose::LastFlush);
     }
 }
 
@@ -172,15 +188,24 @@ impl JournalParts {
         let backlog = Arc::new(Backlog::new(Arc::clone(&status), sizes.held, sizes.handed));
         let recovery = Arc::clone(&maintenance.recovery);
         let (counter_log, in_cluster) = (maintenance.counter_log.clone(), maintenance.in_cluster);
+        let is_local = maintenance.is_local;
         let mut uploader = SegmentUploader::new(
             Arc::clone(&segment_dir),
             Arc::clone(&backlog),
-            store,
+            Arc::clone(&store),
             Arc::clone(&status),
             DataDirTakeover::from_data_dir(&data_dir),
             data_dir.node_key(),
             maintenance,
         );
+        backlog.set_pacer(is_local.then(|| Pacer::new(Instant::now())));
+        // The reserve has released only enough for the start itself.
+        let is_full = data_dir.reserve.is_disk_full();
+        status.note_disk(match is_full {
+            true => DiskSpace::Full,
+            false => data_dir.reserve.refill(),
+        });
+        let mut own = None;
         if !recovery.is_pending() {
             // A store may be reachable and still accept no records, as with a full disk.
             let has_copy = counter_log.as_ref().is_some_and(|log| log.exists());
@@ -198,13 +223,20 @@ impl JournalParts {
                     }
                     recovery.begin();
                 }
+                Err(StartError::Replay(reason))
+                    if is_local
+                        && data_dir.reserve.is_disk_full()
+                        && data_dir.predecessor().is_none() =>
+                {
+                    tracing::warn!(%reason, "starting before all usage records are stored");
+                    own = Some(with_unstored(&data_dir, &segment_dir, &*store)?);
+                }
                 replayed => replayed?,
             }
         }
-        let own = counter_log
-            .filter(|_| recovery.is_pending())
-            .map(|log| resume(&data_dir, &segment_dir, &backlog, &log))
-            .transpose()?;
+        if let Some(log) = counter_log.filter(|_| recovery.is_pending()) {
+            own = Some(resume(&data_dir, &segment_dir, &backlog, &log)?);
+        }
 
         let (queue, entries) = sync_channel(sizes.queue);
         let writer = BatchWriter::new(
@@ -238,11 +270,7 @@ fn resume(
     backlog: &Backlog,
     counter_log: &CounterLog,
 ) -> Result<CounterLogContents, StartError> {
-    let failed = |source: io::Error| StartError::DataDir {
-        action: "read the usage files in",
-        path: data_dir.path().to_owned(),
-        source,
-    };
+    let failed = unreadable(data_dir);
     // A missing copy stays missing until the store was read: an empty one would be mistaken for a
     // complete one.
     let mut contents = match counter_log.exists() {
@@ -266,6 +294,39 @@ fn resume(
         }
     }
     Ok(contents)
+}
+
+/// Returns the cells of the store, and the usage of the records that only the files have.
+fn with_unstored(
+    data_dir: &DataDir,
+    segment_dir: &SegmentDir,
+    store: &dyn Store,
+) -> Result<CounterLogContents, StartError> {
+    let loaded = store.load(CellLoadOptions::new(Timestamp(0), false, None));
+    let mut contents = CounterLogContents::of(loaded.map_err(StartError::Store)?.by_origin);
+    for (id, len) in segment_dir.segments().map_err(unreadable(data_dir))? {
+        let mut from = 0;
+        while from < len {
+            let chunk = segment_dir.read(id, from, len);
+            let chunk = chunk.map_err(unreadable(data_dir))?;
+            for record in &chunk.records {
+                let stored = store.usage(&record.request_id);
+                if stored.map_err(StartError::Store)?.is_none() {
+                    contents.add(data_dir.origin(), &record.charges);
+                }
+            }
+            from = chunk.next;
+        }
+    }
+    Ok(contents)
+}
+
+fn unreadable(data_dir: &DataDir) -> impl Fn(io::Error) -> StartError + Copy {
+    |source| StartError::DataDir {
+        action: "read the usage files in",
+        path: data_dir.path().to_owned(),
+        source,
+    }
 }
 
 fn replay(

@@ -57,7 +57,7 @@ pub(super) struct JournalShared {
     /// True once the journal thread has begun its last pass over the queue.
     pub(super) stopped: AtomicBool,
     /// Keeps the folder locked as long as a usage file can be written.
-    _data_dir: Arc<DataDir>,
+    pub(super) data_dir: Arc<DataDir>,
 }
 
 /// A segment that no thread has synced yet.
@@ -132,6 +132,36 @@ impl Recorder {
         answer.recv().unwrap_or(Err(FlushError::Stopped))
     }
 
+    /// Like [`Self::flush`], but only if the store lacks records because its writes are paced. Call it
+    /// before a read of usage records. A store that fails is left to that read.
+    pub fn flush_paced(&self) {
+        let status = &self.shared.status;
+        if self.shared.backlog.is_paced()
+            && status.store_ok()
+            && status.waiting_bytes.load(Ordering::Relaxed) > 0
+        {
+            let _ = self.flush();
+        }
+    }
+
+    /// Stores each record at once from now on, for a successor that counts by the store.
+    pub fn stop_pacing(&self) {
+        self.shared.backlog.set_pacer(None);
+    }
+
+    /// Returns copies of up to `most` records that wait in memory for the store.
+    pub(crate) fn unstored(
+        &self,
+        most: usize,
+        is_wanted: impl Fn(&UsageRecord) -> bool,
+    ) -> Vec<UsageRecord> {
+        self.shared.backlog.in_memory(most, is_wanted)
+    }
+
+    pub(crate) fn unstored_count(&self) -> u64 {
+        self.shared.backlog.count_in_memory() as u64
+    }
+
     /// Requests that the journal thread ends after it has written the queue.
     pub(super) fn end(&self) {
         self.shared.requests().stop = true;
@@ -185,7 +215,7 @@ impl JournalShared {
             requests: Mutex::default(),
             overflow: Mutex::default(),
             stopped: AtomicBool::new(false),
-            _data_dir: data_dir,
+            data_dir,
         }
     }
 

@@ -38,13 +38,10 @@ impl ThreadWaker {
     }
 
     /// Sleeps until woken or until `timeout`, unless there is work. May return early.
-    pub(super) fn sleep(&self, timeout: Option<Duration>, is_idle: impl FnOnce() -> bool) {
+    pub(super) fn sleep(&self, timeout: Duration, is_idle: impl FnOnce() -> bool) {
         self.asleep.store(true, Ordering::SeqCst);
         if is_idle() {
-            match timeout {
-                None => thread::park(),
-                Some(timeout) => thread::park_timeout(timeout),
-            }
+            thread::park_timeout(timeout);
         }
         self.asleep.store(false, Ordering::SeqCst);
     }
@@ -69,7 +66,7 @@ mod tests {
         let sleeper = thread::spawn({
             let waker = Arc::clone(&waker);
             move || {
-                waker.sleep(None, || sleeps.send(()).is_ok());
+                waker.sleep(Duration::MAX, || sleeps.send(()).is_ok());
             }
         });
         waker.register(sleeper.thread().clone());
@@ -86,8 +83,8 @@ mod tests {
     fn neither_work_nor_a_ring_before_the_sleep_is_missed() {
         let waker = ThreadWaker::default();
         waker.register(thread::current());
-        waker.sleep(None, || false);
+        waker.sleep(Duration::MAX, || false);
         waker.wake();
-        waker.sleep(None, || true);
+        waker.sleep(Duration::MAX, || true);
     }
 }

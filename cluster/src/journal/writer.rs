@@ -14,11 +14,15 @@ use cluster_store::{UsageRecord, yielding};
 use super::backlog::{Backlog, DurableBatch};
 use super::line;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
+use crate::disk_reserve::{DiskReserve, Purpose};
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
 
 /// Pause between attempts while the disk fails.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
+
+/// Records that are written from the reserve at once. Those that fit are safe, even if later ones do not.
+const RESERVE_BATCH: usize = 256;
 
 /// Writes batches to segments.
 #[derive(Debug)]
@@ -31,6 +35,8 @@ pub(super) struct BatchWriter {
     active: Option<SegmentWriter>,
     buffer: Vec<u8>,
     not_before: Option<Instant>,
+    /// True if the last write has failed for lack of space.
+    pub(super) is_out_of_space: bool,
     complaints: LogThrottle,
 }
 
@@ -49,6 +55,7 @@ impl BatchWriter {
             active: None,
             buffer: Vec::new(),
             not_before: None,
+            is_out_of_space: false,
             complaints: LogThrottle::default(),
         }
     }
@@ -73,14 +80,10 @@ impl BatchWriter {
             }
             return;
         }
-        match self.write(&records) {
-            Ok((segment, bytes)) => {
-                self.status.add(&self.status.written, records.len() as u64);
-                self.backlog.wrote(DurableBatch {
-                    segment,
-                    bytes,
-                    records,
-                });
+        self.encode(&records);
+        match self.append() {
+            Ok(place) => {
+                self.wrote(place, records);
                 self.succeeded();
             }
             Err(error) => {
@@ -89,6 +92,43 @@ impl BatchWriter {
                 self.backlog.hold_in_memory(records);
             }
         }
+    }
+
+    /// Writes the records that a full disk has refused into the space of the reserve, those that cost
+    /// money first. Others wait for the last flush.
+    pub(super) fn commit_from(&mut self, reserve: &DiskReserve, purpose: Purpose) {
+        let held = self.backlog.take_held(usize::MAX).into_iter();
+        let (mut records, mut free): (Vec<_>, Vec<_>) = held.partition(|it| it.cost.0 > 0);
+        if matches!(purpose, Purpose::LastFlush) {
+            records.append(&mut free);
+        }
+        while !records.is_empty() {
+            let count = records.len().min(RESERVE_BATCH);
+            self.encode(&records[..count]);
+            // An earlier release may have left room.
+            let written = self.append().or_else(|error| {
+                self.seal_if_used();
+                match reserve.release(self.buffer.len() as u64, purpose) {
+                    true => self.append(),
+                    false => Err(error),
+                }
+            });
+            let Ok(place) = written else {
+                self.abandon();
+                break;
+            };
+            self.wrote(place, records.drain(..count).collect());
+        }
+        self.backlog.hold_in_memory(records.into_iter().chain(free));
+    }
+
+    fn wrote(&self, (segment, bytes): (SegmentId, Range<u64>), records: Vec<UsageRecord>) {
+        self.status.add(&self.status.written, records.len() as u64);
+        self.backlog.wrote(DurableBatch {
+            segment,
+            bytes,
+            records,
+        });
     }
 
     /// Syncs a segment that callers wrote, and passes it on to the store thread.
@@ -109,8 +149,15 @@ impl BatchWriter {
         }
     }
 
-    /// Writes and syncs the records. Returns their segment and their range in bytes.
-    fn write(&mut self, records: &[UsageRecord]) -> io::Result<(SegmentId, Range<u64>)> {
+    fn encode(&mut self, records: &[UsageRecord]) {
+        self.buffer.clear();
+        for record in yielding(records) {
+            line::encode(record, &mut self.buffer);
+        }
+    }
+
+    /// Writes and syncs the encoded records. Returns their segment and their range in bytes.
+    fn append(&mut self) -> io::Result<(SegmentId, Range<u64>)> {
         if self
             .active
             .as_ref()
@@ -123,14 +170,11 @@ impl BatchWriter {
             None => {
                 let created = self.segment_dir.create()?;
                 self.backlog.opened(created.id());
-                let active = self.active.insert(created);
-                self.segment_dir.sync()?;
-                active
+                self.active.insert(created)
             }
         };
-        self.buffer.clear();
-        for record in yielding(records) {
-            line::encode(record, &mut self.buffer);
+        if active.len() == 0 {
+            self.segment_dir.sync()?;
         }
         active.append(&self.segment_dir, &self.buffer)?;
         if let Err(error) = active.sync() {
@@ -141,14 +185,22 @@ impl BatchWriter {
         Ok((active.id(), start..active.len()))
     }
 
+    /// An empty segment stays open, or a full disk would get another file with each attempt.
+    fn seal_if_used(&mut self) {
+        let is_used = |active: &SegmentWriter| active.len() > 0 || active.is_spoilt();
+        if self.active.as_ref().is_some_and(is_used) {
+            self.seal();
+        }
+    }
+
     fn abandon(&mut self) {
-        self.seal();
+        self.seal_if_used();
         // Frees the memory of a large batch.
         self.buffer = Vec::new();
     }
 
     fn succeeded(&mut self) {
-        self.not_before = None;
+        (self.not_before, self.is_out_of_space) = (None, false);
         self.buffer.shrink_to(1024 * 1024);
         if self.status.note_journal(None::<&io::Error>) {
             tracing::info!("the usage file is writable again");
@@ -158,6 +210,10 @@ impl BatchWriter {
     fn failed(&mut self, error: &io::Error) {
         let now = Instant::now();
         self.not_before = Some(now + RETRY);
+        self.is_out_of_space = matches!(
+            error.kind(),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+        );
         self.status.note_journal(Some(error));
         if let Some(silent) = self.complaints.allow(now) {
             tracing::error!(%error, silent, "cannot write the usage file; records wait in memory for the store");

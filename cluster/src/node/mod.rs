@@ -61,6 +61,7 @@ pub enum StoreConfig {
 pub struct Node {
     node_key: NodeKey,
     boot: u64,
+    pub(crate) data_dir: PathBuf,
     cells: Vec<Cell>,
     predecessor: Option<Predecessor>,
     status: Arc<NodeStatus>,
@@ -84,7 +85,7 @@ pub struct Node {
 /// copies of the entities and the cells ([`Node::degraded`]). In a cluster, a node that has not run
 /// before starts empty and waits for data from another node. A takeover needs the store.
 pub fn start(config: NodeConfig, clock: Arc<dyn Clock>) -> Result<Node, StartError> {
-    let counters = config.counters;
+    let counters = Arc::clone(&config.counters);
     let joining = config
         .cluster
         .map(|config| ClusterJoin { config, counters });
@@ -100,19 +101,27 @@ pub fn start(config: NodeConfig, clock: Arc<dyn Clock>) -> Result<Node, StartErr
     if joining.is_some() {
         follow_known_runs(&mut data_dir, &*opened.store)?;
     }
-    start_with(data_dir, opened, config.audit, clock, joining)
+    start_with(
+        data_dir,
+        opened,
+        config.audit,
+        config.counters,
+        clock,
+        joining,
+    )
 }
 
 fn start_with(
     data_dir: DataDir,
     opened: OpenedStore,
     audit: AuditKey,
+    counters: Arc<CounterTable>,
     clock: Arc<dyn Clock>,
     joining: Option<ClusterJoin>,
 ) -> Result<Node, StartError> {
     let (me, predecessor) = (data_dir.origin(), data_dir.predecessor());
     let beside = predecessor.is_some();
-    let status = Arc::new(NodeStatus::new());
+    let status = Arc::new(NodeStatus::of_node(counters, opened.is_local()));
     status.set_taking_over(beside);
     status.note_store(opened.outage.as_ref());
     let entities = opened.entities(audit, data_dir.path())?;
@@ -137,7 +146,7 @@ fn start_with(
             clock: Arc::clone(&clock),
             store: Arc::clone(&store),
             entities: entities.clone(),
-            data_dir: folder,
+            data_dir: folder.clone(),
             predecessor: tailed_origin,
             status: Arc::clone(&status),
             empty,
@@ -165,6 +174,7 @@ fn start_with(
     Ok(Node {
         node_key: me.node,
         boot: me.boot,
+        data_dir: folder,
         cells,
         predecessor,
         status,

@@ -86,7 +86,12 @@ impl OpenedStore {
             counter_log: self.counter_log.clone(),
             recovery: Arc::new(StoreRecovery::new(self.outage.is_some())),
             in_cluster,
+            is_local: self.is_local(),
         }
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        self.counter_log.is_none()
     }
 
     /// Loads the entities from the store, or from the local copy.

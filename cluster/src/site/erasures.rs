@@ -70,6 +70,7 @@ impl ReceivedErasures {
         mut self,
         state: &SiteStore,
         content: &ContentStore,
+        recorder: &crate::Recorder,
     ) -> Result<(), StoreError> {
         if self.0.is_empty() {
             return Ok(());
@@ -84,6 +85,7 @@ impl ReceivedErasures {
         if self.0.is_empty() {
             return Ok(());
         }
+        recorder.flush_paced();
         let erasures = || self.0.values();
         for name in
             content.users(|name| erasures().any(|erasure| erasure.user_named(name).is_some()))?

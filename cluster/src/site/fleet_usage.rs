@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster_store::site::{SiteRow, SiteStore};
 use policy::{CounterId, CounterTable, Timestamp, Unit};
 
+use super::state_writer::StateWriter;
 use super::wire;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,9 +41,13 @@ impl FleetUsage {
         }
     }
 
-    /// Totals only grow, so their order does not matter.
-    pub(super) fn raise(&mut self, usage: Vec<wire::Usage>, now: Timestamp) {
-        let mut changed = Vec::new();
+    /// Totals only grow, so their order does not matter. `writer` is `None` for saved ones.
+    pub(super) fn raise(
+        &mut self,
+        usage: Vec<wire::Usage>,
+        now: Timestamp,
+        mut writer: Option<&mut StateWriter>,
+    ) {
         for wire::Usage {
             counter,
             epoch,
@@ -58,16 +63,15 @@ impl FleetUsage {
             if amount > known.others {
                 counter.change_remote(epoch, known.others, amount, now);
                 known.others = amount;
-                changed.extend(row(&id, epoch, amount));
+                if let Some(writer) = writer.as_mut().filter(|_| id.unit == Unit::Usd) {
+                    writer.note_usage(id.to_string(), epoch, amount);
+                }
             }
             known.own = known.own.max(own);
             // A start with a clock that was ahead has removed this period from the site's store.
             if id.unit == Unit::Usd && own > 0 && epoch == id.epoch(now) {
                 counter.raise(epoch, own);
             }
-        }
-        if let Err(error) = self.store.save(&changed) {
-            tracing::warn!(%error, "cannot save the state of the site");
         }
     }
 

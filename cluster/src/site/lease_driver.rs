@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
 use super::fleet_usage::FleetUsage;
+use super::state_writer::StateWriter;
 use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
@@ -37,6 +38,7 @@ pub(super) struct LeaseDriver {
     context: Arc<Context>,
     leases: SiteLeases,
     fleet_usage: FleetUsage,
+    writer: StateWriter,
     started: Instant,
     /// The revision of the configuration that the leases have.
     revision: u64,
@@ -55,6 +57,7 @@ impl LeaseDriver {
         counters: Arc<CounterTable>,
         saved: Vec<(LeaseKey, SavedLease)>,
         fleet_usage: FleetUsage,
+        writer: StateWriter,
     ) -> Self {
         let now = Now {
             mono: Duration::ZERO,
@@ -71,6 +74,7 @@ impl LeaseDriver {
             ),
             context,
             fleet_usage,
+            writer,
             started: Instant::now(),
             generation: 0,
             wakers: HashMap::new(),
@@ -112,9 +116,10 @@ impl LeaseDriver {
         }
     }
 
-    pub(super) fn close(self) {
+    pub(super) fn close(mut self) {
         let now = self.now();
-        if let Err(error) = self.context.store.save_leases(self.leases.close(now)) {
+        let saved = self.writer.save_leases(self.leases.close(now));
+        if let Err(error) = saved.and(self.writer.move_to_store()) {
             tracing::warn!(%error, "cannot save the state of the site");
         }
     }
@@ -124,7 +129,10 @@ impl LeaseDriver {
         match event {
             // An operator may have released them meanwhile.
             LinkEvent::Connected => self.leases.claim_all_again(),
-            LinkEvent::Usage(usage) => self.fleet_usage.raise(usage, now.wall),
+            LinkEvent::Usage(usage) => {
+                self.fleet_usage
+                    .raise(usage, now.wall, Some(&mut self.writer))
+            }
             LinkEvent::Recalled(counters) => {
                 counters.iter().for_each(|it| self.leases.recall(it, now))
             }
@@ -184,7 +192,7 @@ impl LeaseDriver {
         }
         let is_online = self.context.site.hub.state().can_lease(Instant::now());
         let step = self.leases.step(is_online, now, |leases| {
-            let saved = self.context.store.save_leases(leases);
+            let saved = self.writer.save_leases(leases);
             if let Err(error) = &saved
                 && self.complaints.allow(Instant::now()).is_some()
             {
@@ -192,6 +200,11 @@ impl LeaseDriver {
             }
             saved.is_ok()
         });
+        if let Err(error) = self.writer.write_due()
+            && self.complaints.allow(Instant::now()).is_some()
+        {
+            tracing::warn!(%error, "cannot save the state of the site");
+        }
         if step.has_rewound {
             self.fleet_usage.restore(now.wall);
         }

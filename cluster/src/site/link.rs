@@ -9,6 +9,7 @@
 //! until the first update of a new stream is applied.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -35,6 +36,8 @@ pub(super) struct Link {
     pub(super) report_now: Notify,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) erasures: RefCell<ReceivedErasures>,
+    /// The ids of records that the hub has acknowledged before they were in the outbox.
+    pub(super) sent_early: RefCell<HashSet<String>>,
 }
 
 impl Link {
@@ -138,7 +141,11 @@ impl Link {
     async fn count_unsent(&self) {
         loop {
             let began = Instant::now();
-            if let Ok(count) = self.blocking(|context| context.store.count_unsent()).await {
+            // First, so that a record which reaches the outbox meanwhile is not missed.
+            let in_memory = self.context.recorder.unstored_count();
+            if let Ok(in_outbox) = self.blocking(|context| context.store.count_unsent()).await {
+                let sent = self.sent_early.borrow().len() as u64;
+                let count = (in_memory + in_outbox).saturating_sub(sent);
                 self.context
                     .site
                     .unsent_records

@@ -31,6 +31,7 @@ mod overview;
 mod report_size;
 mod reporter;
 mod saved_state;
+mod state_writer;
 mod token;
 mod updates;
 
@@ -58,7 +59,8 @@ use self::hub_calls::HubCalls;
 use self::lease_driver::LeaseDriver;
 use self::link::Link;
 use self::saved_state::SavedState;
-use crate::{LeaseClient, Node, StartError, Worker};
+use self::state_writer::StateWriter;
+use crate::{LeaseClient, Node, Recorder, StartError, Worker};
 
 /// How often each side sends a heartbeat.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -115,6 +117,7 @@ struct Context {
     config: Arc<dyn SiteConfig>,
     store: SiteStore,
     content: ContentStore,
+    recorder: Recorder,
     clock: Arc<dyn Clock>,
     installation: u64,
 }
@@ -164,13 +167,18 @@ impl Site {
         if rows.is_empty() && node.entities().revision() > 0 {
             return Err(StartError::SiteNeedsEmptyStore);
         }
+        // Without a need to write, a site starts on a full disk too.
+        let is_new = rows.is_empty();
+        let mut state = SavedState::from_rows(rows);
+        let writer = StateWriter::open(&node.data_dir, store.clone(), &mut state);
+        let writer = writer.map_err(StartError::Store)?;
         let SavedState {
             installation,
             contact,
             clock_offset_ms,
             leases: saved,
             usage,
-        } = SavedState::from_rows(rows);
+        } = state;
         let offline_until = contact
             .at
             .plus(Duration::from_millis(contact.terms.offline_for_ms));
@@ -179,11 +187,12 @@ impl Site {
             clock_offset_ms,
             contact.at..=offline_until,
         ));
-        store
-            .save(&[SiteRow::Installation(installation)])
-            .map_err(StartError::Store)?;
+        if is_new {
+            let row = SiteRow::Installation(installation);
+            store.save(&[row]).map_err(StartError::Store)?;
+        }
         let mut fleet_usage = FleetUsage::new(Arc::clone(&counters), store.clone());
-        fleet_usage.raise(usage, clock.now());
+        fleet_usage.raise(usage, clock.now(), None);
         let (inputs, requests) = mpsc::channel(lease_driver::REQUEST_QUEUE);
         let leases = LeaseClient {
             inputs,
@@ -207,16 +216,19 @@ impl Site {
             config,
             store,
             content: ContentStore::new(node.usage_log()),
+            recorder: node.recorder(),
             clock,
             installation,
         });
         let (events, received) = mpsc::channel(64);
-        let mut driver = LeaseDriver::new(Arc::clone(&context), counters, saved, fleet_usage);
+        let mut driver =
+            LeaseDriver::new(Arc::clone(&context), counters, saved, fleet_usage, writer);
         let link = Link {
             context,
             report_now: Default::default(),
             events,
             erasures: Default::default(),
+            sent_early: Default::default(),
         };
         let worker = Worker::start("tyr-site", async move |stopped| {
             tokio::select! {

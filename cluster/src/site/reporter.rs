@@ -4,14 +4,16 @@
 //! them. A broken link or a restart therefore repeats at most one report, and the hub counts a repeated
 //! record once. Without records, a report is due when the site's state changes, and as a heartbeat.
 //!
+//! At a low rate, or on a full disk, records reach the outbox late. They are sent from memory before, and
+//! only removed once they are there.
+//!
 //! A report that empties the outbox also has the latest counts of refusals. If they went ahead of the
 //! records, the hub would see only the refused part of the traffic.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use cluster_store::StoreError;
-use cluster_store::site::SiteStore;
+use cluster_store::UsageRecord;
 use policy::Timestamp;
 use serde_json::json;
 use tokio::time::timeout;
@@ -32,35 +34,36 @@ const REFUSAL_BYTES: usize = 64;
 /// Older refusals are not sent, because a watch compares with the five minutes before its apply.
 const REFUSALS_SENT_FOR_MS: u64 = 300_000;
 
+/// The most records of the outbox that are skipped because they could not be removed.
+const ACKNOWLEDGED_MAX: usize = 2_000;
+/// More than wait in the memory of a node.
+const SENT_EARLY_MAX: usize = 50_000;
+
 /// The records of one report.
 #[derive(Default)]
 struct Batch {
     records: Vec<String>,
     ids: Vec<String>,
+    /// How many of the first ids are in the outbox.
+    from_outbox: usize,
     refusals: Vec<wire::RefusalTotal>,
     bytes: usize,
     empties_outbox: bool,
 }
 
 impl Batch {
-    fn read(store: &SiteStore, target_bytes: usize) -> Result<Self, StoreError> {
-        let count = (target_bytes / RECORD_BYTES_MIN).min(RECORDS_MAX);
-        let unsent = store.unsent(count)?;
-        let mut batch = Self {
-            empties_outbox: unsent.len() < count,
-            ..Self::default()
-        };
-        for record in unsent {
-            if batch.bytes >= target_bytes {
-                batch.empties_outbox = false;
-                break;
+    /// Adds records up to a size. Returns false if some are left.
+    fn fill(&mut self, records: Vec<UsageRecord>, target_bytes: usize) -> bool {
+        for record in records {
+            if self.bytes >= target_bytes {
+                return false;
             }
             let text = json!(record).to_string();
-            batch.bytes += text.len();
-            batch.records.push(text);
-            batch.ids.push(record.request_id);
+            self.bytes += text.len();
+            self.records.push(text);
+            self.ids.push(record.request_id);
         }
-        Ok(batch)
+        true
     }
 }
 
@@ -68,7 +71,7 @@ pub(super) struct Reporter<'a> {
     link: &'a Link,
     size: ReportSize,
     /// The ids of records that the hub has stored, and that are still in the outbox.
-    acknowledged: Vec<String>,
+    acknowledged: HashSet<String>,
     /// The recent counts that the hub has.
     sent_refusals: HashSet<wire::RefusalTotal>,
     /// The last acknowledged report, without its records.
@@ -82,7 +85,7 @@ impl<'a> Reporter<'a> {
         Self {
             link,
             size: ReportSize::SMALLEST,
-            acknowledged: Vec::new(),
+            acknowledged: HashSet::new(),
             sent_refusals: HashSet::new(),
             last_report: wire::ReportRequest::default(),
             heartbeat_at: Instant::now(),
@@ -103,10 +106,12 @@ impl<'a> Reporter<'a> {
                 self.log_disk_error(&status);
                 Batch::default()
             });
-            let has_backlog = !batch.empties_outbox && !batch.ids.is_empty();
+            let has_records = !batch.ids.is_empty() || !self.acknowledged.is_empty();
+            let mut has_backlog = !batch.empties_outbox && has_records;
             self.send_if_due(batch).await;
             if let Err(status) = self.remove_acknowledged().await {
                 self.log_disk_error(&status);
+                has_backlog = false;
             }
             if has_backlog || !hub.state().works(CallKind::Report) {
                 continue;
@@ -123,17 +128,45 @@ impl<'a> Reporter<'a> {
     async fn next_batch(&mut self) -> Result<Batch, Status> {
         // First, so that no record brings an erased name back to the hub.
         self.apply_erasures().await?;
-        self.remove_acknowledged().await?;
+        // A full disk refuses the removal, and the hub should still get the later records.
+        if self.acknowledged.len() > ACKNOWLEDGED_MAX {
+            self.remove_acknowledged().await?;
+        }
         let bytes = self.size.bytes();
-        let mut batch = self
-            .link
-            .blocking(move |context| Batch::read(&context.store, bytes))
-            .await?;
+        let mut batch = self.unsent_records(bytes).await?;
         if batch.empties_outbox {
             batch.refusals = self.unsent_refusals().await?;
             batch
                 .refusals
                 .truncate((bytes / REFUSAL_BYTES).min(RECORDS_MAX));
+        }
+        Ok(batch)
+    }
+
+    async fn unsent_records(&mut self, bytes: usize) -> Result<Batch, Status> {
+        let count = (bytes / RECORD_BYTES_MIN).min(RECORDS_MAX);
+        let most = count + self.acknowledged.len();
+        let reading = self
+            .link
+            .blocking(move |context| context.store.unsent(most));
+        let mut stored = reading.await?;
+        let sent_early = self.link.sent_early.borrow();
+        let is_all = stored.len() < most;
+        let ids = stored.iter().map(|record| &record.request_id);
+        let sent = ids.filter(|id| sent_early.contains(*id));
+        self.acknowledged.extend(sent.cloned());
+        stored.retain(|record| !self.acknowledged.contains(&record.request_id));
+        let is_all = is_all && stored.len() < count;
+        stored.truncate(count);
+        let mut batch = Batch::default();
+        batch.empties_outbox = batch.fill(stored, bytes) && is_all;
+        batch.from_outbox = batch.ids.len();
+        if batch.empties_outbox && sent_early.len() < SENT_EARLY_MAX {
+            let room = count - batch.from_outbox;
+            let is_unsent = |record: &UsageRecord| !sent_early.contains(&record.request_id);
+            let unstored = self.link.context.recorder.unstored(room, is_unsent);
+            let is_all = unstored.len() < room;
+            batch.empties_outbox = batch.fill(unstored, bytes) && is_all;
         }
         Ok(batch)
     }
@@ -154,23 +187,26 @@ impl<'a> Reporter<'a> {
         let erasures = self.link.erasures.take();
         let attempt = erasures.clone();
         self.link
-            .blocking(|context| attempt.apply(&context.store, &context.content))
+            .blocking(|context| attempt.apply(&context.store, &context.content, &context.recorder))
             .await
             .inspect_err(|_| self.link.erasures.borrow_mut().put_back(erasures))
     }
 
     async fn remove_acknowledged(&mut self) -> Result<(), Status> {
         if !self.acknowledged.is_empty() {
-            let ids = self.acknowledged.clone();
+            let ids = Vec::from_iter(self.acknowledged.iter().cloned());
             self.link
                 .blocking(move |context| context.store.mark_sent(&ids))
                 .await?;
-            self.acknowledged.clear();
+            let mut sent_early = self.link.sent_early.borrow_mut();
+            for id in self.acknowledged.drain() {
+                sent_early.remove(&id);
+            }
         }
         Ok(())
     }
 
-    async fn send_if_due(&mut self, batch: Batch) {
+    async fn send_if_due(&mut self, mut batch: Batch) {
         let report = self.report_after(&batch);
         let sent_at = Instant::now();
         let is_empty = batch.records.is_empty() && batch.refusals.is_empty();
@@ -188,6 +224,8 @@ impl<'a> Reporter<'a> {
             return;
         };
         self.size.on_acknowledgement(batch.bytes, sent_at.elapsed());
+        let early = batch.ids.split_off(batch.from_outbox);
+        self.link.sent_early.borrow_mut().extend(early);
         self.acknowledged.extend(batch.ids);
         self.sent_refusals.extend(batch.refusals);
         self.last_report = report;

@@ -338,6 +338,11 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         Ok(())
     }
 
+    /// Lets SQLite reuse its WAL, and returns the size of its free pages. `None` for other stores.
+    fn reusable_bytes(&self) -> Result<Option<u64>, StoreError> {
+        Ok(None)
+    }
+
     /// Closes the store; every later call fails. A SQLite store is then one file without a WAL,
     /// unless another process uses it too.
     fn close(&self) {}

@@ -110,6 +110,12 @@ impl SiteStore {
         super::traffic::refusal_totals(self.sql()?, since)
     }
 
+    /// Returns true if the store is that of an edge site.
+    pub fn is_of_site(&self) -> Result<bool, StoreError> {
+        let any = Statement::new("SELECT name FROM site_state LIMIT 1");
+        Ok(!self.sql()?.texts(&any)?.is_empty())
+    }
+
     pub fn load(&self) -> Result<Vec<SiteRow>, StoreError> {
         let rows = self
             .sql()?

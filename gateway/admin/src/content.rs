@@ -146,6 +146,7 @@ pub(crate) async fn erase(
     let erased = shared.read(move || {
         let log = &services.content_log;
         log.flush();
+        services.recorder.flush_paced();
         let user = ErasedUser {
             name: &name,
             scope: scope.as_ref(),

@@ -148,6 +148,7 @@ impl AdminContext {
         readiness.set_degraded(Degraded::Store, !status.store_ok);
         readiness.set_degraded(Degraded::StoreDamaged, status.store_damaged);
         readiness.set_degraded(Degraded::UsageFile, !status.journal_ok);
+        readiness.set_degraded(Degraded::DiskLow, status.is_disk_low);
         if let Some(cluster) = &self.state.cluster {
             let view = cluster.view();
             let stalled = cluster.is_stalled();

@@ -82,7 +82,7 @@ pub(super) fn state(parts: &NodeComponents) -> AdminState {
             .cluster
             .clone()
             .map(|handle| Arc::new(handle) as Arc<dyn gateway_admin::ClusterBackend>),
-        usage: Some(Arc::new(UsageLogReader(parts.node.usage_log()))),
+        usage: Some(Arc::new(UsageLogReader::new(&parts.node))),
         prices: parts.prices.board.clone(),
         local_signer: SessionSigner::new(None),
         mcp: parts.services.mcp.clone(),
@@ -126,6 +126,7 @@ fn usage_status(status: &StatusSnapshot) -> UsageStatus {
         store_ok: status.store_ok,
         store_damaged: status.store_damaged,
         journal_ok: status.journal_ok,
+        is_disk_low: status.is_disk_low,
         written: status.records_written,
         stored: status.records_stored,
         overflowed: status.records_overflowed,
@@ -137,22 +138,43 @@ fn usage_status(status: &StatusSnapshot) -> UsageStatus {
 }
 
 /// Reads usage records for the admin port.
-pub(super) struct UsageLogReader(pub(super) UsageLog);
+pub(super) struct UsageLogReader {
+    log: UsageLog,
+    recorder: cluster::Recorder,
+}
+
+impl UsageLogReader {
+    pub(super) fn new(node: &cluster::Node) -> Self {
+        Self {
+            log: node.usage_log(),
+            recorder: node.recorder(),
+        }
+    }
+
+    /// Returns the log once it has the records that were waiting for others.
+    fn current(&self) -> &UsageLog {
+        self.recorder.flush_paced();
+        &self.log
+    }
+}
 
 impl UsageReader for UsageLogReader {
     fn key_usage(
         &self,
         query: cluster_store::KeyUsageQuery<'_>,
     ) -> Result<HashMap<String, u64>, UsageUnavailable> {
-        Ok(self.0.key_usage(query)?)
+        Ok(self.current().key_usage(query)?)
     }
 
     fn record(&self, request_id: &str) -> Result<Option<serde_json::Value>, UsageUnavailable> {
-        Ok(self.0.usage(request_id)?.map(|record| json!(record)))
+        Ok(self
+            .current()
+            .usage(request_id)?
+            .map(|record| json!(record)))
     }
 
     fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable> {
-        let page = self.0.search(filter, limit)?;
+        let page = self.current().search(filter, limit)?;
         Ok(UsagePage {
             records: page.records.iter().map(|record| json!(record)).collect(),
             next: page.next,
@@ -164,50 +186,50 @@ impl UsageReader for UsageLogReader {
         period: &Range<Timestamp>,
         after: Option<&str>,
     ) -> Result<Vec<UsageRecord>, UsageUnavailable> {
-        Ok(self.0.oldest(period, after)?)
+        Ok(self.current().oldest(period, after)?)
     }
 
     fn traffic(
         &self,
         period: &Range<Timestamp>,
     ) -> Result<cluster_store::Traffic, UsageUnavailable> {
-        Ok(self.0.traffic(period)?)
+        Ok(self.current().traffic(period)?)
     }
 
     fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable> {
-        Ok(self.0.latencies(period)?)
+        Ok(self.current().latencies(period)?)
     }
 
     fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable> {
-        Ok(self.0.refusals(query)?)
+        Ok(self.log.refusals(query)?)
     }
 
     fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable> {
-        Ok(self.0.budget_refusals(since)?)
+        Ok(self.log.budget_refusals(since)?)
     }
 
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable> {
-        Ok(self.0.reconcile(query)?)
+        Ok(self.current().reconcile(query)?)
     }
 
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable> {
-        Ok(self.0.day(day)?)
+        Ok(self.current().day(day)?)
     }
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable> {
-        Ok(self.0.summarise(query)?)
+        Ok(self.current().summarise(query)?)
     }
 
     fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable> {
-        Ok(self.0.coverage(query)?)
+        Ok(self.log.coverage(query)?)
     }
 
     fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable> {
-        Ok(self.0.records_from()?)
+        Ok(self.log.records_from()?)
     }
 
     fn kept_for(&self) -> Option<Duration> {
-        self.0.kept_for()
+        self.log.kept_for()
     }
 }
 

@@ -124,7 +124,7 @@ impl NodeComponents {
             entity_service: self.entity_service.clone(),
             budgets: BudgetWarnings {
                 live: self.live.clone(),
-                usage: Arc::new(admin::UsageLogReader(self.node.usage_log())),
+                usage: Arc::new(admin::UsageLogReader::new(&self.node)),
                 clock: self.clock.clone(),
             },
             tls: self.tls.all(),
@@ -267,6 +267,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
         otlp.stop();
     }
     parts.sites.stop();
+    let status = parts.node.status();
     match Arc::into_inner(parts.node) {
         Some(node) => node.stop(),
         None => {
@@ -274,6 +275,11 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
         }
     }
     tracing::info!("tyr has stopped");
+    let lost = status.snapshot().records_held;
+    anyhow::ensure!(
+        lost == 0,
+        "neither the disk nor the store took {lost} usage records"
+    );
     let port_failure = port_failure.borrow().clone();
     port_failure.map_or(Ok(()), Err).context("server.listen")
 }

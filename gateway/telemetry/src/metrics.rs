@@ -95,6 +95,8 @@ pub struct UsageStatus {
     pub store_damaged: bool,
     /// The last write to the usage file succeeded.
     pub journal_ok: bool,
+    /// The disk of that file is nearly full.
+    pub is_disk_low: bool,
     /// Records made durable in the usage file since the start.
     pub written: u64,
     /// Records written to the store since the start.

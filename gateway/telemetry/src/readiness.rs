@@ -50,11 +50,13 @@ pub enum Degraded {
     Hub,
     /// The node has no keys of the issuer of user tokens, so it refuses every token.
     Jwks,
+    /// The disk of `data_dir` is nearly full.
+    DiskLow,
 }
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 20] = [
+    pub const ALL: [Degraded; 21] = [
         Degraded::Store,
         Degraded::StoreDamaged,
         Degraded::UsageFile,
@@ -75,6 +77,7 @@ impl Degraded {
         Degraded::ClusterStalled,
         Degraded::Hub,
         Degraded::Jwks,
+        Degraded::DiskLow,
     ];
 
     /// Reasons that the view of the cluster contains.
@@ -116,6 +119,7 @@ impl Degraded {
             Degraded::ClusterStalled => "cluster_stalled",
             Degraded::Hub => "hub",
             Degraded::Jwks => "jwks",
+            Degraded::DiskLow => "disk_low",
         }
     }
 

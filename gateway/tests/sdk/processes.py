@@ -121,6 +121,8 @@ class Tyr:
 
     def records(self):
         """All usage records, oldest first."""
+        # A node paces its writes to SQLite, and catches up before a read through the admin API.
+        httpx2.get(f"{self.admin}/api/usage/none", headers={"authorization": f"Bearer {ADMIN}"}, trust_env=False)
         connection = sqlite3.connect(f"file:{self.folder}/tyr.db?mode=ro", uri=True, timeout=60)
         try:
             connection.row_factory = sqlite3.Row

@@ -231,7 +231,15 @@ fn a_waiting_revocation_is_brought_without_being_asked() {
         let data_dir = DataDir::open(&path, Timestamp(1), LockMode::Exclusive).unwrap();
         let store = Arc::new(store.clone());
         let opened = OpenedStore::local(store);
-        start_with(data_dir, opened, AuditKey::keyless(), clock(1), None).unwrap()
+        start_with(
+            data_dir,
+            opened,
+            AuditKey::keyless(),
+            Arc::default(),
+            clock(1),
+            None,
+        )
+        .unwrap()
     };
     let node = start();
     store.set_down(true);

@@ -123,6 +123,9 @@ const SELECT_USAGE: &str = "SELECT * FROM usage_record WHERE request_id = ?1";
 const SELECT_RECENT: &str =
     "SELECT * FROM usage_record WHERE request_id < ?1 ORDER BY request_id DESC";
 
+const SELECT_FREE_BYTES: &str =
+    "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size";
+
 const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 
 /// A store in one SQLite file (with its `-wal` and `-shm` beside it).
@@ -243,6 +246,16 @@ impl Store for SqliteStore {
     fn check(&self) -> Result<(), StoreError> {
         lock(&self.integrity).poll();
         Ok(())
+    }
+
+    fn reusable_bytes(&self) -> Result<Option<u64>, StoreError> {
+        let writer = lock(&self.writer);
+        // On a full disk the checkpoint may fail, and the WAL then keeps its pages.
+        let _ = writer.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()));
+        writer
+            .query_row(SELECT_FREE_BYTES, [], |row| row.get(0))
+            .map(|bytes| Some(unsigned(bytes)))
+            .map_err(|source| failed("count free pages", source))
     }
 
     fn close(&self) {

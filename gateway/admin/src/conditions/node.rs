@@ -18,10 +18,11 @@ pub const NODE_DOWN: &str = "node_down";
 pub const LEASES_STRANDED: &str = "leases_stranded";
 
 /// The `degraded` values that webhooks receive. Most others accompany `node_down` or a rollout.
-const ALERTED: [(Degraded, AlertKind); 6] = [
+const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Store, AlertKind::Store),
     (Degraded::StoreDamaged, AlertKind::Store),
     (Degraded::UsageFile, AlertKind::Store),
+    (Degraded::DiskLow, AlertKind::Store),
     (Degraded::Configuration, AlertKind::Node),
     (Degraded::Entities, AlertKind::Node),
     (Degraded::Jwks, AlertKind::Node),
@@ -79,7 +80,11 @@ impl AdminContext {
             ),
             (
                 Degraded::UsageFile,
-                "the disk of data_dir accepts no usage records",
+                "the disk of data_dir is full or accepts no usage records",
+            ),
+            (
+                Degraded::DiskLow,
+                "the disk of data_dir has little room left",
             ),
             (
                 Degraded::Configuration,

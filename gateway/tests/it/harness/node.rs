@@ -246,7 +246,19 @@ impl Node {
 
     /// The usage records in the store now, oldest first.
     pub fn records(&self) -> Vec<Record> {
+        self.flush_records();
         read_records(&self.folder.path().join("tyr.db"))
+    }
+
+    /// A node paces its writes to SQLite, and catches up before a read through the admin API.
+    fn flush_records(&self) {
+        let conf = fs::read_to_string(self.folder.path().join("tyr.yaml")).unwrap_or_default();
+        if conf.contains(ADMIN)
+            && !conf.contains("admin_tls")
+            && let Ok(mut connection) = Connection::try_open(self.admin)
+        {
+            connection.try_exchange(&Ask::get("/api/usage/none").bearer(ADMIN));
+        }
     }
 
     /// Waits for exactly `count` records; more fail at once.

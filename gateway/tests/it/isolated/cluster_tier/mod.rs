@@ -17,6 +17,7 @@ mod differential;
 mod discovery;
 mod faults;
 mod files_to_store;
+mod full_disk;
 mod gossip;
 mod handover;
 mod joining;

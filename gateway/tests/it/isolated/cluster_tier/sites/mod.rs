@@ -4,6 +4,7 @@ mod applies;
 mod bundle;
 mod conditions;
 mod differential;
+mod disk;
 mod erasure;
 mod guards;
 mod late_changes;
