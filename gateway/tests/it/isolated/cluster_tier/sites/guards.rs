@@ -95,15 +95,16 @@ fn a_site_learns_only_its_scope_and_loses_it_when_it_is_deleted() {
     );
     hub.await_allowance(5);
     let mut updates = caller.watch();
-    let (sent, disk) = (
-        format!("{:?}", caller.1.block_on(updates.message())),
-        read_all(site.folder()),
-    );
+    let sent = format!("{:?}", caller.1.block_on(updates.message()));
     assert_contains(&sent, &[OPENAI_SECRET, &hash(KEY), "rule-factory"]);
-    assert!(
-        find(&disk, hash(KEY).as_bytes()).is_some()
-            && find(&disk, OPENAI_SECRET.as_bytes()).is_none()
-    );
+    eventually("it has its bundle", || {
+        (site.admin("GET", "/api/providers/openai").status() == 200).then_some(())
+    });
+    // Once it has stopped, no file changes while it is read.
+    stop(&mut site);
+    let disk = read_all(site.folder());
+    assert!(find(&disk, hash(KEY).as_bytes()).is_some());
+    assert!(find(&disk, OPENAI_SECRET.as_bytes()).is_none());
     for secret in [
         ANTHROPIC_SECRET,
         KEY,
@@ -152,7 +153,6 @@ fn a_site_learns_only_its_scope_and_loses_it_when_it_is_deleted() {
         403
     );
 
-    stop(&mut site);
     hub.node().printed("sites delete plant-7");
     assert_eq!(caller.lease(BUDGET, 0, 1, USD), Err(Code::Unauthenticated));
     assert_eq!(
