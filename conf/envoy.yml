@@ -33,18 +33,23 @@ static_resources:
                             timeout: 0s             # no limit for a whole response; the default is 15 s
                             retry_policy:           # a request that cannot be sent goes to another node
                               retry_on: connect-failure
-                              num_retries: 2
+                              num_retries: 6        # dead nodes look idlest, so a request may meet several
                               retry_host_predicate:
                                 - name: envoy.retry_host_predicates.previous_hosts
                                   typed_config:
                                     "@type": type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
-                              host_selection_retry_max_attempts: 5
+                              host_selection_retry_max_attempts: 10
 
   clusters:
     - name: tyr
       type: STRICT_DNS
       lb_policy: LEAST_REQUEST
       connect_timeout: 2s
+      upstream_connection_options:                  # ends the requests of a host that has lost power, after 30 s
+        tcp_keepalive: {keepalive_time: 10, keepalive_interval: 5, keepalive_probes: 3}
+      upstream_bind_config:
+        socket_options:
+          - {description: TCP_USER_TIMEOUT, level: 6, name: 18, int_value: 30000, state: STATE_PREBIND}
       load_assignment:
         cluster_name: tyr
         endpoints:

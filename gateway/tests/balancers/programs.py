@@ -15,7 +15,7 @@ import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 ROOT = Path(__file__).resolve().parents[3]
 KEY = "sk-tyr-balancers-0000000001"
@@ -196,15 +196,21 @@ class Balancer(Program):
         self.child.terminate()
         self.child.wait(30)
 
-    def __init__(self, folder: Path, sample: str, port: int, health: int) -> None:
-        self.port = free_port()
+    @classmethod
+    def on_free_port(cls, folder: Path, sample: str, port: int, health: int) -> Self:
+        """Starts it in front of `NODES`, which have these ports."""
+        own_port = free_port()
         text = (ROOT / "conf" / sample).read_text()
         changes = {**CHANGES[sample], "8080": str(port), "9091": str(health), **NODES}
         for old in [*CHANGES[sample], *NODES]:
             assert old in text, f"{sample} has no {old}"
         text = re.sub("|".join(changes), lambda found: changes[found[0]], text)
+        return cls(folder, sample, text.replace("PORT", str(own_port)), own_port)
+
+    def __init__(self, folder: Path, sample: str, text: str, port: int) -> None:
+        self.port = port
         file = folder / sample
-        file.write_text(text.replace("PORT", str(self.port)))
+        file.write_text(text)
         commands: dict[str, list[str | Path]] = {
             "haproxy.cfg": ["haproxy", "-db", "-f", file],
             "nginx.conf": [

@@ -49,7 +49,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             node.await_ready(node.is_ready)
         for sample in SAMPLES:
             folder = tmp_path_factory.mktemp(sample)
-            site.balancers[sample] = Balancer(folder, sample, port, health)
+            site.balancers[sample] = Balancer.on_free_port(folder, sample, port, health)
         for balancer in site.balancers.values():
             balancer.await_ready(partial(serves, balancer))
         yield site
