@@ -43,41 +43,70 @@ def test_every_alert_links_to_its_entry_in_the_runbook() -> None:
         assert f"/runbook.md#{anchor}\n" in rule, name
 
 
-def test_alerts_for_provider_overload_and_disk_fire(tmp_path: Path) -> None:
-    attempts = 'tyr_upstream_attempts_total{provider="%s", outcome="%s"}'
+def reasons() -> set[str]:
+    """Returns the reason of each kind of condition, from the code that names them."""
+    named = r'Condition::new\(\s*[\w:]+,\s*"(\w+)"|let reason = "(\w+)"'
+    patterns = {
+        "gateway/telemetry/src/readiness.rs": r'Degraded::\w+ => "(\w+)"|\(.+, "(\w+)"\),',
+        "cluster/store/src/site_overview.rs": r'(?s)fn reason.*?\n    }',
+        "gateway/src/conditions/providers.rs": r'\("\w+"(?=, "[\w ]+"\))|"provider_down"',
+        "gateway/admin/src/conditions/*.rs": named + r'|(?<!REGION): &str = "(\w+)"',
+        "gateway/admin/src/watch/mod.rs": named,
+        "gateway/src/conditions/expiry.rs": named,
+    }
+    found = set[str]()
+    for files, pattern in patterns.items():
+        code = "".join(
+            file.read_text().split("mod tests {")[0] for file in ROOT.glob(files)
+        )
+        matches = [match[0] for match in re.finditer(pattern, code)]
+        assert matches, files
+        found.update(re.findall(r'"([a-z_]+)"', " ".join(matches)))
+    return found
+
+
+def assert_firing(folder: Path, series: dict[str, str], expected: list[str]) -> None:
+    """Asserts that one alert fires after 20 minutes for each of these sets of labels."""
+    firing = {
+        "expr": 'count by (reason, provider) (ALERTS{alertstate="firing"})',
+        "eval_time": "20m",
+        "exp_samples": [{"labels": labels, "value": 1} for labels in expected],
+    }
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [firing]}
+    file = folder / "test.yml"
+    file.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}))
+    subprocess.run([PROMTOOL, "test", "rules", file], check=True)
+
+
+def test_every_kind_of_condition_raises_one_alert(tmp_path: Path) -> None:
+    # Only webhooks get it; `TyrBudgetHalfSpent` and `TyrBudgetNearlySpent` take its place.
+    labels = [f'{{reason="{it}"}}' for it in reasons() - {"budget_threshold"}]
+    assert_firing(tmp_path, {f"tyr_conditions{it}": "1x20" for it in labels}, labels)
+
+
+def test_every_kind_of_condition_has_an_entry_in_the_runbook() -> None:
+    lines = (ROOT / "docs/runbook.md").read_text().splitlines()
+    headings = " ".join(line for line in lines if line.startswith("#"))
+    assert set(re.findall(r"`(\w+)`", headings)) == reasons()
+
+
+def test_an_outage_raises_one_alert_and_a_rolling_restart_none(tmp_path: Path) -> None:
+    down = 'tyr_conditions{reason="provider_down", provider="bad", instance="%d"}'
+    draining = 'tyr_conditions{reason="draining", instance="%d"}'
+    series = {down % node: "1x20" for node in range(3)}
+    series |= {draining % node: "_ " * node + "1 stale" for node in range(21)}
+    assert_firing(tmp_path, series, ['{reason="provider_down", provider="bad"}'])
+
+
+def test_the_alert_for_broken_responses_names_the_provider(tmp_path: Path) -> None:
     answers = 'tyr_requests_total{provider="%s", status="200", end="%s"}'
-    refused = 'tyr_upstream_credential_failures_total{provider="%s", outcome="credential_refused"}'
     series = {
         answers % ("bad", "upstream_error"): "0+9x20",
         answers % ("good", "upstream_error"): "0+1x20",
         answers % ("good", "success"): "0+19x20",
-        refused % "bad": "_x15 1x5",
-        refused % "good": "1x20",
-        attempts % ("bad", "server_error"): "0+9x20",
-        attempts % ("good", "server_error"): "0+1x20",
-        attempts % ("good", "answered"): "0+9x20",
-        'tyr_refusals_total{reason="overloaded"}': "0+9x20",
-        'tyr_degraded{reason="usage_file"}': " ".join(["1 0 0"] * 7),
     }
-    firing = {
-        "expr": 'count by (alertname, provider) (ALERTS{alertstate="firing"})',
-        "eval_time": "20m",
-        "exp_samples": [
-            {"labels": '{alertname="TyrProviderFails", provider="bad"}', "value": 1},
-            {"labels": '{alertname="TyrAnswersBreakOff", provider="bad"}', "value": 1},
-            {
-                "labels": '{alertname="TyrProviderRefusesCredential", provider="bad"}',
-                "value": 1,
-            },
-            {"labels": '{alertname="TyrOverloaded"}', "value": 1},
-            {"labels": '{alertname="TyrDiskFails"}', "value": 1},
-        ],
-    }
-    inputs = [{"series": name, "values": values} for name, values in series.items()]
-    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [firing]}
-    file = tmp_path / "test.yml"
-    file.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}))
-    subprocess.run([PROMTOOL, "test", "rules", file], check=True)
+    assert_firing(tmp_path, series, ['{provider="bad"}'])
 
 
 def test_prometheus_accepts_the_queries_of_the_dashboard(tmp_path: Path) -> None:

@@ -6,32 +6,21 @@ tests:
   - interval: 1m
     input_series: # 20 minutes of trouble, then none
       - {series: 'up{job="tyr"}', values: "0x20 1x40"}
-      - {series: tyr_ready, values: "0x20 1x40"}
-      - {series: 'tyr_degraded{reason="store"}', values: "1x20 0x40"}
-      - {series: 'tyr_degraded{reason="partition"}', values: "1x20 0x40"}
-      - {series: 'tyr_degraded{reason="clock_skew"}', values: "1x20 0x40"}
-      - {series: 'tyr_degraded{reason="usage_file"}', values: "0x3 1 0x3 1 0x3 1 0x3 1 0x40"}
+      - {series: 'tyr_conditions{reason="draining"}', values: "1x20 stale"}
+      - {series: 'tyr_conditions{reason="store"}', values: "1x20 stale"}
+      - {series: 'tyr_conditions{reason="clock_skew"}', values: "1x20 stale"}
       - {series: 'tyr_overhead_seconds_bucket{le="0.005"}', values: "0x20 0+60x40"}
       - {series: 'tyr_overhead_seconds_bucket{le="0.01"}', values: "0+60x60"}
       - {series: 'tyr_overhead_seconds_bucket{le="+Inf"}', values: "0+60x60"}
       - {series: 'tyr_requests_total{status="200",end="upstream_error"}', values: "0+9x20 180x40"}
       - {series: tyr_panics_total, values: "0+1x20 20x40"}
-      - {series: 'tyr_upstream_attempts_total{outcome="answered"}', values: "0+60x60"}
-      - {series: 'tyr_upstream_attempts_total{outcome="server_error"}', values: "0+60x20 1200x40"}
-      - {series: 'tyr_upstream_credential_failures_total{outcome="credential_refused"}', values: "0+1x20 20x40"}
-      - {series: 'tyr_upstream_avoided{reason="unreachable"}', values: "1x20 0x40"}
-      - {series: tyr_certificate_expiry_timestamp_seconds, values: "86400x20 1e9x40"}
       - {series: tyr_model_retirement_timestamp_seconds, values: "86400x20 1e9x40"}
       - {series: 'tyr_refusals_total{reason="overloaded"}', values: "0+9x20 180x40"}
-      - {series: 'tyr_refusals_total{reason="budget"}', values: "0+9x20 180x40"}
       - {series: 'tyr_budget_used_ratio{limit="half"}', values: "0.6x20 0x40"}
       - {series: 'tyr_budget_used_ratio{limit="nearly"}', values: "0.9x20 0x40"}
-      - {series: 'tyr_budget_used_ratio{limit="spent"}', values: "1x20 0x40"}
       - {series: tyr_catalogue_unpriced_models, values: "1x20 0x40"}
       - {series: tyr_usage_records_lost_total, values: "0+1x20 20x40"}
       - {series: tyr_usage_waiting_bytes, values: "2e9x20 0x40"}
-      - {series: tyr_cluster_flush_lag_seconds, values: "60x20 0x40"}
-      - {series: tyr_config_last_reload_successful, values: "0x20 1x40"}
       - {series: tyr_admin_auth_failures_total, values: "0+20x20 400x40"}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -41,25 +30,15 @@ tests:
           - {labels: '{alertname="TyrAnswersBreakOff"}', value: 1}
           - {labels: '{alertname="TyrBudgetHalfSpent"}', value: 1}
           - {labels: '{alertname="TyrBudgetNearlySpent"}', value: 1}
-          - {labels: '{alertname="TyrBudgetRefusesRequests"}', value: 1}
-          - {labels: '{alertname="TyrBudgetSpent"}', value: 1}
-          - {labels: '{alertname="TyrCertificateExpires"}', value: 1}
-          - {labels: '{alertname="TyrConfigurationRefused"}', value: 1}
-          - {labels: '{alertname="TyrCountersNotStored"}', value: 1}
-          - {labels: '{alertname="TyrDatabaseLost"}', value: 1}
-          - {labels: '{alertname="TyrDegraded"}', value: 1}
-          - {labels: '{alertname="TyrDiskFails"}', value: 1}
+          - {labels: '{alertname="TyrCondition"}', value: 1}
           - {labels: '{alertname="TyrModelRetires"}', value: 1}
           - {labels: '{alertname="TyrModelsWithoutPrice"}', value: 1}
           - {labels: '{alertname="TyrNodeGone"}', value: 1}
           - {labels: '{alertname="TyrNotReady"}', value: 1}
           - {labels: '{alertname="TyrOverloaded"}', value: 1}
           - {labels: '{alertname="TyrPanic"}', value: 1}
-          - {labels: '{alertname="TyrPartition"}', value: 1}
-          - {labels: '{alertname="TyrProviderFails"}', value: 1}
-          - {labels: '{alertname="TyrProviderRefusesCredential"}', value: 1}
-          - {labels: '{alertname="TyrProviderUnreachable"}', value: 1}
           - {labels: '{alertname="TyrSlow"}', value: 1}
+          - {labels: '{alertname="TyrUrgentCondition"}', value: 1}
           - {labels: '{alertname="TyrUsageRecordsLost"}', value: 1}
           - {labels: '{alertname="TyrUsageRecordsWait"}', value: 1}
       - {expr: ALERTS, eval_time: 40m, exp_samples: []}

@@ -199,8 +199,10 @@ def test_the_dashboard_has_data(cluster: None) -> None:
     dashboard = (DOCKER / "grafana/dashboards/tyr.json").read_text()
     for query in re.findall(r'"expr": ("(?:[^"\\]|\\.)*")', dashboard):
         text = json.loads(query).replace("$__rate_interval", "1m")
-        text = text.replace("$instance", ".*").removesuffix(" == 1")
-        eventually(f"there is data for {text}", partial(has_data, text))
+        text = text.replace("$instance", ".*")
+        # This fleet is healthy, and has no sites.
+        if not re.match(r"max by \([\w, ]+\) \(tyr_(conditions|sites)\b", text):
+            eventually(f"there is data for {text}", partial(has_data, text))
 
 
 def test_every_alert_fires() -> None:
