@@ -7,10 +7,7 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_net::transport::goaway::GoawayDetector;
-use cluster_net::transport::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
-use cluster_net::transport::network::SingleUseConnector;
-use cluster_net::transport::outbound::connect;
+use cluster_net::transport::outbound::open_channel;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::Uri;
@@ -28,14 +25,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tower_service::Service;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// Pings also keep the entries of NAT devices alive.
-const PING_EVERY: Duration = Duration::from_secs(5);
-const SILENCE_LIMIT: SilenceLimit = SilenceLimit {
-    timeout: Duration::from_secs(15),
-    // The hub sends heartbeats however much it has yet to read.
-    buffered_bytes: 0,
-};
+const SILENCE_LIMIT: Duration = Duration::from_secs(15);
 const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Three heartbeats of the hub.
 const RESPONSE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,27 +74,12 @@ impl HubAccess {
         self.open().await.map(|(client, _)| client)
     }
 
-    /// Also returns the channel of [`GoawayDetector::subscribe`].
+    /// Also returns whether the hub has sent GOAWAY.
     pub(super) async fn open(&self) -> Result<(HubClient, watch::Receiver<bool>), Status> {
-        let endpoint = Endpoint::from(self.url.clone())
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .http2_keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_TIMEOUT)
-            .keep_alive_while_idle(true);
-        let detector = GoawayDetector::default();
-        let has_goaway = detector.subscribe();
-        // Boxed, because the state of the handshakes would enlarge the future of every call.
-        let connecting = Box::pin(async {
-            let stream = connect(&self.url, self.ca_pem.as_deref(), CONNECT_WITHIN).await?;
-            let stream = MonitoredStream::new(stream, SILENCE_LIMIT, detector);
-            endpoint
-                .connect_with_connector(SingleUseConnector::new(stream))
-                .await
-                .map_err(std::io::Error::other)
-        });
-        let channel = timeout(CONNECT_WITHIN, connecting)
+        let endpoint =
+            Endpoint::from(self.url.clone()).initial_stream_window_size(STREAM_WINDOW_BYTES);
+        let (channel, has_goaway) = open_channel(endpoint, self.ca_pem.as_deref(), SILENCE_LIMIT)
             .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
             .map_err(|error| Status::unavailable(with_tls_advice(error.to_string())))?;
         let client =
             hub_client::HubClient::with_interceptor(StallTimeout(channel), self.token.clone())

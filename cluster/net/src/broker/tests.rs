@@ -170,6 +170,45 @@ async fn only_a_node_with_the_token_is_attached_and_only_one_process_of_it() {
 }
 
 /// Nodes with and without brokers never reach each other, so neither counts the other's heartbeat.
+#[tokio::test]
+async fn a_node_opens_a_new_connection_after_a_goaway() {
+    // Empty settings, and a GOAWAY that lets open streams continue, as after a reload of nginx.
+    const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+    // The status 200 on the first stream.
+    const HEADERS: [u8; 10] = [0, 0, 1, 1, 4, 0, 0, 0, 1, 0x88];
+    const PING: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let _node = attach(
+        &[proxy.local_addr().unwrap().to_string()],
+        origin(1, 1),
+        TOKEN,
+    );
+    let (mut first, _) = proxy.accept().await.unwrap();
+    first.write_all(&SETTINGS).await.unwrap();
+    // The headers of a request end with the flag 4.
+    let mut received = Vec::new();
+    while !received.windows(6).any(|it| it == [1, 4, 0, 0, 0, 1]) {
+        assert_ne!(first.read_buf(&mut received).await.unwrap(), 0);
+    }
+    first
+        .write_all(&[&HEADERS[..], &GOAWAY].concat())
+        .await
+        .unwrap();
+    let keep_alive = async {
+        let mut ticks = tokio::time::interval(Duration::from_secs(1));
+        loop {
+            ticks.tick().await;
+            // Fails once the node has left.
+            let _ = first.write_all(&PING).await;
+        }
+    };
+    tokio::select! {
+        () = keep_alive => {}
+        second = tokio::time::timeout(PATIENCE, proxy.accept()) => drop(second.unwrap().unwrap()),
+    }
+}
+
 #[test]
 fn heartbeats_of_another_cluster_type_are_foreign() {
     let mesh = ClusterKeys::new("tyr", &[vec![1; 32]], &[]).unwrap();

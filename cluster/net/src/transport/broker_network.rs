@@ -29,6 +29,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 use super::network::{Connection, Found};
+use super::outbound::open_channel;
 
 /// Largest message in bytes.
 pub const MESSAGE_BYTES: usize = 64 << 10;
@@ -46,8 +47,8 @@ const CHUNKS: usize = 4;
 /// Platforms end streams after an hour, so a node renews them before.
 const LIFETIME: Duration = Duration::from_secs(50 * 60);
 
-/// Timeout of connecting to a broker.
-const DIAL: Duration = Duration::from_secs(10);
+/// Timeout of the broker's response to a registration.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pauses between two attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -101,12 +102,14 @@ struct AttachedBroker {
 enum AttachError {
     #[error("cannot connect: {0}")]
     Connect(#[from] io::Error),
-    #[error("no broker responds there: {0}")]
-    Transport(#[from] tonic::transport::Error),
+    #[error("the address is invalid: {0}")]
+    Address(#[from] tonic::transport::Error),
     #[error("{}", .0.message())]
     Refused(#[from] Status),
     #[error("the broker closed the connection")]
     Closed,
+    #[error("the broker or its proxy asks for a new connection")]
+    Goaway,
 }
 
 /// The address of a node, within the range that RFC 6666 reserves for addresses without a route.
@@ -170,9 +173,12 @@ impl BrokerNetwork {
 
     /// Attaches this node. Returns when the attachment has to be renewed.
     async fn attach(&self, index: usize, attached: &mut bool) -> Result<(), AttachError> {
-        let address = &self.shared.access.addresses[index];
-        let channel = timeout(DIAL, self.dial(address)).await;
-        let channel = channel.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        let access = &self.shared.access;
+        let address = &access.addresses[index];
+        let scheme = if access.tls { "https" } else { "http" };
+        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?;
+        let (channel, mut has_goaway) =
+            open_channel(endpoint, access.ca_pem.as_deref(), 2 * PING).await?;
         let mut client = BrokerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES);
@@ -189,7 +195,7 @@ impl BrokerNetwork {
         // The queue is empty.
         let _ = messages.try_send(registration);
         let replies = client.attach(self.request(ReceiverStream::new(queued)));
-        let replies = timeout(DIAL, replies).await;
+        let replies = timeout(ATTACH_TIMEOUT, replies).await;
         let replies = replies.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         let mut replies = replies.into_inner();
         tracing::info!(broker = address, "attached to the broker");
@@ -207,6 +213,8 @@ impl BrokerNetwork {
             let reply = tokio::select! {
                 reply = replies.message() => reply?.ok_or(AttachError::Closed)?,
                 () = &mut renewal => return Ok(()),
+                // The attachment would last, but no connection to another node could be opened.
+                Ok(()) = has_goaway.changed() => return Err(AttachError::Goaway),
             };
             match reply.body {
                 Some(ToNodeBody::Roster(roster)) => self.update(index, |slot| {
@@ -233,20 +241,6 @@ impl BrokerNetwork {
                 None => {}
             }
         }
-    }
-
-    async fn dial(&self, address: &str) -> Result<Channel, AttachError> {
-        let access = &self.shared.access;
-        let scheme = if access.tls { "https" } else { "http" };
-        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?;
-        let endpoint = endpoint
-            .http2_keep_alive_interval(PING)
-            .keep_alive_timeout(PING)
-            .keep_alive_while_idle(true);
-        let stream =
-            super::outbound::connect(endpoint.uri(), access.ca_pem.as_deref(), DIAL).await?;
-        let connector = super::network::SingleUseConnector::new(stream);
-        Ok(endpoint.connect_with_connector(connector).await?)
     }
 
     fn request<T>(&self, content: T) -> Request<T> {

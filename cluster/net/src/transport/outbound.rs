@@ -8,13 +8,53 @@ use http::Uri;
 use outbound::{OutboundProxy, root_certificates};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tonic::transport::{Channel, Endpoint};
 
-use super::network::Connection;
+use super::goaway::GoawayDetector;
+use super::liveness::{MonitoredStream, PING_TIMEOUT, SilenceLimit};
+use super::network::{Connection, SingleUseConnector};
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+/// Pings also keep the entries of NAT devices alive.
+const PING_EVERY: Duration = Duration::from_secs(5);
+
+/// Opens a channel that has one connection, and fails after `silence` without a received byte.
+///
+/// The second value becomes true when the server or a proxy sends GOAWAY. Open calls then continue,
+/// but new ones need a new channel.
+pub async fn open_channel(
+    endpoint: Endpoint,
+    ca_pem: Option<&str>,
+    silence: Duration,
+) -> io::Result<(Channel, watch::Receiver<bool>)> {
+    let endpoint = endpoint
+        .http2_keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_while_idle(true);
+    let limit = SilenceLimit {
+        timeout: silence,
+        // These servers send heartbeats or pings however much they have yet to read.
+        buffered_bytes: 0,
+    };
+    let detector = GoawayDetector::default();
+    let has_goaway = detector.subscribe();
+    // Boxed, because the state of the handshakes would enlarge the future of every call.
+    let connecting = Box::pin(async {
+        let stream = connect(endpoint.uri(), ca_pem, CONNECT_WITHIN).await?;
+        let stream = MonitoredStream::new(stream, limit, detector);
+        endpoint
+            .connect_with_connector(SingleUseConnector::new(stream))
+            .await
+            .map_err(io::Error::other)
+    });
+    Ok((timeout(CONNECT_WITHIN, connecting).await??, has_goaway))
+}
 
 /// Connects through the proxy of the process, if there is one. `ca_pem` replaces the public CAs.
-pub async fn connect(
+async fn connect(
     uri: &Uri,
     ca_pem: Option<&str>,
     within: Duration,
