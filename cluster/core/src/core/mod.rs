@@ -95,6 +95,8 @@ pub struct CoreConfig {
     pub tasks: Vec<Task>,
     /// True if other nodes are expected. Otherwise the node does not wait for any.
     pub seeds_expected: bool,
+    /// True if nodes come and go by design, so that a dead one is not expected back.
+    pub are_nodes_ephemeral: bool,
     /// Number of nodes in the configuration, this one included.
     pub configured_nodes: u64,
 }

@@ -8,10 +8,7 @@ use policy::{Counter, Enforcement};
 use super::limits::limit_state::LimitState;
 use super::limits::timing;
 use super::peer_links::peer::Peer;
-use super::{
-    Core, CounterSync, EntitySync, HeartbeatTable, LeaderTasks, Leases, LocalNode, Now,
-    StartupState,
-};
+use super::{Core, CounterSync, EntitySync, LeaderTasks, Leases, LocalNode, Now};
 use crate::membership::{Identity, Member};
 use crate::message::{CAP_HOLDS, ConfigurationMark};
 use crate::origin::NodeKey;
@@ -118,6 +115,12 @@ impl Core {
             matches!(member.state, MemberState::Down | MemberState::Left)
                 && key.is_some_and(|key| *key != member.identity.node)
         };
+        let is_forgotten = |member: &Member| {
+            let config = &self.local.config;
+            config.are_nodes_ephemeral
+                && self.partition.is_dead(member.origin())
+                && now.mono.saturating_sub(member.since) >= config.forget_after
+        };
         let mut members = vec![view_of_me(
             &self.entity_sync,
             &self.leader_tasks,
@@ -127,7 +130,7 @@ impl Core {
             self.local
                 .membership
                 .members()
-                .filter(|member| !is_replaced(member))
+                .filter(|member| !is_replaced(member) && !is_forgotten(member))
                 .take(VIEW_MEMBERS - 1)
                 .map(|member| {
                     view_of(
@@ -143,10 +146,23 @@ impl Core {
         members
     }
 
+    /// Returns true if other nodes are expected but none is reachable or merged, or if neither the
+    /// store nor a peer has sent any counts.
+    fn is_without_peers(&self) -> bool {
+        let config = &self.local.config;
+        // Among ephemeral nodes, only the heartbeats tell whether another one still runs.
+        let is_seed_expected =
+            config.seeds_expected && !(config.are_nodes_ephemeral && self.heartbeats.were_read());
+        let mut non_members = self.heartbeats.non_members();
+        let others = is_seed_expected
+            || non_members.any(|(node, it)| !self.partition.is_dead(it.origin(node)));
+        let merged = self.ready.has_merged() && self.local.live_peers().next().is_some();
+        others && !merged || self.ready.has_no_counts()
+    }
+
     fn degraded(&self) -> Vec<DegradedReason> {
         let mut reasons = Vec::new();
-        if self.ready.is_caught_up() && is_without_peers(&self.ready, &self.heartbeats, &self.local)
-        {
+        if self.ready.is_caught_up() && self.is_without_peers() {
             reasons.push(DegradedReason::Peers);
         }
         if !self.store_sync.is_ok() {
@@ -349,14 +365,6 @@ fn place(identity: &Identity, peer: Option<&Peer>, leader_tasks: &LeaderTasks) -
         applied_revision: None,
         silent_for: None,
     }
-}
-
-/// Returns true if other nodes are expected but none is reachable or merged, or if neither the
-/// store nor a peer has sent any counts.
-fn is_without_peers(ready: &StartupState, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
-    let others = local.config.seeds_expected || heartbeats.non_members().next().is_some();
-    let merged = ready.has_merged() && local.live_peers().next().is_some();
-    others && !merged || ready.has_no_counts()
 }
 
 /// Returns which parts of a peer's configuration differ; `None` if it is the same, or unknown.

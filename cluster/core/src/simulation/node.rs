@@ -227,6 +227,7 @@ impl SimNode {
                 task("models", TaskScope::Region),
             ],
             seeds_expected: true,
+            are_nodes_ephemeral: false,
             configured_nodes: nodes as u64,
             leases: self.leases,
         }

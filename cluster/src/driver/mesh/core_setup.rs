@@ -68,6 +68,7 @@ fn core_config(
         forget_after: config.forget_after,
         tasks: config.tasks.clone(),
         seeds_expected: configured_nodes(config) > 1,
+        are_nodes_ephemeral: config.brokers.is_some(),
         configured_nodes: configured_nodes(config),
         leases: config.leases,
     }

@@ -39,6 +39,11 @@ pub(crate) struct PartitionState {
 }
 
 impl PartitionState {
+    /// Returns true if this node has declared the process dead.
+    pub(crate) fn is_dead(&self, origin: Origin) -> bool {
+        self.declared_dead.contains(&origin)
+    }
+
     /// Returns the names of the missing members.
     pub(crate) fn missing_names(&self) -> impl Iterator<Item = &String> {
         self.missing.values()

@@ -204,6 +204,25 @@ fn a_member_whose_row_is_young_is_not_given_up() {
 }
 
 #[test]
+fn only_an_ephemeral_node_is_forgotten_after_its_death() {
+    for (is_ephemeral, members, degraded) in [(true, 1, &[][..]), (false, 2, &["peers"][..])] {
+        let mut fleet = Fleet::whole(2);
+        let config = &mut fleet.nodes[0].core.local.config;
+        config.forget_after = std::time::Duration::from_secs(40);
+        config.are_nodes_ephemeral = is_ephemeral;
+        let listed = |fleet: &Fleet| fleet.nodes[0].core.view(fleet.nodes[0].now()).members.len();
+        fleet.side[1] = 1;
+        fleet.pass(120_000);
+        assert_eq!(listed(&fleet), 2, "its heartbeat is fresh");
+        assert!(fleet.degraded(0).contains(&"partition"));
+        fleet.stored[1] = false;
+        fleet.pass(70_000);
+        assert_eq!(listed(&fleet), members);
+        assert_eq!(fleet.degraded(0), degraded);
+    }
+}
+
+#[test]
 fn a_quota_lasts_though_the_others_declare_its_node_dead() {
     let mut fleet = Fleet::whole(3);
     fleet.side[2] = 1;

@@ -101,6 +101,7 @@ impl Bench {
             forget_after: Duration::from_secs(600),
             tasks: vec![task()],
             seeds_expected: false,
+            are_nodes_ephemeral: false,
             configured_nodes: 1,
             leases: crate::config::LeaseConfig::default(),
         };
