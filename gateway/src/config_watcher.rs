@@ -11,6 +11,7 @@ use cluster::Node;
 use gateway_config::entities::Actor;
 use gateway_config::{EntityService, FileCheck, Reloader};
 use gateway_net::edge::TlsIdentity;
+use gateway_proxy::FreezeDetector;
 use policy::CounterTable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -41,6 +42,8 @@ pub struct WatchTargets {
     pub reloader: Arc<Reloader>,
     /// Applies what other processes write.
     pub entity_service: Arc<EntityService>,
+    /// Learns when that is done.
+    pub freezes: Option<Arc<FreezeDetector>>,
     /// Checks the budgets that a reload adds.
     pub budgets: BudgetWarnings,
     /// The certificates of the node.
@@ -103,7 +106,7 @@ async fn watch_all(
     loop {
         tokio::select! {
             _ = stopped.wait_for(|stop| *stop) => return,
-            () = news.notified() => watched.entity_service.poll(),
+            () = news.notified() => watched.poll_entities(),
             _ = hangup.recv() => {
                 let before = watched.budgets.live.load_full();
                 // The outcome is logged and counted where it is decided.
@@ -130,8 +133,16 @@ impl WatchTargets {
             self.budgets.log_since(before);
         }
         self.tls.iter().for_each(|tls| tls.reload_if_changed());
-        self.entity_service.poll();
+        self.poll_entities();
         self.recovery.poll();
+    }
+
+    fn poll_entities(&self) {
+        if let Some(freezes) = &self.freezes {
+            freezes.catch_up(|| self.entity_service.poll());
+        } else {
+            self.entity_service.poll();
+        }
     }
 
     fn note_reload(&self, actor: &str) {

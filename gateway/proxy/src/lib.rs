@@ -24,6 +24,7 @@ pub use content::cache::ResponseCache;
 pub use content::content_log;
 pub use content::inspection::VerdictCache;
 pub use endpoints::object_directory;
+pub use intake::freeze_detector::FreezeDetector;
 pub use intake::overload::{Overload, delays_accept};
 pub use limits::tokenizer::TokenCounter;
 pub use limits::wait_queue::WaitQueues;

@@ -5,11 +5,14 @@
 //! no request may fail.
 
 use std::io;
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ::cluster::ClusterHandle;
+use gateway_config::{EntityService, StartupConfig};
 use gateway_net::clock;
+use gateway_proxy::FreezeDetector;
 use gateway_telemetry::readiness::Readiness;
 use tokio::sync::watch;
 
@@ -117,4 +120,15 @@ fn wait_until_caught_up(parts: &NodeComponents, at_most: Duration) -> bool {
         thread::sleep(LOOK);
     }
     true
+}
+
+/// Starts to watch for freezes, in broker mode.
+pub(super) fn freeze_detector(
+    startup: &StartupConfig,
+    entities: &EntityService,
+) -> io::Result<Option<Arc<FreezeDetector>>> {
+    let brokers = startup.cluster.as_ref().and_then(|it| it.brokers.as_ref());
+    brokers
+        .map(|_| FreezeDetector::start(entities.news()))
+        .transpose()
 }

@@ -122,6 +122,7 @@ impl NodeComponents {
         WatchTargets {
             reloader: self.reloader.clone(),
             entity_service: self.entity_service.clone(),
+            freezes: self.services.freezes.clone(),
             budgets: BudgetWarnings {
                 live: self.live.clone(),
                 usage: Arc::new(admin::UsageLogReader::new(&self.node)),
@@ -411,6 +412,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         .context("log of refusals")?,
         metrics: metrics.clone(),
         readiness: readiness.clone(),
+        freezes: catch_up::freeze_detector(&startup, entities)?,
         conversations: gateway_proxy::ConversationRates::default(),
         predictor: Arc::new(UsagePredictor::default()),
         tokens: TokenCounter::start().context("cannot start the token counter")?,

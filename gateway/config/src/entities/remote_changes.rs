@@ -76,16 +76,16 @@ impl EntityService {
     }
 
     /// Applies changes of other processes since the last call. Those that
-    /// cannot be read now are read by the next call.
-    pub fn poll(&self) {
+    /// cannot be read now are read by the next call. Returns true if none is left.
+    pub fn poll(&self) -> bool {
         self.keep_refusing();
         let Some(entity_store) = self.running.entity_store.get() else {
-            return;
+            return true;
         };
         let is_all = self.running.polling(|| self.take_all(&**entity_store));
         if !is_all && entity_store.revision() == 0 {
             // The store was never read.
-            return;
+            return false;
         }
         // Take the lock, so that a write of this node counts only once it is
         // active. Report even if the store is unavailable, as changes from
@@ -95,6 +95,7 @@ impl EntityService {
         if is_all {
             self.store_key_events(&mut state);
         }
+        is_all
     }
 
     /// Applies all new changes. Returns false if the store failed before the

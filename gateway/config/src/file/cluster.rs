@@ -20,7 +20,8 @@ pub struct Cluster {
     /// The cluster's name. Nodes with another cluster name cannot join.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub name: String,
-    /// This node's name, unique in the cluster; default: the host name.
+    /// This node's name, unique in the cluster; default: the host name. In broker mode,
+    /// `localhost` gets a random suffix.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub node_id: Option<String>,
     /// The region that this node runs in.

@@ -11,7 +11,8 @@ use super::text::{AddressText, ByteSize, DurationText, SecretText};
 #[serde(deny_unknown_fields, default)]
 pub struct Server {
     /// Address for clients: `IP:port`, or a list of them. `[::]` also serves IPv4, unless the list
-    /// has an IPv4 address with the same port. Read at startup only.
+    /// has an IPv4 address with the same port. A reference such as `env.PORT` may hold only a port,
+    /// for all IPv4 addresses. Read at startup only.
     pub listen: Listen,
     /// Address for health, metrics and the admin API. Read at startup only.
     pub admin_listen: AddressText,
@@ -22,12 +23,13 @@ pub struct Server {
     /// Maximum size of a decoded request body; default: `32MiB`, or a sixteenth of `max_memory` if
     /// that is less.
     pub max_body: Option<ByteSize>,
-    /// How long requests in flight may continue during a shutdown. Read at startup
+    /// How long requests in flight may continue during a shutdown; default: `60s`, or `7s` in broker
+    /// mode on Cloud Run. Read at startup only.
+    pub drain_grace: Option<DurationText>,
+    /// How long a node still accepts requests after a shutdown begins. `/readyz` fails meanwhile, so
+    /// that load balancers notice. Default: `10s`, or `0s` in broker mode on Cloud Run. Read at startup
     /// only.
-    pub drain_grace: DurationText,
-    /// How long a node still accepts requests after a shutdown begins. `/readyz`
-    /// fails meanwhile, so that load balancers notice. Read at startup only.
-    pub shutdown_delay: DurationText,
+    pub shutdown_delay: Option<DurationText>,
     /// Certificate of `listen`; without it, clients connect unencrypted. Read at
     /// startup only.
     pub tls: Option<ServerTls>,
@@ -111,8 +113,8 @@ impl Default for Server {
             admin_listen: AddressText("127.0.0.1:9090".to_owned()),
             health_listen: None,
             max_body: None,
-            drain_grace: DurationText::seconds(60),
-            shutdown_delay: DurationText::seconds(10),
+            drain_grace: None,
+            shutdown_delay: None,
             tls: None,
             admin_tls: None,
             trusted_proxies: Vec::new(),

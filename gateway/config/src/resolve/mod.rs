@@ -37,6 +37,7 @@ mod model;
 mod model_warnings;
 mod names;
 mod outbound;
+mod platform;
 mod price;
 mod prices;
 mod prompt;

@@ -8,12 +8,13 @@ use http::{HeaderValue, Uri};
 use ipnet::IpNet;
 
 use super::governance::networks;
+use super::platform::{node_id, shutdown_times};
 use super::url::PrivateNetworks;
 use super::{Checks, MemoryBudget, StartupConfig, TlsFiles, store, telemetry};
 use crate::file::{AddressText, ConfigFile, Server, ServerTls};
 use crate::live::RequestBounds;
 use crate::problem::FieldPath;
-use crate::reference::{TextSource, host_name, text_source};
+use crate::reference::{References, TextSource, is_reference, text_source};
 
 /// Minimum length of tokens and virtual keys.
 pub(super) const LEAST_TOKEN: usize = 16;
@@ -45,11 +46,12 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
         );
     }
     let memory = MemoryBudget::of(server);
+    let [shutdown_delay, drain_grace] = shutdown_times(file, checks.references);
     StartupConfig {
         listen,
         admin_listen,
         health_listen,
-        shutdown_delay: server.shutdown_delay.get(),
+        shutdown_delay,
         tls: server
             .tls
             .as_ref()
@@ -61,7 +63,7 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
         trusted_proxies: trusted_proxies(checks, &at, server),
         proxy_protocol: server.proxy_protocol,
         outbound_proxy: super::outbound::proxy_rules(checks, server),
-        drain_grace: server.drain_grace.get(),
+        drain_grace,
         node_id: node_id(file),
         data_dir: path(checks, &at.key("data_dir"), &server.data_dir),
         upgrade_socket: server
@@ -101,13 +103,6 @@ pub(super) fn private_networks(checks: &mut Checks<'_>, file: &ConfigFile) -> Pr
     let at = FieldPath::root().key("server").key("private_networks");
     let listed = file.server.private_networks.as_ref();
     PrivateNetworks(listed.map(|texts| networks(checks, &at, texts).into()))
-}
-
-fn node_id(file: &ConfigFile) -> String {
-    match &file.cluster.node_id {
-        Some(name) => name.clone(),
-        None => host_name().unwrap_or_else(|| "node".to_owned()),
-    }
 }
 
 pub(super) fn bounds(checks: &mut Checks<'_>, file: &ConfigFile) -> RequestBounds {
@@ -177,7 +172,7 @@ fn listen(checks: &mut Checks<'_>, at: &FieldPath, file: &ConfigFile) -> Vec<Soc
             1 => at.clone(),
             _ => at.index(index),
         };
-        let address = address(checks, &at, text);
+        let address = platform_port(checks, text).unwrap_or_else(|| address(checks, &at, text));
         if address.port() != 0 && addresses.contains(&address) {
             checks.problem(&at, format!("{address} is listed twice"));
         } else if let Some(other) = addresses.iter().find(|it| overlap(**it, address)) {
@@ -189,6 +184,15 @@ fn listen(checks: &mut Checks<'_>, at: &FieldPath, file: &ConfigFile) -> Vec<Soc
         addresses.push(address);
     }
     addresses
+}
+
+/// Returns all IPv4 addresses for a reference that holds only a port, as `PORT` of a platform does.
+fn platform_port(checks: &Checks<'_>, text: &AddressText) -> Option<SocketAddr> {
+    let References::Resolve(environment) = checks.references else {
+        return None;
+    };
+    let port = environment.secret(&text.0).ok()?.parse().ok()?;
+    is_reference(&text.0).then(|| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port))
 }
 
 /// Returns true if two sockets cannot listen on these addresses at the same time.

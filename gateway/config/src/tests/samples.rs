@@ -25,6 +25,8 @@ fn the_schema_is_committed() {
 #[test]
 fn the_samples_are_right() {
     let environment = variables(&[
+        ("PORT", "8080"),
+        ("TYR_BROKER_TOKEN", "a-token-of-the-test-with-32-characters"),
         ("OPENAI_API_KEY", "sk-one"),
         ("ANTHROPIC_API_KEY", "sk-two"),
         ("TYR_ADMIN_TOKEN", "admin-token-of-the-test"),
@@ -47,6 +49,7 @@ fn the_samples_are_right() {
         "quickstart.yaml",
         "minimal.yaml",
         "cluster.yaml",
+        "serverless.yaml",
     ] {
         let document = load(&conf(name)).unwrap_or_else(|problems| panic!("{}", lines(&problems)));
         for references in [References::Skip, References::Resolve(&environment)] {

@@ -21,6 +21,13 @@ pub(super) async fn authenticate(
 ) -> HookResult {
     let ctx = &mut request.ctx;
     check_readiness(ctx)?;
+    if let Some(freezes) = &ctx.services.freezes {
+        Box::pin(freezes.wait()).await;
+        // A subrequest keeps the configuration of its parent.
+        if ctx.caller.is_none() {
+            ctx.live = ctx.services.live.load_full();
+        }
+    }
     crate::intake::site::check_target(&ctx.services, &ctx.live, &request.target)?;
     // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
     let peer = origin::peer_address(session);

@@ -35,6 +35,8 @@ pub struct Services {
     pub metrics: Arc<Metrics>,
     /// Whether the node is ready, catching up or draining.
     pub readiness: Arc<Readiness>,
+    /// Present in broker mode.
+    pub freezes: Option<Arc<crate::FreezeDetector>>,
     /// Predicts the usage of requests from earlier ones.
     pub predictor: Arc<UsagePredictor>,
     /// Tells conversations from jobs, for balancing.

@@ -497,7 +497,7 @@ fn what_is_read_and_does_not_run_yet_is_not_said_to_be_in_force() {
         Arc::clone(&world.started.entity_service),
         Arc::clone(&world.shelf),
     );
-    let polls: Arc<Mutex<Option<std::thread::JoinHandle<()>>>> = Arc::default();
+    let polls: Arc<Mutex<Option<std::thread::JoinHandle<bool>>>> = Arc::default();
     let polling = Arc::clone(&polls);
     let during = move || {
         // The write that has the lock waits for the store, and meanwhile a poll reads.

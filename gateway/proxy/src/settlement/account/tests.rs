@@ -85,6 +85,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
     let node = cluster::start(config, Arc::new(SystemClock)).expect("the node starts");
     let services = Arc::new(Services {
         site: None,
+        freezes: None,
         refusals: Arc::default(),
         live: started.live,
         clock,

@@ -18,10 +18,10 @@ use crate::harness::wait::{SOON, look_for};
 use crate::isolated::harness::fleet::{Fleet, Plan, up_in};
 use crate::isolated::harness::tinyproxy::Tinyproxy;
 
-const TOKEN: &str = "the-token-of-the-brokers-in-tests-01";
+pub(super) const TOKEN: &str = "the-token-of-the-brokers-in-tests-01";
 
 /// Starts a broker. `more` has further fields.
-fn broker(folder: &Path, address: SocketAddr, more: &str) -> Process {
+pub(super) fn broker(folder: &Path, address: SocketAddr, more: &str) -> Process {
     let conf = folder.join(format!("broker-{}.yaml", address.port()));
     let text = format!(
         "version: 1\ncluster:\n  broker: {{bind: {}, listen_port: {}, auth_token: {TOKEN}{more}}}\n",

@@ -35,6 +35,7 @@ mod regions;
 mod restarts;
 mod seeds;
 mod separated;
+mod serverless;
 mod sites;
 mod strict;
 mod strict_crashes;

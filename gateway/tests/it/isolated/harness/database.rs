@@ -36,6 +36,10 @@ impl Database {
         conf
     }
 
+    pub fn url(&self) -> String {
+        self.server.url(&self.name)
+    }
+
     /// What the statements print, a row a line.
     #[track_caller]
     pub fn rows(&self, statements: &str) -> String {
