@@ -46,7 +46,8 @@ pub(crate) fn entity_statuses(
         EntityKind::Team => ScopeKind::Team,
         EntityKind::Customer => ScopeKind::Customer,
         EntityKind::Provider => ScopeKind::Provider,
-        EntityKind::Model => ScopeKind::Model,
+        EntityKind::Model | EntityKind::ModelLimits => ScopeKind::Model,
+        EntityKind::GlobalLimits => ScopeKind::Global,
         EntityKind::McpServer => ScopeKind::McpServer,
         _ => return Vec::new(),
     };

@@ -24,7 +24,8 @@ pub const READ_ONLY_FIELDS: [&str; 9] = [
 ///     store: word in the database and between nodes; it never changes,
 ///     words: words in messages,
 ///     name: fields that make the name; one of two may be missing,
-///     file: section of the configuration file; [] for kinds that only the API has,
+///     file: section of the configuration file; [] for kinds that only the API has, and
+///         `[single PATH]` for a section that is one entity,
 ///     resolves: what a change resolves again, a `RebuildScope`,
 ///     effects: what else a change requires, `SideEffect`s,
 ///     example: a body to begin with,
@@ -32,9 +33,35 @@ pub const READ_ONLY_FIELDS: [&str; 9] = [
 /// ```
 ///
 /// PATH is the segment after `/api/`. LEAST_ROLE is the built-in role that is needed for changes.
+/// With a comma after the name, only the kinds that have a RESOURCE of their own are passed.
 #[macro_export]
 macro_rules! entity_kinds {
     ($table:ident) => {
+        // Nodes of earlier releases would refuse a token whose `ceiling` names a new resource.
+        $crate::entity_kinds! { $table,
+            /// Limits on all requests together.
+            GlobalLimits: file::GlobalLimits, Limits "global-limits" Operator {
+                store: "global_limits",
+                words: "set of global limits",
+                name: "name",
+                file: [single governance.global],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "all", "budgets": [{"limit_usd": "10000", "every": "1M"}]}"#,
+            }
+            /// Limits on a model across all its providers.
+            ModelLimits: file::ModelLimits, Limits "model-limits" Operator {
+                store: "model_limits",
+                words: "set of model limits",
+                name: "name",
+                file: [governance.models],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "gpt-4o-mini", "rate_limits": [{"requests": 600, "every": "1m"}]}"#,
+            }
+        }
+    };
+    ($table:ident, $($more:tt)*) => {
         $table! {
             /// Customers.
             Customer: file::Customer, Customers "customers" Operator {
@@ -234,6 +261,7 @@ macro_rules! entity_kinds {
                     "until": "2030-01-31T18:00:00Z"
                 }"#,
             }
+            $($more)*
         }
     };
 }

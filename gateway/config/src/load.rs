@@ -53,12 +53,17 @@ impl Document {
         found
     }
 
-    /// The items of the list at `section`.
+    /// The items of the list at `section`. A mapping of lists is one item, unless all are empty.
     pub(crate) fn items(&self, section: &[&str]) -> &[ConfigNode] {
         let list =
             (section.iter()).try_fold(&self.tree, |node, name| Some(&node.entry(name)?.node));
-        match list.map(|node| &node.value) {
-            Some(Value::List(items)) => items,
+        let has_items =
+            |field: &ConfigField| matches!(&field.node.value, Value::List(items) if !items.is_empty());
+        match list.map(|node| (node, &node.value)) {
+            Some((_, Value::List(items))) => items,
+            Some((node, Value::Map(fields))) if fields.iter().any(has_items) => {
+                std::slice::from_ref(node)
+            }
             _ => &[],
         }
     }

@@ -31,7 +31,7 @@ macro_rules! resources {
             Config,
             /// Usage records.
             Usage,
-            /// The state of limits, and their reset.
+            /// The state of limits, their reset, and the limits of `governance`.
             Limits,
             /// The audit log.
             Audit,
@@ -94,7 +94,7 @@ macro_rules! resources {
     };
 }
 
-entity_kinds!(resources);
+entity_kinds!(resources,);
 
 /// What a call does to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

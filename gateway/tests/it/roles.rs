@@ -25,7 +25,9 @@ const MAKE_KEY: May = [true, true, false, true, false];
 const ADMINS: May = [true, false, false, false, false];
 
 /// Kinds of entities, and who may read, create and change them.
-const ENTITIES: [(&str, May, May, May); 17] = [
+const ENTITIES: [(&str, May, May, May); 19] = [
+    ("global-limits", KEYS, MAKE_KEY, MAKE_KEY),
+    ("model-limits", KEYS, MAKE_KEY, MAKE_KEY),
     ("access-profiles", READ, CHANGE, CHANGE),
     ("guardrails", READ, ADMINS, ADMINS),
     ("customers", READ, CHANGE, CHANGE),

@@ -33,6 +33,8 @@ const MENU: [(&str, &[&str]); 6] = [
             "/config/customers",
             "/config/access-profiles",
             "/config/guardrails",
+            "/config/global-limits",
+            "/config/model-limits",
             "/config/limit-overrides",
         ],
     ),
@@ -79,6 +81,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
         _ if path == "/sites" => (title(name), me.may("cluster:read")),
         // Without their health, the reader gets the list of their settings.
         "sites" => (title(name), me.may("sites:read") && !me.may("cluster:read")),
+        "global-limits" | "model-limits" => (title(name), me.may_everywhere("limits:read")),
         "requests" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),

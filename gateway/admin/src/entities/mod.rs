@@ -56,7 +56,7 @@ use crate::{AdminContext, limit_status, opening_balance};
 /// slashes, which need no encoding there.
 pub(crate) fn path_of_one(kind: EntityKind) -> String {
     match kind {
-        EntityKind::Model | EntityKind::LimitOverride => format!("/{}/{{*name}}", kind.path()),
+        EntityKind::Model | EntityKind::ModelLimits | EntityKind::LimitOverride => format!("/{}/{{*name}}", kind.path()),
         _ => format!("/{}/{{name}}", kind.path()),
     }
 }

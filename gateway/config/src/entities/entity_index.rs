@@ -16,7 +16,6 @@ use super::bundle::BundleState;
 use super::kind::{EntityKind, RecordKind};
 use super::records::{KeyEvent, UnsavedKeyEvents};
 use crate::load::Document;
-use crate::problem::FieldPath;
 use crate::resolve::EntityNames;
 
 type Map = RedBlackTreeMapSync<Arc<str>, Arc<StoredEntity>>;
@@ -204,10 +203,9 @@ impl FileEntities {
             let Some(section) = kind.section() else {
                 continue;
             };
-            let at = (section.iter()).fold(FieldPath::root(), |at, name| at.key(name));
             for (index, node) in document.items(section).iter().enumerate() {
                 let name = kind.name_from(|field| node.entry(field)?.node.text());
-                let place = document.place(&at.index(index));
+                let place = document.place(&kind.item_path(index));
                 let file_entity = FileEntity { place, index };
                 all.kinds[kind as usize].insert(name.into(), file_entity);
             }

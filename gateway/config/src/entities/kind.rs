@@ -72,6 +72,8 @@ struct KindDescriptor {
 struct FileSection {
     /// Names of the fields that lead to it.
     path: &'static [&'static str],
+    /// True if it is the only entity of its kind, and has no `name` there.
+    is_single: bool,
     /// Adds an entity that the API made.
     add: fn(&mut ConfigFile, &str) -> Result<(), serde_json::Error>,
     remove: fn(&mut ConfigFile, usize),
@@ -97,12 +99,28 @@ impl BodyFormat {
 }
 
 macro_rules! section {
-    () => {
+    ($type:ty,) => {
         None
     };
-    ($($name:ident).+) => {
+    ($type:ty, single $($name:ident).+) => {
         Some(FileSection {
             path: &[$(stringify!($name)),+],
+            is_single: true,
+            add: |file, body| {
+                file.$($name).+ = serde_json::from_str::<$type>(body)?.into();
+                Ok(())
+            },
+            remove: |file, _| file.$($name).+ = Default::default(),
+            bodies: |file| {
+                let entity = Some(&file.$($name).+).filter(|entity| !entity.is_empty());
+                Vec::from_iter(entity.map(|entity| to_json(&<$type>::from(entity.clone()))))
+            },
+        })
+    };
+    ($type:ty, $($name:ident).+) => {
+        Some(FileSection {
+            path: &[$(stringify!($name)),+],
+            is_single: false,
             add: |file, body| {
                 file.$($name).+.push(serde_json::from_str(body)?);
                 Ok(())
@@ -146,7 +164,7 @@ macro_rules! kinds {
                 words: $words,
                 name: $name,
                 resource: AdminResource::$resource,
-                section: section!($($section)*),
+                section: section!($type, $($section)*),
                 form: BodyFormat::of::<$type>(),
                 example: $example,
             },
@@ -302,6 +320,9 @@ impl EntityKind {
     /// The name of an entity with these fields. An alias of a model has no provider: a first part
     /// that is missing is left out.
     pub(super) fn name_from(self, field: impl Fn(&str) -> Option<String>) -> String {
+        if self.is_single() {
+            return file::GlobalLimits::NAME.to_owned();
+        }
         let names = self.descriptor().name;
         let Some(at) = names.find(SEPARATORS) else {
             return field(names).unwrap_or_default();
@@ -328,6 +349,17 @@ impl EntityKind {
         self.descriptor().section.map(|section| section.path)
     }
 
+    /// Returns true if its section is one entity without a `name`, instead of a list.
+    pub fn is_single(self) -> bool {
+        let section = self.descriptor().section;
+        section.is_some_and(|section| section.is_single)
+    }
+
+    /// Returns true for the limits of `governance`. Sites receive them with the rest of that section.
+    pub fn is_governance(self) -> bool {
+        matches!(self.section(), Some(["governance", ..]))
+    }
+
     /// Adds an entity that the API made to its list.
     pub(crate) fn add_to(self, file: &mut ConfigFile, body: &str) -> Result<(), serde_json::Error> {
         match self.descriptor().section {
@@ -346,9 +378,8 @@ impl EntityKind {
     /// Returns the path of an entity in a file.
     pub(crate) fn item_path(self, index: usize) -> FieldPath {
         let section = self.section().unwrap_or_default().iter();
-        section
-            .fold(FieldPath::root(), |path, name| path.key(name))
-            .index(index)
+        let path = section.fold(FieldPath::root(), |path, name| path.key(name));
+        if self.is_single() { path } else { path.index(index) }
     }
 
     /// The bodies of all entities of the file.

@@ -61,6 +61,8 @@ fn added_in_0_5(kind: EntityKind) -> &'static [&'static str] {
         | EntityKind::McpServer
         | EntityKind::Provider
         | EntityKind::Model => &["budgets/queue", "rate_limits/count"],
+        // Earlier nodes would ignore these.
+        EntityKind::GlobalLimits | EntityKind::ModelLimits => &["name"],
         _ => &[],
     }
 }

@@ -52,7 +52,9 @@ impl<'a> SiteChange<'a> {
             let states = [self.before, self.after].map(|live| (live, body_of(live, kind, &name)));
             let body = &states[1].1;
             let mut releases = RELEASES.iter().rev();
-            let needs = releases.find_map(|it| Some((it.version, it.first_new_field(kind, body)?)));
+            // Sites of every release know these limits, as a part of `governance`.
+            let sent_as = if kind.is_governance() { EntityKind::Provider } else { kind };
+            let needs = releases.find_map(|it| Some((it.version, it.first_new_field(sent_as, body)?)));
             for (status, site) in &behind {
                 if !states
                     .iter()
@@ -131,6 +133,7 @@ fn reaches(
         EntityKind::LimitOverride => name
             .parse::<CounterId>()
             .is_ok_and(|id| covers(id.scope, &id.entity)),
+        EntityKind::GlobalLimits | EntityKind::ModelLimits => true,
         _ if body.is_null() => false,
         EntityKind::Model => body["provider"]
             .as_str()

@@ -258,7 +258,9 @@ impl EntityService {
         next: &LiveConfig,
         step: &PendingChange<'_>,
     ) -> Result<Vec<RecordWrite>, EntityWriteError> {
-        if state.startup.site.is_some() && super::bundle::HUB_KINDS.contains(&step.class) {
+        let is_of_hub = super::bundle::HUB_KINDS.contains(&step.class)
+            || matches!(step.class, RecordKind::Entity(kind) if kind.is_governance());
+        if state.startup.site.is_some() && is_of_hub {
             return Err(EntityWriteError::FileOwned {
                 place: "the hub".to_owned(),
             });

@@ -58,6 +58,51 @@ pub struct Limits {
     pub budgets: Vec<Budget>,
 }
 
+impl Limits {
+    pub fn is_empty(&self) -> bool {
+        self.rate_limits.is_empty() && self.budgets.is_empty()
+    }
+}
+
+/// `governance.global` as an entity.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GlobalLimits {
+    /// Always `all`.
+    #[schemars(extend("const" = GlobalLimits::NAME))]
+    pub name: String,
+    /// Limits on requests, tokens or concurrency.
+    #[serde(default)]
+    pub rate_limits: Vec<RateLimit>,
+    /// Limits on spending.
+    #[serde(default)]
+    pub budgets: Vec<Budget>,
+}
+
+impl GlobalLimits {
+    /// Its name, also in the ids of its limits.
+    pub const NAME: &str = "all";
+}
+
+impl From<GlobalLimits> for Limits {
+    fn from(entity: GlobalLimits) -> Self {
+        Self {
+            rate_limits: entity.rate_limits,
+            budgets: entity.budgets,
+        }
+    }
+}
+
+impl From<Limits> for GlobalLimits {
+    fn from(limits: Limits) -> Self {
+        Self {
+            name: Self::NAME.to_owned(),
+            rate_limits: limits.rate_limits,
+            budgets: limits.budgets,
+        }
+    }
+}
+
 /// Limits on a model across all its providers.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

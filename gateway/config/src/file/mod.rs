@@ -43,7 +43,7 @@ pub use cluster::{
     Partition, StrictFallback,
 };
 pub use content::{Cache, Guardrail, GuardrailAction, GuardrailPattern, GuardrailType, Parameters};
-pub use governance::{Governance, Jwt, Limits, ModelLimits, TokenIssuer, Users};
+pub use governance::{GlobalLimits, Governance, Jwt, Limits, ModelLimits, TokenIssuer, Users};
 pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};
 pub use mcp_access::{McpAccess, McpApproval, McpChat, McpRedact};
 pub use price::{LongPromptPrice, PriceTable, TierPrice};

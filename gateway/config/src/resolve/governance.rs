@@ -13,13 +13,10 @@ use super::limit::{ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::url::parse_url;
 use super::{Checks, unknown};
-use crate::file::{AddressText, ConfigFile, Jwt, Users};
+use crate::file::{AddressText, ConfigFile, GlobalLimits, Jwt, Users};
 use crate::problem::FieldPath;
 use crate::reference::{TextSource, text_source};
 use crate::users::JwksCache;
-
-/// The entity name of limits on all requests.
-const EVERYTHING: &str = "all";
 
 /// The entity name in the templates of users' limits.
 const EACH: &str = "";
@@ -83,7 +80,7 @@ pub(super) fn governance(
         checks,
         &at.key("global"),
         ScopeKind::Global,
-        EVERYTHING,
+        GlobalLimits::NAME,
         &global.rate_limits,
         &global.budgets,
     );

@@ -175,6 +175,10 @@ impl Merge<'_> {
         };
     }
 
+    fn is_in_file(&self, kind: EntityKind, name: &str) -> bool {
+        self.api.file_entity(kind, name).is_some() && !self.api.replaces_file(kind, name)
+    }
+
     /// Adds the entities of a kind to their list, both typed and in the tree.
     fn add(&mut self, kind: EntityKind, file: &mut ConfigFile) {
         let Self { api, own, .. } = *self;
@@ -192,10 +196,12 @@ impl Merge<'_> {
         for (name, stored) in of_api.chain(of_hub) {
             let place = api_place(kind.path(), name);
             match kind.add_to(file, &stored.body) {
-                Ok(()) => {
-                    let section = kind.section().unwrap_or_default();
-                    append(&mut self.tree, section, placeholder(&place));
+                Ok(()) if kind.is_single() && self.is_in_file(kind, name) => {
+                    let message = format!("is also stored as {}", place.display());
+                    let problem = self.tree.problem(&kind.item_path(0), message);
+                    self.problems.push(problem);
                 }
+                Ok(()) => append(&mut self.tree, kind, placeholder(&place)),
                 Err(error) => self.problems.push(unreadable(place, &error)),
             }
         }
@@ -235,8 +241,12 @@ fn without_keys(tree: &ConfigNode) -> ConfigNode {
     }
 }
 
-/// Appends to the list at `section`, which is created if it is missing.
-fn append(tree: &mut ConfigNode, section: &[&str], item: ConfigNode) {
+/// Appends to the section of a kind, which is created if it is missing.
+fn append(tree: &mut ConfigNode, kind: EntityKind, item: ConfigNode) {
+    let section = kind.section().unwrap_or_default();
+    if kind.is_single() {
+        tree.remove(&kind.item_path(0));
+    }
     let (file, line) = tree.place(&FieldPath::root());
     let mut node = tree;
     for (depth, name) in section.iter().enumerate() {
@@ -248,18 +258,19 @@ fn append(tree: &mut ConfigNode, section: &[&str], item: ConfigNode) {
         };
         let at = entries.iter().position(|entry| entry.key == *name);
         let at = at.unwrap_or_else(|| {
-            let value = match depth + 1 == section.len() {
-                true => Value::List(Vec::new()),
-                false => Value::Map(Vec::new()),
+            let node = if kind.is_single() && depth + 1 == section.len() {
+                item.clone()
+            } else {
+                ConfigNode {
+                    file: Arc::clone(&file),
+                    line,
+                    value: Value::List(Vec::new()),
+                }
             };
             entries.push(ConfigField {
                 key: (*name).to_owned(),
-                line,
-                node: ConfigNode {
-                    file: Arc::clone(&file),
-                    line,
-                    value,
-                },
+                line: node.line,
+                node,
             });
             entries.len() - 1
         });

@@ -174,8 +174,7 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
         );
     }
     let governance = &file.governance;
-    let has_limits = !governance.global.budgets.is_empty()
-        || !governance.global.rate_limits.is_empty()
+    let has_limits = !governance.global.is_empty()
         || !governance.models.is_empty()
         || governance
             .users

@@ -30,16 +30,23 @@ pub(crate) fn export(
 
 fn to_yaml(export: Export) -> String {
     let mut file = Value::Null;
-    for entity in export.entities {
-        let kind = entity.kind.as_str();
-        let section = EntityKind::from_path(kind)
+    for mut entity in export.entities {
+        let path = entity.kind.as_str();
+        let kind = EntityKind::from_path(path);
+        let section = kind
             .and_then(EntityKind::section)
-            .unwrap_or(std::slice::from_ref(&kind));
+            .unwrap_or(std::slice::from_ref(&path));
         match section
             .iter()
             .fold(&mut file, |parent, name| &mut parent[*name])
         {
             Value::Array(list) => list.push(entity.body),
+            absent if kind.is_some_and(EntityKind::is_single) => {
+                if let Some(fields) = entity.body.as_object_mut() {
+                    fields.remove("name");
+                }
+                *absent = entity.body;
+            }
             absent => *absent = vec![entity.body].into(),
         }
     }

@@ -24,6 +24,7 @@ fn sample(company: &Company, kind: EntityKind, side: Side, version: u32) -> Valu
     let (name, team_key) = (format!("{team}-sample"), format!("{team}-key"));
     let url = format!("http://{}", company.mock.address);
     let limits = json!([{"requests": version, "every": "1h"}]);
+    let generous = json!([{"name": name, "requests": 1_000 + version, "every": "1h"}]);
     let time = format!("210{version}-01-01T00:00:00Z");
     let (role, resource) = match side {
         Side::Own => ("delegate", "roles"),
@@ -36,6 +37,8 @@ fn sample(company: &Company, kind: EntityKind, side: Side, version: u32) -> Valu
         EntityKind::AdminToken => json!({"name": name, "role": role, "expires_at": time}),
         EntityKind::Guardrail => json!({"name": name, "type": "builtin", "action": "block",
             "patterns": [{"name": "word", "regex": format!("word{version}")}]}),
+        EntityKind::GlobalLimits => json!({"name": "all", "rate_limits": generous}),
+        EntityKind::ModelLimits => json!({"name": "gpt-4o-mini", "rate_limits": generous}),
         EntityKind::LimitOverride => json!({"limit": budget_of(&team_key), "limit_usd": version}),
         EntityKind::McpApproval => {
             json!({"name": name, "virtual_key": team_key, "tool": "files/write", "until": time})
@@ -262,9 +265,13 @@ fn reads() {
     let mut findings = Vec::new();
     for kind in EntityKind::ALL {
         for side in Side::BOTH {
-            let sample = company
-                .node
-                .made(kind.path(), &sample(&company, kind, side, 1));
+            let sample = sample(&company, kind, side, 1);
+            // Both sides have the same name.
+            if kind.is_governance() {
+                let path = format!("/api/{}/{}", kind.path(), kind.name_of(&sample));
+                company.node.admin("DELETE", &path);
+            }
+            let sample = company.node.made(kind.path(), &sample);
             for (caller, is_allowed) in Row::of_entity(kind, "read").callers(side) {
                 let name = match kind {
                     EntityKind::VirtualKey => company.key_of(caller, side),

@@ -41,6 +41,8 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         EntityKind::Role => {
             "Roles besides admin, operator and viewer. A role with teams lets them manage themselves."
         }
+        EntityKind::GlobalLimits => "Limits on all requests together. Their name is always all.",
+        EntityKind::ModelLimits => "Limits on a model across all its providers.",
         EntityKind::LimitOverride => "An override replaces the amount of a limit for a time.",
     }
 }
@@ -208,6 +210,7 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
                 }),
             ),
         ],
+        EntityKind::GlobalLimits | EntityKind::ModelLimits => vec![limit],
         EntityKind::LimitOverride => vec![("Now", limit.1), until],
     }
 }

@@ -250,6 +250,8 @@ const ACCESS_PROFILE: &[Section] = &[
     CONTENT,
 ];
 
+const LIMITS: &[Section] = &[section("Limits", "", &[NAME]), BUDGETS, RATE_LIMITS];
+
 const GUARDRAIL: &[Section] = &[
     section(
         "Guardrail",
@@ -535,6 +537,7 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
         EntityKind::Guardrail => GUARDRAIL,
         EntityKind::AccessProfile => ACCESS_PROFILE,
         EntityKind::Site => SITE,
+        EntityKind::GlobalLimits | EntityKind::ModelLimits => LIMITS,
         _ => &[],
     }
 }
@@ -542,6 +545,7 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
 /// What a new entity begins with.
 pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
     match kind {
+        EntityKind::GlobalLimits => json!({"name": gateway_config::file::GlobalLimits::NAME}),
         EntityKind::VirtualKey => {
             let choices: KeyChoices = api.get("/key-choices").await.unwrap_or_default();
             let mut key = json!({"active": true});

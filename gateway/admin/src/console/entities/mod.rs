@@ -71,7 +71,8 @@ fn kind_at(api: &Api, path: &str) -> Result<EntityKind, ApiRefusal> {
 }
 
 fn may(api: &Api, kind: EntityKind, operation: &str) -> bool {
-    api.me.may(&format!("{}:{operation}", kind.path()))
+    api.me
+        .may(&format!("{}:{operation}", kind.resource().as_str()))
 }
 
 /// An entity without the fields that only reads have.

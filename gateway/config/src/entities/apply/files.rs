@@ -129,6 +129,9 @@ pub(super) fn resolved_body(
 ) -> Result<Value, Vec<Problem>> {
     let node = &document.items(kind.section().unwrap_or_default())[index];
     let mut body = node.to_json();
+    if kind.is_single() {
+        body["name"] = kind.name_of(&body).into();
+    }
     let mut problems = Vec::new();
     node.for_each_text_below(&kind.item_path(index), &mut |path, text| {
         if matches!(text_source(text), Ok(TextSource::Literal(_))) || !takes_references(path) {

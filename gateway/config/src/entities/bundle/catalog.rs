@@ -70,7 +70,7 @@ impl Catalog {
         // A secret file that has vanished since the last reload must not remove an entity from sites.
         let environment = environment.with_files(state.file_values.clone());
         let file = &state.document.file;
-        let (governance, settings) = governance_and_settings(file, &environment);
+        let (governance, settings) = governance_and_settings(file, live, &environment);
         let mut catalog = Self {
             live: Arc::clone(live),
             base: read_base(state, live, &environment),
@@ -283,8 +283,24 @@ fn with_secrets(
     Ok(body)
 }
 
+fn with_stored_limits(mut governance: file::Governance, live: &LiveConfig) -> file::Governance {
+    let entries = &live.entries;
+    let global = entries.record(EntityKind::GlobalLimits.into(), file::GlobalLimits::NAME);
+    governance.global = global.map_or(governance.global, file::GlobalLimits::into);
+    let kind = EntityKind::ModelLimits;
+    governance
+        .models
+        .retain(|limits| !entries.replaces_file(kind, &limits.name));
+    let stored = entries.all_stored(kind);
+    governance
+        .models
+        .extend(stored.filter_map(|(name, _)| entries.record(kind.into(), name)));
+    governance
+}
+
 fn governance_and_settings(
     file: &ConfigFile,
+    live: &LiveConfig,
     environment: &Environment,
 ) -> (Arc<BundleEntity>, HubSettings) {
     let mut settings = HubSettings {
@@ -295,7 +311,7 @@ fn governance_and_settings(
             .collect(),
         ..HubSettings::default()
     };
-    let mut governance = file.governance.clone();
+    let mut governance = with_stored_limits(file.governance.clone(), live);
     settings.issuers = std::mem::take(&mut governance.issuers);
     for issuer in &mut settings.issuers {
         issuer.jwks.0 = environment.secret(&issuer.jwks.0).unwrap_or_default();

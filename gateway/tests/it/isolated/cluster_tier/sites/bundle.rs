@@ -82,7 +82,7 @@ fn every_field_of_the_schema_is_sent_or_local_or_hub_only() {
                 unclassified.remove(&(*name, *field)),
                 "{name}.{field} is unknown, or listed twice"
             );
-            for kind in EntityKind::ALL {
+            for kind in EntityKind::ALL.into_iter().filter(|it| !it.is_governance()) {
                 if *name == "ConfigFile" && kind.section().is_some_and(|path| path[0] == *field) {
                     assert_eq!(kind.is_sent_to_sites(), *class == "sent", "{field}");
                 }
