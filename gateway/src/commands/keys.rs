@@ -82,6 +82,7 @@ struct Key {
     customer: Option<String>,
     expires_at: Option<String>,
     source: String,
+    applied_from: Option<String>,
     standing: Vec<LimitStanding>,
     value: Option<String>,
     #[serde(default)]
@@ -216,6 +217,7 @@ fn row(key: Key) -> [String; 6] {
         key.team.or(key.customer).unwrap_or_default(),
         budget.unwrap_or_default(),
         key.expires_at.unwrap_or_default(),
-        key.source,
+        key.applied_from
+            .map_or(key.source, |source| format!("source {source}")),
     ]
 }

@@ -62,6 +62,11 @@ const MASKED: &[(&str, &[SecretPathStep])] = &[
     ("admin_token", &[Field("sha256")]),
 ];
 
+/// The top-level fields of stored entities that may hold a secret or the hash of a credential.
+pub(crate) const SECRET_FIELDS: [&str; 7] = [
+    "sha256", "keys", "auth", "api_key", "headers", "proxy", "tls",
+];
+
 /// The location of a secret in an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretLocation {

@@ -18,7 +18,9 @@ mod site_keys;
 mod tests;
 
 pub use body::{BodyError, MissingSecret, SecretLocation, key_ids};
-pub(crate) use body::{has_sealed_fields, mask_body, masked_body, restore_masked, secret_values};
+pub(crate) use body::{
+    SECRET_FIELDS, has_sealed_fields, mask_body, masked_body, restore_masked, secret_values,
+};
 pub use ring::{DerivedKey, KeyRing, KeyRingError};
 pub(crate) use sealed::is_sealed;
 pub use sealed::{OpenError, SealError, SecretContext, key_id};

@@ -379,7 +379,11 @@ impl EntityKind {
     pub(crate) fn item_path(self, index: usize) -> FieldPath {
         let section = self.section().unwrap_or_default().iter();
         let path = section.fold(FieldPath::root(), |path, name| path.key(name));
-        if self.is_single() { path } else { path.index(index) }
+        if self.is_single() {
+            path
+        } else {
+            path.index(index)
+        }
     }
 
     /// The bodies of all entities of the file.

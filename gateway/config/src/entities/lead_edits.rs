@@ -25,6 +25,8 @@ pub enum KeyRestriction {
     LockedProfileField(String),
     #[error("a key with locked fields can be revoked, but not deleted")]
     LockedKey,
+    #[error("the role of a team cannot take over a key with locked fields")]
+    LockedAdoption,
     #[error("this change would end or weaken the override of the limit {0}")]
     Override(String),
     #[error("your key for this machine is not active")]
@@ -121,16 +123,33 @@ fn check_overrides(
     now: Timestamp,
 ) -> Result<(), KeyRestriction> {
     for old in before.iter().filter(|limit| limit.standing(now).overridden) {
-        let is_kept = after.iter().any(|new| {
-            new.id == old.id
-                && (old.shadow || !new.shadow)
-                && (new.enforcement == old.enforcement || new.enforcement == Enforcement::Strict)
-        });
-        if !is_kept {
+        if !after.iter().any(|new| is_as_strict(new, old)) {
             return Err(KeyRestriction::Override(
                 old.id.without_generation().to_string(),
             ));
         }
     }
     Ok(())
+}
+
+fn is_as_strict(new: &Limit, old: &Limit) -> bool {
+    // Names every field, so that a new one needs a decision here. Those with `_` admit nothing
+    // beyond the amount of the override.
+    let Limit {
+        id,
+        count,
+        models,
+        enforcement,
+        shadow,
+        overridden,
+        amount: _,
+        counter: _,
+        fair: _,
+        on_tight: _,
+        queue: _,
+    } = new;
+    (id, count, overridden) == (&old.id, &old.count, &old.overridden)
+        && (models.is_none() || *models == old.models)
+        && (*enforcement == old.enforcement || *enforcement == Enforcement::Strict)
+        && (!shadow || old.shadow)
 }

@@ -53,8 +53,13 @@ impl<'a> SiteChange<'a> {
             let body = &states[1].1;
             let mut releases = RELEASES.iter().rev();
             // Sites of every release know these limits, as a part of `governance`.
-            let sent_as = if kind.is_governance() { EntityKind::Provider } else { kind };
-            let needs = releases.find_map(|it| Some((it.version, it.first_new_field(sent_as, body)?)));
+            let sent_as = if kind.is_governance() {
+                EntityKind::Provider
+            } else {
+                kind
+            };
+            let needs =
+                releases.find_map(|it| Some((it.version, it.first_new_field(sent_as, body)?)));
             for (status, site) in &behind {
                 if !states
                     .iter()

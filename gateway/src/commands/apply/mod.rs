@@ -283,6 +283,12 @@ fn outcome_text(outcome: &ApplyOutcome) -> String {
         }
         None => String::new(),
     };
+    if outcome.record.is_some() && !outcome.kept.is_empty() {
+        text.push_str(&render(
+            &("Kept".to_owned(), outcome.kept.clone()),
+            Format::Text,
+        ));
+    }
     if !outcome.values.is_empty() {
         text.push_str("These generated values are not shown again:\n");
         text.push_str(&value_lines(outcome));

@@ -32,7 +32,12 @@ pub(crate) fn plan_sections(plan: &ApplyPlan) -> Vec<Section> {
         format!("{total} to source {}: {}", plan.source, counts.join(", ")),
         entity_lines(&plan.changes),
     )];
-    for (title, lines) in [("Not undone", &plan.left), ("Warnings", &plan.warnings)] {
+    for (title, lines) in [
+        ("Budgets", &plan.budgets),
+        ("Kept", &plan.kept),
+        ("Not undone", &plan.left),
+        ("Warnings", &plan.warnings),
+    ] {
         sections.extend((!lines.is_empty()).then(|| (title.to_owned(), lines.clone())));
     }
     sections

@@ -9,8 +9,10 @@
 //! hash of the revisions that it has read, so an apply can refuse a plan that has become stale.
 
 mod desired;
+mod entity_step;
 mod files;
 mod history;
+mod outside_edits;
 mod ownership;
 mod rollback;
 mod step;
@@ -49,7 +51,7 @@ pub struct ApplyRequest {
     /// The name of the source. Its entities that are not listed are removed.
     pub source: String,
     pub entities: Vec<DesiredEntity>,
-    /// Takes over entities of other sources and of the nodes' files.
+    /// Takes over entities of other sources and of the nodes' files, and overwrites what `kept` would list.
     #[serde(default)]
     pub adopt: bool,
     /// Lets an empty list remove all entities of the source.
@@ -89,6 +91,12 @@ pub struct ApplyPlan {
     pub unchanged: usize,
     /// What a rollback does not undo, and why.
     pub left: Vec<String>,
+    /// The secrets and deactivations from outside the source that stay, although the files differ.
+    #[serde(default)]
+    pub kept: Vec<String>,
+    /// The budgets that appear, change or disappear, with their spend.
+    #[serde(default)]
+    pub budgets: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -133,6 +141,9 @@ pub struct ApplyOutcome {
     pub values: BTreeMap<String, String>,
     /// What a rollback did not undo, and why.
     pub left: Vec<String>,
+    /// The secrets and deactivations from outside the source that have stayed.
+    #[serde(default)]
+    pub kept: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -316,6 +327,7 @@ impl EntityService {
             let store = self.running.entity_store.get();
             return Ok(ApplyOutcome {
                 revision: store.map_or(0, |store| store.revision()),
+                kept: planned.plan.kept,
                 ..ApplyOutcome::default()
             });
         }
@@ -352,6 +364,7 @@ impl EntityService {
             revision,
             values: values.collect(),
             left: planned.plan.left,
+            kept: planned.plan.kept,
             warnings: Vec::new(),
         })
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::step::label;
-use crate::encryption::masked_body;
+use crate::encryption::{MASK, masked_body};
 use crate::entities::records::RecordWrite;
 use crate::entities::write::PendingChange;
 use crate::entities::{EntityIndex, EntityKind, RecordKind};
@@ -22,6 +22,12 @@ pub(super) struct Ownership {
     /// The author of the last single write since the last apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) edited_by: Option<String>,
+    /// With `edited_by`: the body as the source has it, encrypted like the entity. Version 0.4 drops it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_applied: Option<Value>,
+    /// True if the source has supplied the value of this credential. `None` if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) supplies_value: Option<bool>,
 }
 
 impl EntityIndex {
@@ -71,6 +77,11 @@ impl LiveConfig {
             if let Some(fields) = body.as_object_mut() {
                 fields.remove("sha256");
                 fields.remove("retiring");
+                // Without it, the apply would end the value.
+                let ownership = self.entries.ownership(kind, name).unwrap_or_default();
+                if ownership.supplies_value == Some(true) && fields.contains_key("identities") {
+                    fields.insert("value".to_owned(), MASK.into());
+                }
             }
             (&**name, body)
         })
@@ -104,9 +115,15 @@ pub(in crate::entities) fn ownership_after_edit(
         .entries
         .ownership(kind, change.name)
         .filter(|_| change.body.is_some());
-    let edited = kept.map(|kept| Ownership {
-        edited_by: Some(change.actor.name.clone()),
-        ..kept
+    let edited = kept.map(|mut edited| {
+        if edited
+            .edited_by
+            .replace(change.actor.name.clone())
+            .is_none()
+        {
+            edited.last_applied = live.entries.stored(kind, change.name).map(|it| it.value());
+        }
+        edited
     });
     ownership_write(live, kind, change.name, edited.as_ref())
 }

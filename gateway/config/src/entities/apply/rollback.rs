@@ -15,7 +15,7 @@ use super::step::{ChangeSet, Step, label};
 use super::transaction::Transaction;
 use super::{ApplyError, ChangeAction, Planner, general_problem};
 use crate::difference;
-use crate::encryption::{masked_body, secret_values};
+use crate::encryption::{SECRET_FIELDS, masked_body, secret_values};
 use crate::entities::kept_secrets::credential_redirect;
 use crate::entities::records::RecordWrite;
 use crate::entities::restore::HOLDER_FIELDS;
@@ -58,6 +58,14 @@ impl Planner<'_> {
         for (kind, past) in &past_steps {
             set.depend_on(self.live, *kind, &past.name);
             let mut left = Vec::new();
+            let is_automatic = self.authority.actor().is_node();
+            if is_automatic && is_lasting_end(past, &past_steps) {
+                let entity = label(*kind, &past.name);
+                set.kept
+                    .push(format!("{entity}: its end was announced, and stays"));
+                set.unchanged += 1;
+                continue;
+            }
             match self.reverse(*kind, past, &mut left)? {
                 Some(step) => set.steps.push(step),
                 None => set.unchanged += 1,
@@ -107,6 +115,13 @@ impl Planner<'_> {
         let ownership = self.live.entries.ownership(kind, &past.name);
         let mut step = Step::new(kind, &past.name, actor, current, target);
         step.ownership = past.ownership.clone();
+        // The rollback keeps the edits since the apply, so the next apply must know them too.
+        if let (Some(earlier), Some(current)) = (&mut step.ownership, &ownership)
+            && current.edited_by.is_some()
+        {
+            earlier.edited_by.clone_from(&current.edited_by);
+            earlier.last_applied.clone_from(&current.last_applied);
+        }
         if past.was_in_file {
             left.push(
                 "stays in the store, because the files of other nodes may no longer have it"
@@ -230,6 +245,20 @@ impl Planner<'_> {
     }
 }
 
+/// Returns true if the apply has removed or deactivated a credential, and not just renamed it.
+fn is_lasting_end(past: &PastStep, all: &[(EntityKind, PastStep)]) -> bool {
+    let works = |body: &&Value| body["sha256"].is_string() && body["active"] != false;
+    past.before.as_ref().filter(works).is_some_and(|before| {
+        let is_replaced = past.after.as_ref().is_some_and(|after| works(&after));
+        let is_same = |body: &Value| {
+            body["sha256"] == before["sha256"]
+                || body["identities"].is_array() && body["identities"] == before["identities"]
+        };
+        let mut created = all.iter().filter(|(_, step)| step.before.is_none());
+        !is_replaced && !created.any(|(_, step)| step.after.as_ref().is_some_and(is_same))
+    })
+}
+
 /// Returns `before` with the later edits and the replaced secrets of `current`.
 fn merge(
     kind: EntityKind,
@@ -268,7 +297,7 @@ fn merge(
         return Err("has a new value, whose holder must not get the earlier team or role");
     }
     // A secret that only one side has must stay with the server of that side.
-    let secrets = |body: &Value| secret_values(kind.store_word(), body, &SECRET_GROUPS.concat());
+    let secrets = |body: &Value| secret_values(kind.store_word(), body, &SECRET_FIELDS);
     let masked = masked_body(kind.store_word(), &target);
     for (side, other) in [(current, before), (before, current)] {
         if !secrets(&target).is_subset(&secrets(other))

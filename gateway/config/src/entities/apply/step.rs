@@ -86,6 +86,7 @@ pub(super) struct ChangeSet {
     pub(super) steps: Vec<Step>,
     pub(super) unchanged: usize,
     pub(super) left: Vec<String>,
+    pub(super) kept: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) state: Sha256,
 }
@@ -115,6 +116,8 @@ impl ChangeSet {
             changes: changes.collect(),
             unchanged: self.unchanged,
             left: self.left.clone(),
+            kept: self.kept.clone(),
+            budgets: Vec::new(),
             warnings: abridged(&self.warnings),
         };
         PlannedApply {

@@ -98,7 +98,10 @@ pub(super) fn after(
     let known = match (hash(live), hash(next)) {
         (_, None) => Vec::new(),
         (None, _) => of_new_value(kind, step, &[]),
-        (old, new) if old == new => before.clone(),
+        (old, new) if old == new && !adds_former_value(live, next, kind, step.name) => {
+            before.clone()
+        }
+        (old, new) if old == new => [before.clone(), of_new_value(kind, step, &before)].concat(),
         _ => of_new_value(kind, step, &before),
     };
     let mut holders = Vec::from_iter(step.owner.map(str::to_owned));
@@ -120,6 +123,12 @@ pub(super) fn after(
         true => RecordWrite::delete(RecordKind::Holders, &name),
         false => RecordWrite::put(RecordKind::Holders, &name, &holders),
     }))
+}
+
+/// An apply can list any hash under `retiring`, and so choose a further value.
+fn adds_former_value(live: &LiveConfig, next: &LiveConfig, kind: EntityKind, name: &str) -> bool {
+    let [before, after] = [live, next].map(|config| crate::entities::keys::values(config, name));
+    kind == EntityKind::VirtualKey && after.iter().any(|hash| !before.contains(hash))
 }
 
 /// Returns the holders of a value that the caller receives or has chosen.
