@@ -47,6 +47,9 @@ pub(crate) enum Command {
         /// Exit with status 1 on warnings, too.
         #[arg(long)]
         strict: bool,
+        /// Check the files of `tyr apply`, which may refer to entities that they lack.
+        #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "default")]
+        source: Option<String>,
     },
     /// Show what a file would change on a running node; exits with 2 if it changes something.
     Plan(commands::PlanArgs),

@@ -4,7 +4,7 @@
 //! that two files define is an error that names both places, unless it is a
 //! list that may be split. Returns either a document or every problem found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs, io};
@@ -57,8 +57,7 @@ impl Document {
     pub(crate) fn items(&self, section: &[&str]) -> &[ConfigNode] {
         let list =
             (section.iter()).try_fold(&self.tree, |node, name| Some(&node.entry(name)?.node));
-        let has_items =
-            |field: &ConfigField| matches!(&field.node.value, Value::List(items) if !items.is_empty());
+        let has_items = |field: &ConfigField| matches!(&field.node.value, Value::List(items) if !items.is_empty());
         match list.map(|node| (node, &node.value)) {
             Some((_, Value::List(items))) => items,
             Some((node, Value::Map(fields))) if fields.iter().any(has_items) => {
@@ -249,28 +248,47 @@ fn is_hidden(file: &Path) -> bool {
         .is_some_and(|name| name.to_string_lossy().starts_with('.'))
 }
 
-/// The files of `directory` that are not among `sources`, and the YAML files one level below it.
+/// The files of `directory` that are not among `sources`, and the YAML files below it.
 fn ignored(directory: &Path, sources: &[PathBuf]) -> Vec<PathBuf> {
     const NO_CONFIGURATION: &[&str] = &["crt", "db", "db-shm", "db-wal", "key", "log", "md", "pem"];
+    /// Also ends a loop of symbolic links.
+    const DIRECTORIES_MAX: usize = 1_000;
     let visible = |directory: &Path| {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        entries
+        let paths = entries
             .map(|entry| entry.path())
-            .filter(|path| !is_hidden(path))
+            .filter(|path| !is_hidden(path));
+        paths.partition::<Vec<_>, _>(|path| path.is_dir())
     };
-    let has_extension = |path: &Path, extensions: &[&str]| {
-        let own = path.extension().unwrap_or_default();
-        extensions.iter().any(|it| own.eq_ignore_ascii_case(it))
-    };
-    let mut ignored = Vec::new();
-    for path in visible(directory) {
-        if path.is_dir() {
-            ignored.extend(visible(&path).filter(|file| has_extension(file, &["yaml", "yml"])));
-        } else if !sources.contains(&path) && !has_extension(&path, NO_CONFIGURATION) {
-            ignored.push(path);
-        }
+    let (directories, mut ignored) = visible(directory);
+    ignored.retain(|file| !sources.contains(file) && !has_extension(file, NO_CONFIGURATION));
+    let mut directories = VecDeque::from(directories);
+    for _ in 0..DIRECTORIES_MAX {
+        let Some(next) = directories.pop_front() else {
+            break;
+        };
+        let (below, files) = visible(&next);
+        directories.extend(below);
+        ignored.extend(files.into_iter().filter(|file| is_yaml(file)));
     }
     ignored
+}
+
+pub(crate) fn is_yaml(file: &Path) -> bool {
+    has_extension(file, &["yaml", "yml"])
+}
+
+fn has_extension(file: &Path, extensions: &[&str]) -> bool {
+    let own = file.extension().unwrap_or_default();
+    extensions.iter().any(|it| own.eq_ignore_ascii_case(it))
+}
+
+/// Returns true if one of the files at `path` has the field `version`.
+pub(crate) fn has_version(path: &Path) -> bool {
+    let mut texts = read_sources(path).into_iter().flatten();
+    texts.any(|(file, text)| {
+        parse(&file.into(), &text).is_ok_and(|it| it.entry("version").is_some())
+    })
 }
 
 /// A fingerprint of all the files' names and contents.

@@ -109,11 +109,15 @@ impl FieldPath {
     /// The part below the first list item on the path, or the whole path if
     /// there is none.
     pub(crate) fn within_item(&self) -> Self {
-        let item = self.0.iter().enumerate().position(|(depth, step)| match step {
-            PathSegment::Index(_) => true,
-            // `governance.global` is an entity outside a list.
-            PathSegment::Key(name) => depth == 1 && name == "global",
-        });
+        let item = self
+            .0
+            .iter()
+            .enumerate()
+            .position(|(depth, step)| match step {
+                PathSegment::Index(_) => true,
+                // `governance.global` is an entity outside a list.
+                PathSegment::Key(name) => depth == 1 && name == "global",
+            });
         let from = item.map_or(0, |index| index + 1);
         FieldPath(self.0[from..].to_vec())
     }

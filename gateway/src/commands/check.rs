@@ -4,31 +4,35 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use gateway_config::entities::apply::SourceFiles;
 use gateway_config::{Environment, Problem, References};
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 
+use super::print_error;
 use crate::startup::check_store;
 
-/// Validates a configuration and prints all its problems. With `strict`, warnings fail the check.
-pub fn check(conf: &Path, resolve: bool, strict: bool) -> ExitCode {
+/// Validates a configuration and prints all its problems. With `strict`, warnings fail the check. With
+/// `is_source`, or if the files have only entities and no `version`, they are those of an apply.
+pub fn check(conf: &Path, resolve: bool, strict: bool, is_source: bool) -> ExitCode {
     let environment = Environment::of_process();
-    let references = match resolve {
-        true => References::Resolve(&environment),
-        false => References::Skip,
+    let references = if resolve {
+        References::Resolve(&environment)
+    } else {
+        References::Skip
     };
-    let judged = gateway_config::load(conf).and_then(|document| {
-        let warnings = gateway_config::check_at(&document, references, SystemClock.now())?;
-        let store = resolve.then(|| gateway_config::store_and_keys(&document, &environment));
-        Ok((warnings, store.transpose()?))
-    });
-    let judged = match judged {
-        Ok((warnings, Some((settings, _)))) => match check_store(&settings, &environment) {
-            Ok(()) => Ok(warnings),
-            Err(error) => Err(vec![Problem::of_file(conf, format!("store: {error:#}"))]),
-        },
-        Ok((warnings, None)) => Ok(warnings),
-        Err(problems) => Err(problems),
+    let has_only_entities = || SourceFiles::load(conf).is_ok_and(|files| files.has_only_entities());
+    let judged = if is_source || !SourceFiles::has_version(conf) && has_only_entities() {
+        print_error(
+            "Checking the files of an apply. Only `tyr plan --source` checks the names that they take from elsewhere.",
+        );
+        SourceFiles::load(conf).and_then(|files| files.check(references, SystemClock.now()))
+    } else {
+        check_node(conf, references, &environment).inspect_err(|_| {
+            if has_only_entities() {
+                print_error("If these are the files of an apply, add --source.");
+            }
+        })
     };
     let (problems, kind, code) = match judged {
         Ok(warnings) if strict && !warnings.is_empty() => {
@@ -45,6 +49,21 @@ pub fn check(conf: &Path, resolve: bool, strict: bool) -> ExitCode {
         }
     }
     code
+}
+
+fn check_node(
+    conf: &Path,
+    references: References<'_>,
+    environment: &Environment,
+) -> Result<Vec<Problem>, Vec<Problem>> {
+    let document = gateway_config::load(conf)?;
+    let warnings = gateway_config::check_at(&document, references, SystemClock.now())?;
+    if let References::Resolve(_) = references {
+        let (settings, _) = gateway_config::store_and_keys(&document, environment)?;
+        check_store(&settings, environment)
+            .map_err(|error| vec![Problem::of_file(conf, format!("store: {error:#}"))])?;
+    }
+    Ok(warnings)
 }
 
 /// Prints the JSON Schema of the YAML.

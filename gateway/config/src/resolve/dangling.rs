@@ -26,6 +26,8 @@ pub(crate) enum Tolerate<'a> {
     Known(&'a [Dangling]),
     /// All, because the entities are stored already.
     All,
+    /// Also those of the file, because it is only a part of the configuration.
+    Any,
 }
 
 /// The dangling references of a running configuration.
@@ -133,6 +135,7 @@ impl Checks<'_> {
             || match self.tolerate {
                 Tolerate::Known(known) => found.is_among(known),
                 Tolerate::All => self.is_of_api(path),
+                Tolerate::Any => true,
             };
         match is_tolerated {
             true => self.dangling.push(found),

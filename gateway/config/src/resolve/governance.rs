@@ -115,11 +115,12 @@ fn models(
             &at.key("name"),
         );
         if !names.has_bare(&model.name) && !names.has_identity(&model.name) && !names.is_site {
-            let message = match names.has_alias(&model.name) {
-                true => format!("'{}' is an alias: limit its models instead", model.name),
-                false => unknown("model", &model.name, names.bare_names()),
+            let message = if names.has_alias(&model.name) {
+                format!("'{}' is an alias: limit its models instead", model.name)
+            } else {
+                unknown("model", &model.name, names.bare_names())
             };
-            checks.problem(&at.key("name"), message);
+            checks.missing(&at.key("name"), &model.name, message);
         }
         plans.push(scope(
             checks,

@@ -296,6 +296,21 @@ pub fn check_at(
     plan(document, references, &list).map(|(_, warnings)| warnings)
 }
 
+/// Like [`check_at`] for a part of a configuration, which may refer to the entities of other parts.
+pub(crate) fn check_part(
+    document: &Document,
+    references: References<'_>,
+    now: Timestamp,
+) -> Result<Vec<Problem>, Vec<Problem>> {
+    let nothing = KeyRing::default();
+    let mut checks = Checks::new(CheckSubject::Document(document), references, &nothing);
+    checks.tolerate = Tolerate::Any;
+    let list = ListInUse::for_check(&document.file, Some(now));
+    let base = base_plan(&mut checks, &document.file, None, &list);
+    key::keys(&mut checks, &base.names, &document.file);
+    checks.finish()
+}
+
 /// Resolves only the store and the encryption keys of a file, so that commands work
 /// without the references that only a node needs.
 pub fn store_and_keys(

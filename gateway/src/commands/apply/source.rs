@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use gateway_admin::client::AdminClient;
-use gateway_config::entities::apply::{ApplyPlan, ApplyRequest, SourceFiles};
+use gateway_config::entities::apply::{ApplyPlan, ApplyRequest, ChangeAction, SourceFiles};
 use gateway_config::{Environment, Problem, References};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -13,16 +13,21 @@ use crate::commands::CommandError;
 /// What an apply may do beyond changing its own entities.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct SourceOptions {
-    /// Take over entities from the nodes' files or from another source.
+    /// Take over entities from the nodes' files or from another source, and overwrite secrets and
+    /// deactivations from outside the source.
     #[arg(long)]
     pub(crate) adopt: bool,
     /// Let files without entities remove all entities of the source.
     #[arg(long)]
     pub(crate) allow_empty: bool,
+    /// Remove entities even if the directory has YAML files that are not read.
+    #[arg(long)]
+    pub(crate) allow_unread: bool,
 }
 
 pub(crate) struct Source {
     files: SourceFiles,
+    allow_unread: bool,
     pub(crate) request: ApplyRequest,
 }
 
@@ -50,11 +55,33 @@ impl Source {
             allow_empty: options.allow_empty,
             skip_references,
         };
-        Ok(Source { files, request })
+        Ok(Source {
+            files,
+            allow_unread: options.allow_unread,
+            request,
+        })
     }
 
     pub(crate) fn plan(&self, client: &AdminClient<'_>) -> Result<ApplyPlan, CommandError> {
         let mut plan: ApplyPlan = self.send(client, "/api/applies/plan", &json!(self.request))?;
+        let removed = plan
+            .changes
+            .iter()
+            .find(|it| it.action == ChangeAction::Remove);
+        let unread = self
+            .files
+            .unread_yaml()
+            .next()
+            .filter(|_| !self.allow_unread);
+        // The entity may just have moved to that file.
+        if let (Some(removed), Some(unread)) = (removed, unread) {
+            return Err(CommandError::RefusedFiles(vec![format!(
+                "{}: is not read, and the apply would remove {}/{}; make it a *.yaml file of the directory itself, or pass --allow-unread",
+                unread.display(),
+                removed.kind,
+                removed.name
+            )]));
+        }
         plan.warnings.extend(self.files.warnings());
         if self.request.skip_references {
             plan.warnings.push(

@@ -3,13 +3,16 @@
 //! References are resolved here, so a request can never read a node's variables or files. The node
 //! reports problems as pointers into the request, which lead back to a file and line.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use policy::Timestamp;
 use serde_json::Value;
 
 use super::DesiredEntity;
+use crate::encryption::MASK;
+use crate::entities::body::hash_of;
 use crate::entities::{EntityKind, PointerProblem};
-use crate::load::{Document, load_partial};
+use crate::load::{Document, is_yaml, load_partial};
 use crate::problem::{FieldPath, Problem};
 use crate::reference::{References, ResolvedText, TextSource, text_source};
 use crate::schema::takes_references;
@@ -26,6 +29,14 @@ impl SourceFiles {
     /// Reads a file, or the `*.yaml` files of a directory.
     pub fn load(path: &Path) -> Result<Self, Vec<Problem>> {
         let document = load_partial(&[path.to_owned()])?;
+        // A skipped setting leaves that of the nodes in force. A skipped limit would just not hold.
+        let users = document.file.governance.users.as_ref();
+        if users.is_some_and(|users| !users.budgets.is_empty() || !users.rate_limits.is_empty()) {
+            let message =
+                "an apply cannot store the limits of end users; move them to each node's file";
+            let field = FieldPath::root().key("governance").key("users");
+            return Err(vec![document.problem(&field, message)]);
+        }
         let mut items = Vec::new();
         for kind in EntityKind::ALL {
             let count = kind
@@ -55,26 +66,82 @@ impl SourceFiles {
         }
     }
 
+    /// Validates the entities without a node. Names that they lack are assumed to exist there. `Ok`
+    /// contains the warnings.
+    pub fn check(
+        &self,
+        references: References<'_>,
+        now: Timestamp,
+    ) -> Result<Vec<Problem>, Vec<Problem>> {
+        let mut document = self.document.clone();
+        let file = &mut document.file;
+        let keys = file
+            .virtual_keys
+            .iter_mut()
+            .map(|it| (&it.name, &mut it.value, &mut it.sha256));
+        let tokens = file
+            .admin
+            .tokens
+            .iter_mut()
+            .map(|it| (&it.name, &mut it.value, &mut it.sha256));
+        let sites = file
+            .sites
+            .iter_mut()
+            .map(|it| (&it.name, &mut it.value, &mut it.sha256));
+        // The node keeps or generates these values.
+        for (position, (name, value, hash)) in keys.chain(tokens).chain(sites).enumerate() {
+            value.take_if(|value| value.0 == MASK);
+            if value.is_none() && hash.is_none() {
+                *hash = Some(hash_of(&format!("{position}/{name}")));
+            }
+        }
+        crate::resolve::check_part(&document, references, now)
+    }
+
+    /// Returns true if the files have entities, and none of the settings of a node.
+    pub fn has_only_entities(&self) -> bool {
+        !self.items.is_empty() && self.settings().is_empty()
+    }
+
+    /// Returns true if one of the files states its `version`, as that of a node must.
+    pub fn has_version(path: &Path) -> bool {
+        crate::load::has_version(path)
+    }
+
+    /// Returns the YAML files that are in the directory or below it, but are not read.
+    pub fn unread_yaml(&self) -> impl Iterator<Item = &Path> {
+        let ignored = self.document.ignored.iter();
+        ignored.map(PathBuf::as_path).filter(|file| is_yaml(file))
+    }
+
+    /// Returns the sections that have no entities.
+    fn settings(&self) -> Vec<String> {
+        let tree = &self.document.tree;
+        let mut paths = Vec::new();
+        for section in tree.field_names().filter(|name| *name != "version") {
+            let is_mixed =
+                |kind: &EntityKind| matches!(kind.section(), Some([first, _]) if *first == section);
+            match tree
+                .entry(section)
+                .filter(|_| EntityKind::ALL.iter().any(is_mixed))
+            {
+                Some(entry) => {
+                    paths.extend(entry.node.field_names().map(|name| vec![section, name]))
+                }
+                None => paths.push(vec![section]),
+            }
+        }
+        paths.retain(|path| {
+            EntityKind::ALL
+                .iter()
+                .all(|kind| kind.section() != Some(path.as_slice()))
+        });
+        paths.into_iter().map(|path| path.join(".")).collect()
+    }
+
     /// Names the sections and files that are not applied.
     pub fn warnings(&self) -> Vec<String> {
-        let tree = &self.document.tree;
-        let admin = tree
-            .entry("admin")
-            .into_iter()
-            .flat_map(|admin| admin.node.field_names());
-        let sections = tree
-            .field_names()
-            .filter(|name| !["version", "admin"].contains(name));
-        let settings: Vec<String> = sections
-            .map(|name| vec![name])
-            .chain(admin.map(|name| vec!["admin", name]))
-            .filter(|path| {
-                EntityKind::ALL
-                    .iter()
-                    .all(|kind| kind.section() != Some(path.as_slice()))
-            })
-            .map(|path| path.join("."))
-            .collect();
+        let settings = self.settings();
         let ignored = self.document.ignored.iter();
         let mut warnings: Vec<String> = ignored
             .map(|file| {
