@@ -20,7 +20,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       # Status 2 is a valid plan with changes. An invalid file fails the job, and the summary names its line.
-      - run: tyr plan --conf fleet --source fleet --skip-references --format markdown >> "$GITHUB_STEP_SUMMARY" || test $? = 2
+      # The replay shows which of the last day's requests the change would refuse.
+      - run: tyr plan --conf fleet --source fleet --skip-references --replay 1d --format markdown >> "$GITHUB_STEP_SUMMARY" || test $? = 2
         env:
           TYR_ADMIN_TOKEN: ${{ secrets.TYR_PLAN_TOKEN }}
 

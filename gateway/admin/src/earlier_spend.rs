@@ -9,7 +9,8 @@ use std::sync::Arc;
 use cluster_store::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::live::LiveConfig;
 use policy::{
-    CounterId, Limit, ModelSelector, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit,
+    CounterId, Limit, LimitCounter, ModelSelector, Period, Scope, ScopeKind, Snapshot, Timestamp,
+    Unit,
 };
 
 use crate::display::money;
@@ -95,13 +96,17 @@ impl NewBudgets {
     /// Returns and logs a warning for each budget that does not count earlier spend, the largest
     /// amount first. Blocks on the store.
     pub fn warn(&self, usage: &dyn UsageReader) -> Vec<String> {
-        let warnings = self
-            .warnings(usage)
-            .unwrap_or_else(|error| vec![format!("{UNKNOWN_SPEND} ({error})")]);
+        let warnings = self.describe(usage);
         for problem in &warnings {
             tracing::warn!(problem, "a new budget does not count earlier spend");
         }
         warnings
+    }
+
+    /// Like [`Self::warn`], without the log.
+    pub(crate) fn describe(&self, usage: &dyn UsageReader) -> Vec<String> {
+        self.warnings(usage)
+            .unwrap_or_else(|error| vec![format!("{UNKNOWN_SPEND} ({error})")])
     }
 
     fn add(&mut self, scope: &Scope) {
@@ -159,7 +164,13 @@ impl NewBudgets {
                         _ => false,
                     };
                     if is_counted && limit.id.period == Some(*period) && self.is_new(limit) {
-                        let standing = limit.standing(self.now);
+                        // The limits of a plan have counters of their own.
+                        let counter = LimitCounter::new(&self.before.counters);
+                        let standing = Limit {
+                            counter,
+                            ..limit.clone()
+                        }
+                        .standing(self.now);
                         let (recorded, _) = spend
                             .entry(standing.id_text())
                             .or_insert((0_u64, standing.used));

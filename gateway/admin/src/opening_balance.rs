@@ -23,7 +23,7 @@ use crate::earlier_spend::{
 };
 use crate::input::parse;
 use crate::response::ApiError;
-use crate::{AdminContext, display, limit_status, limits, reports, usage};
+use crate::{AdminContext, UsageReader, display, limit_status, limits, reports, usage};
 
 /// How long a write waits for the store to tell what was already spent.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -126,7 +126,7 @@ async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, Api
 }
 
 /// Waits until the store has the usage records of this node.
-async fn flush_records(shared: &AdminContext) -> Result<(), ApiError> {
+pub(crate) async fn flush_records(shared: &AdminContext) -> Result<(), ApiError> {
     let Some(services) = shared.state.services.clone() else {
         return Ok(());
     };
@@ -134,14 +134,34 @@ async fn flush_records(shared: &AdminContext) -> Result<(), ApiError> {
     flushed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// Returns warnings about the earlier spend of budgets that `before` did not have.
+/// Returns and logs warnings about the earlier spend of budgets that `before` did not have.
 pub(crate) async fn warnings(
     shared: &AdminContext,
     caller: &AdminCaller,
     before: Arc<LiveConfig>,
     part: ChangedPart,
 ) -> Vec<String> {
-    let after = shared.state.live.load_full();
+    let configs = [before, shared.state.live.load_full()];
+    earlier_spend(shared, caller, configs, part, NewBudgets::warn).await
+}
+
+/// The same for a change that is only planned, without the log.
+pub(crate) async fn planned_warnings(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    configs: [Arc<LiveConfig>; 2],
+    part: ChangedPart,
+) -> Vec<String> {
+    earlier_spend(shared, caller, configs, part, NewBudgets::describe).await
+}
+
+async fn earlier_spend(
+    shared: &AdminContext,
+    caller: &AdminCaller,
+    [before, after]: [Arc<LiveConfig>; 2],
+    part: ChangedPart,
+    describe: fn(&NewBudgets, &dyn UsageReader) -> Vec<String>,
+) -> Vec<String> {
     let now = shared.state.clock.now();
     let readable = caller.scope(&after.policy, AdminResource::Usage, AdminOperation::Read);
     let budgets =
@@ -157,7 +177,7 @@ pub(crate) async fn warnings(
     }
     let read = async {
         flush_records(shared).await?;
-        usage::read(shared, move |reader| Ok(budgets.warn(reader))).await
+        usage::read(shared, move |reader| Ok(describe(&budgets, reader))).await
     };
     match tokio::time::timeout(WARNING_TIMEOUT, read).await {
         Ok(Ok(warnings)) => warnings,

@@ -33,7 +33,7 @@ pub struct PlanArgs {
     #[arg(long, default_value_os_t = super::usual_configuration())]
     conf: PathBuf,
     /// Plan `tyr apply` for this source, instead of a change of the node's own file.
-    #[arg(long, required_if_eq_any = [("adopt", "true"), ("allow_empty", "true")])]
+    #[arg(long, required_if_eq_any = [("adopt", "true"), ("allow_empty", "true"), ("allow_unread", "true")])]
     source: Option<String>,
     #[command(flatten)]
     options: SourceOptions,
@@ -220,6 +220,7 @@ fn sections(plan: &Plan) -> Vec<Section> {
         change_lines(&plan.changes),
     )];
     for (title, lines) in [
+        ("Budgets", &plan.budgets),
         ("Needs a restart", &plan.needs_restart),
         ("Warnings", &plan.warnings),
     ] {

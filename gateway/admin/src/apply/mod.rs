@@ -4,6 +4,7 @@
 //! (`authority`), so the pipeline of a team can apply its keys and nothing else.
 
 mod authority;
+mod effects;
 
 use axum::body::Bytes;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -31,7 +32,6 @@ use crate::earlier_spend::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
 use crate::input::{named, parse};
 use crate::response::ApiError;
-use crate::spent_budgets;
 use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
 
@@ -114,15 +114,10 @@ pub(crate) async fn apply(
     let body: ApplyBody = parse(&body)?;
     let length = body.watch.as_deref().map(watch::parse_length).transpose();
     let length = length.map_err(|error| ApiError::invalid(error.to_string()))?;
-    let clock = shared.state.clock.clone();
+    let state = shared.state.clone();
     let announced = body.announced;
     let watch = move |planned: &PlannedApply| {
-        Some(json!(Watch::open(
-            planned,
-            &announced,
-            clock.now(),
-            length?
-        )))
+        Some(json!(Watch::open(planned, &announced, &state, length?)))
     };
     commit(
         &shared,
@@ -169,26 +164,12 @@ async fn plan_of(
     proposal: OwnedProposal,
 ) -> Result<Json<ApplyPlan>, ApiError> {
     let authority = CallerAuthority::for_plan(shared, caller);
-    let shows_spend = caller.rights.contains(AdminResource::Usage, Read);
-    let now = shared.state.clock.now();
-    let (context, caller) = (shared.clone(), caller.clone());
-    shared
+    let planned = shared
         .change(move |entities| {
-            let mut planned = service(entities)?.plan(proposal.borrowed(), &authority)?;
-            let change = SiteChange::between(&planned.before, &planned.after);
-            planned
-                .plan
-                .warnings
-                .extend(context.site_warnings(&caller, change));
-            planned.plan.warnings.extend(spent_budgets::warnings(
-                &planned.before,
-                &planned.after.policy,
-                shows_spend,
-                now,
-            ));
-            Ok(Json(planned.plan))
+            Ok::<_, ApiError>(service(entities)?.plan(proposal.borrowed(), &authority)?)
         })
-        .await?
+        .await??;
+    Ok(Json(effects::complete(shared, caller, planned).await?))
 }
 
 async fn commit(

@@ -56,7 +56,9 @@ use crate::{AdminContext, limit_status, opening_balance};
 /// slashes, which need no encoding there.
 pub(crate) fn path_of_one(kind: EntityKind) -> String {
     match kind {
-        EntityKind::Model | EntityKind::ModelLimits | EntityKind::LimitOverride => format!("/{}/{{*name}}", kind.path()),
+        EntityKind::Model | EntityKind::ModelLimits | EntityKind::LimitOverride => {
+            format!("/{}/{{*name}}", kind.path())
+        }
         _ => format!("/{}/{{name}}", kind.path()),
     }
 }
@@ -240,7 +242,11 @@ pub(crate) async fn delete(
     let expected = expected(kind, &scope, &condition, found.as_ref());
     let actor = caller.actor_in(&scope);
     let live = shared.state.live.load_full();
-    let at_sites = shared.site_warnings_of(&caller, &live, (kind, &name));
+    let mut effects = shared.site_warnings_of(&caller, &live, (kind, &name));
+    effects.extend(live.source_of(kind, &name).map(|source| {
+        let advice = if kind == EntityKind::VirtualKey { "; to end a key for good, revoke it" } else { "" };
+        format!("the next apply of source '{source}' creates it again, unless its files lose it too{advice}")
+    }));
     let before = scope.is_all.then_some(live);
     let (revision, warnings) = shared
         .change(move |entities| {
@@ -259,7 +265,7 @@ pub(crate) async fn delete(
         .await;
     Ok((
         StatusCode::NO_CONTENT,
-        warnings::headers([at_sites, warnings].concat()),
+        warnings::headers([effects, warnings].concat()),
         in_force.header(),
     )
         .into_response())

@@ -31,9 +31,10 @@ pub use self::fields::{FIELD_CLASSES, FieldClass};
 pub use self::replay::Replay;
 use crate::apply::{self, CallerAuthority};
 use crate::auth::AdminCaller;
+use crate::budget_changes::BudgetChanges;
 use crate::input::parse;
 use crate::response::ApiError;
-use crate::{AdminContext, spent_budgets, usage_report};
+use crate::{AdminContext, usage_report};
 
 pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
 
@@ -81,6 +82,9 @@ pub struct Plan {
     pub changes: Vec<ConfigChange>,
     /// The changed settings that a node reads only at its start.
     pub needs_restart: Vec<String>,
+    /// The budgets that appear, change or disappear, with their spend.
+    #[serde(default)]
+    pub budgets: Vec<String>,
     pub warnings: Vec<String>,
     pub replay: Option<Replay>,
 }
@@ -129,12 +133,8 @@ pub(crate) async fn run(
                 current,
                 proposed,
             }) => {
-                warnings.extend(spent_budgets::warnings(
-                    &current.config,
-                    &proposed.config.policy,
-                    shows_spend,
-                    now,
-                ));
+                let budgets = BudgetChanges::of_file(&current.config, &proposed.config.policy, now);
+                warnings.extend(budgets.warnings(shows_spend));
                 let change = gateway_config::entities::SiteChange::between(
                     &current.config,
                     &proposed.config,
@@ -146,13 +146,10 @@ pub(crate) async fn run(
                         replay::run([current, proposed], &changes, usage, since..now, send)
                     });
                 match replay.transpose() {
-                    Ok(replay) => PlanLine::Plan(Box::new(plan(
-                        &shared,
-                        changes,
-                        &needs_restart,
-                        warnings,
-                        replay,
-                    ))),
+                    Ok(replay) => PlanLine::Plan(Box::new(Plan {
+                        budgets: budgets.lines(shows_spend),
+                        ..plan(&shared, changes, &needs_restart, warnings, replay)
+                    })),
                     Err(error) => PlanLine::Failed(error.to_string()),
                 }
             }
@@ -234,6 +231,7 @@ fn plan(
         ));
     }
     Plan {
+        budgets: Vec::new(),
         node: health.node,
         changes,
         needs_restart: needs_restart.iter().copied().map(str::to_owned).collect(),
