@@ -6,8 +6,9 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::AtomicU32;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::record::UsageRecord;
 use crate::refusal_summary::{
     self, INTERVAL_MS, RefusalBatch, RefusalCount, RefusalSeries, RefusedCaller,
 };
-use crate::{UsageLog, refusals};
+use crate::{UsageLog, refusals, traffic};
 
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// Most refusals between two flushes: of one key with one cause, and of all keys.
@@ -42,6 +43,10 @@ pub struct RefusalLog {
     total: AtomicU32,
     pending: Mutex<VecDeque<UsageRecord>>,
     counts: Mutex<HashMap<RefusalSeries, RefusalCount>>,
+    /// The store has all counts from before this time.
+    stored_until_ms: AtomicU64,
+    /// When a refusal last found no room among the counts of seconds.
+    dropped_at_ms: AtomicU64,
 }
 
 impl Default for RefusalLog {
@@ -52,6 +57,8 @@ impl Default for RefusalLog {
             total: AtomicU32::new(0),
             pending: Mutex::default(),
             counts: Mutex::default(),
+            stored_until_ms: AtomicU64::new(0),
+            dropped_at_ms: AtomicU64::new(0),
         }
     }
 }
@@ -73,9 +80,9 @@ impl RefusalLog {
                 ..RefusalBatch::default()
             };
             while let Some(log) = weak.upgrade() {
-                let mut result = log
-                    .flush(&usage, &name)
-                    .and(log.flush_counts(&usage, &mut batch));
+                let mut result =
+                    log.flush(&usage, &name)
+                        .and(log.flush_counts(&usage, &mut batch, clock.now()));
                 if flushes.is_multiple_of(FLUSHES_PER_PRUNE) {
                     result = result.and_then(|()| maintain(&usage, node, &name, clock.now()));
                 }
@@ -93,12 +100,20 @@ impl RefusalLog {
         Ok(log)
     }
 
-    /// Counts a refusal of a request that began at `started_at`.
+    /// Returns true if the store has this process's counts of each second of a period.
+    pub fn has_stored(&self, period: &Range<Timestamp>) -> bool {
+        self.stored_until_ms.load(Relaxed) >= period.end.0
+            && self.dropped_at_ms.load(Relaxed) < period.start.0
+    }
+
+    /// Counts a refusal of a request that began at `started_at`. `limit` is the refusing one, as in
+    /// `x-tyr-limit`.
     pub fn count(
         &self,
         started_at: Timestamp,
         caller: RefusedCaller,
         cause: &'static str,
+        limit: Option<&str>,
         is_admitted: bool,
     ) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -112,13 +127,19 @@ impl RefusalLog {
             let series = RefusalSeries {
                 began_ms: started_at.0 - started_at.0 % length_ms,
                 is_second,
-                cause,
+                cause: if is_second {
+                    traffic::cause_at(cause, limit)
+                } else {
+                    cause
+                },
                 caller,
             };
             if counts.len() < capacity || counts.contains_key(&series) {
                 let count = counts.entry(series).or_default();
                 count.requests += 1;
                 count.admitted += u64::from(is_admitted);
+            } else if is_second {
+                self.dropped_at_ms.fetch_max(started_at.0, Relaxed);
             }
         }
     }
@@ -161,14 +182,23 @@ impl RefusalLog {
     }
 
     /// A batch that has failed is repeated unchanged, because the store may have a part of it.
-    fn flush_counts(&self, usage: &UsageLog, batch: &mut RefusalBatch) -> Result<(), StoreError> {
-        if batch.counts.is_empty() {
+    fn flush_counts(
+        &self,
+        usage: &UsageLog,
+        batch: &mut RefusalBatch,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let is_new = batch.counts.is_empty();
+        if is_new {
             let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
             batch.counts = std::mem::take(&mut *counts);
             batch.number += 1;
         }
         refusal_summary::add(usage.sql()?, batch)?;
         batch.counts.clear();
+        if is_new {
+            self.stored_until_ms.store(now.0, Relaxed);
+        }
         Ok(())
     }
 

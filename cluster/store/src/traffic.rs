@@ -55,8 +55,23 @@ pub enum TrafficResult {
     Served,
     /// With the status that the client received.
     Failed(u16),
-    /// With the cause, as in `tyr_refusals_total`.
+    /// With the cause, as in `tyr_refusals_total`. It begins with `own_` if a limit of the key itself
+    /// has refused.
     Refused(String),
+}
+
+/// Returns the cause of [`TrafficResult::Refused`] for a refusal by this limit.
+pub(crate) fn cause_at(cause: &'static str, limit: Option<&str>) -> &'static str {
+    // Also the prefix of a key's limits at a provider.
+    if !limit.is_some_and(|limit| limit.starts_with("virtual_key")) {
+        return cause;
+    }
+    match cause {
+        "rate_limit" => "own_rate_limit",
+        "budget" => "own_budget",
+        "larger_than_limit" => "own_larger_than_limit",
+        other => other,
+    }
 }
 
 pub(crate) fn read(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Traffic, StoreError> {

@@ -73,6 +73,7 @@ pub(super) async fn plan_rollback(api: Api, Path(id): Path<u64>) -> Result<Page,
     let plan: ApplyPlan = api.get(&format!("/applies/{id}/rollback")).await?;
     let content = html! {
         @for warning in &plan.warnings { p.notice { "Warning: " (warning) } }
+        @for budget in &plan.budgets { p.notice { "Budget " (budget) } }
         @for left in &plan.left { p.notice { "Will not be undone: " (left) } }
         @if plan.changes.is_empty() { (empty("The rollback would change nothing.")) }
         (change_table("What the rollback changes", &plan.changes))

@@ -2,6 +2,10 @@
 //!
 //! Each key is compared with its own past, so a small key is not lost among large ones. The keys that
 //! were healthy are also compared as one group, which finds harm to many keys with few requests each.
+//! Requests without a valid key are one more series.
+//!
+//! The comparison runs twice: over the failures that the change can have caused, and over all of them.
+//! Both leave out what the plan has announced, and what a key's own unchanged limits refuse.
 //!
 //! The share of failed requests must rise by a relevant amount, and by more than chance explains. The
 //! latter is a likelihood-ratio test (G-test) with a Bonferroni correction for the number of keys.
@@ -27,11 +31,13 @@ const SERVED_MIN: u64 = 10;
 pub(super) enum Verdict {
     /// With the evidence, for people.
     Harm(String),
+    /// Failures rose, but not in a way that the change is known to cause.
+    Rise(String),
     NoHarm {
         requests: u64,
         /// The keys that had too few requests to be judged alone.
         quiet_keys: u64,
-        /// The failures that were announced, or that the change cannot have caused.
+        /// The failures that were announced, or that keys' own unchanged limits caused.
         left_out: u64,
     },
     TooLittleTraffic,
@@ -42,7 +48,7 @@ pub(super) enum Verdict {
 struct Tally {
     requests: u64,
     served: u64,
-    /// Only those that the change may have caused, by cause.
+    /// Those that count in this comparison, by cause.
     failures: BTreeMap<String, u64>,
 }
 
@@ -80,7 +86,8 @@ impl Comparison {
         self.before.served.min(self.after.served) < SERVED_MIN
     }
 
-    fn harm(&self, subject: &str, evidence_min: f64) -> Option<Verdict> {
+    /// Describes the rise of failures, if there is one.
+    fn rise(&self, subject: &str, evidence_min: f64) -> Option<String> {
         let Self { before, after } = self;
         let evidence = log_likelihood(before.failed(), before.requests)
             + log_likelihood(after.failed(), after.requests)
@@ -95,13 +102,13 @@ impl Comparison {
             return None;
         }
         let (cause, _) = after.failures.iter().max_by_key(|(_, count)| **count)?;
-        Some(Verdict::Harm(format!(
+        Some(format!(
             "{} of {} requests of {subject} failed ({cause}), against {} of {} before",
             after.failed(),
             after.requests,
             before.failed(),
             before.requests
-        )))
+        ))
     }
 }
 
@@ -139,14 +146,19 @@ struct KeyTraffic<'a> {
     before: Vec<&'a TrafficRow>,
     after: Vec<&'a TrafficRow>,
     effects: BTreeSet<Effect>,
-    announced: BTreeSet<&'a String>,
+    announced: BTreeSet<&'a str>,
+    has_tighter_rate_limits: bool,
+    has_tighter_budgets: bool,
+}
+
+/// The failures that a comparison counts.
+#[derive(Clone, Copy, PartialEq)]
+enum Counted {
+    WithinReach,
+    All,
 }
 
 impl KeyTraffic<'_> {
-    fn may_be_locked_out(&self) -> bool {
-        self.after.is_empty() && self.effects.contains(&Effect::Validity)
-    }
-
     /// Returns the routes whose failures are no mere outage: those that the change has
     /// edited, and those to which it has moved requests that mostly fail there.
     fn suspect_routes(&self, reach: &ChangeReach) -> BTreeSet<Route<'_>> {
@@ -182,40 +194,55 @@ impl KeyTraffic<'_> {
         routes.into_keys().collect()
     }
 
-    /// Returns the cause of a failure that counts against the change.
-    fn blame(&self, row: &TrafficRow, suspects: &BTreeSet<Route<'_>>) -> Option<String> {
+    /// Returns the cause of a failure, unless it was to be expected.
+    fn failure(&self, row: &TrafficRow) -> Option<String> {
         match &row.result {
             TrafficResult::Served => None,
             TrafficResult::Refused(cause) => {
-                let is_possible = match cause.as_str() {
-                    "not_ready" | "node_quota" | "request_timeout" => false,
-                    "rate_limit" | "budget" | "larger_than_limit" => {
-                        self.effects.contains(&Effect::Limits)
-                    }
-                    "overloaded"
-                    | "upstream_failed"
-                    | "upstream_rate_limited"
-                    | "upstream_timeout" => !suspects.is_empty(),
-                    _ => self.effects.contains(&Effect::Acceptance),
+                let own = cause.strip_prefix("own_");
+                let is_unchanged = match own {
+                    None => false,
+                    Some("rate_limit") => !self.has_tighter_rate_limits,
+                    Some("budget") => !self.has_tighter_budgets,
+                    Some(_) => !self.has_tighter_rate_limits && !self.has_tighter_budgets,
                 };
-                (is_possible && !self.announced.contains(cause)).then(|| cause.clone())
+                let cause = own.unwrap_or(cause);
+                (!is_unchanged && !self.announced.contains(cause)).then(|| cause.to_owned())
             }
+            TrafficResult::Failed(status) if row.provider.is_empty() => {
+                Some(format!("status {status}"))
+            }
+            TrafficResult::Failed(status) => Some(format!("status {status} at {}", row.provider)),
+        }
+    }
+
+    fn is_within_reach(&self, row: &TrafficRow, suspects: &BTreeSet<Route<'_>>) -> bool {
+        match &row.result {
+            TrafficResult::Served => false,
+            TrafficResult::Refused(cause) => match cause.as_str() {
+                "not_ready" | "node_quota" | "request_timeout" => false,
+                "rate_limit" | "budget" | "larger_than_limit" => {
+                    self.effects.contains(&Effect::Limits)
+                }
+                "overloaded" | "upstream_failed" | "upstream_rate_limited" | "upstream_timeout" => {
+                    !suspects.is_empty()
+                }
+                _ => cause.starts_with("own_") || self.effects.contains(&Effect::Acceptance),
+            },
             // All choices were cooling down.
-            TrafficResult::Failed(status) if row.provider.is_empty() => suspects
-                .iter()
-                .any(|route| route.requested == row.model)
-                .then(|| format!("status {status}")),
+            TrafficResult::Failed(_) if row.provider.is_empty() => {
+                suspects.iter().any(|route| route.requested == row.model)
+            }
             TrafficResult::Failed(status) => {
-                let is_rejected = matches!(status, 400 | 404 | 413 | 422)
-                    && self.effects.contains(&Effect::Acceptance);
-                (is_rejected || suspects.contains(&Route::of(row)))
-                    .then(|| format!("status {status} at {}", row.provider))
+                matches!(status, 400 | 404 | 413 | 422)
+                    && self.effects.contains(&Effect::Acceptance)
+                    || suspects.contains(&Route::of(row))
             }
         }
     }
 
-    fn compare(&self, reach: &ChangeReach) -> Comparison {
-        let suspects = self.suspect_routes(reach);
+    fn compare(&self, reach: &ChangeReach, counted: Counted) -> Comparison {
+        let suspects = (counted == Counted::WithinReach).then(|| self.suspect_routes(reach));
         let [before, after] = [&self.before, &self.after].map(|rows| {
             let mut tally = Tally::default();
             for row in rows {
@@ -223,7 +250,11 @@ impl KeyTraffic<'_> {
                 tally.requests += row.requests;
                 if row.result == TrafficResult::Served {
                     tally.served += row.requests;
-                } else if let Some(cause) = self.blame(row, &suspects) {
+                } else if let Some(cause) = self.failure(row)
+                    && suspects
+                        .as_ref()
+                        .is_none_or(|it| self.is_within_reach(row, it))
+                {
                     *tally.failures.entry(cause).or_default() += row.requests;
                 }
             }
@@ -241,26 +272,79 @@ fn by_key(traffic: &Traffic) -> BTreeMap<&str, Vec<&TrafficRow>> {
     keys
 }
 
-/// Returns the requests without a valid key that neither the time before nor an ended key explains.
-fn unexplained_keyless_requests(reach: &ChangeReach, before: &Traffic, after: &Traffic) -> u64 {
-    let [earlier, later] = [before, after].map(|traffic| {
-        let rows = traffic
-            .rows
-            .iter()
-            .filter(|row| row.key.is_empty() || reach.ended_keys.contains(&row.key));
-        rows.map(|row| row.requests).sum::<u64>()
-    });
-    let length = |traffic: &Traffic| {
-        traffic
-            .period
-            .end
-            .0
-            .saturating_sub(traffic.period.start.0)
-            .max(1)
+/// Describes a rise of the requests without a valid key. Those of ended keys count as such in both periods.
+fn unauthenticated_rise(reach: &ChangeReach, periods: [&Traffic; 2]) -> Option<String> {
+    let sum = |traffic: &Traffic, is_keyless: bool| -> u64 {
+        let rows = traffic.rows.iter();
+        rows.filter(|row| (row.key.is_empty() || reach.ended_keys.contains(&row.key)) == is_keyless)
+            .map(|row| row.requests)
+            .sum()
     };
-    let expected = earlier.saturating_mul(length(after)) / length(before);
-    // Four standard deviations of a Poisson count.
-    later.saturating_sub(expected + 4 * expected.isqrt())
+    let counts @ [before, after] = periods.map(|traffic| sum(traffic, true));
+    // Whether two Poisson counts have the same rate, given what each was exposed to.
+    let has_doubled = |exposures: [u64; 2]| {
+        let [earlier, later] = exposures.map(|exposure| exposure.max(1) as f64);
+        let fit = |count: u64, exposure: f64| count as f64 * (count.max(1) as f64 / exposure).ln();
+        let evidence =
+            fit(before, earlier) + fit(after, later) - fit(counts.iter().sum(), earlier + later);
+        after as f64 / later >= 2.0 * before as f64 / earlier && evidence >= EVIDENCE_MIN
+    };
+    // Time alone misleads if the fleet has just started, and other traffic alone if a job has ended.
+    let has_risen = after >= FAILURES_MIN
+        && has_doubled(periods.map(|it| it.period.end.0.saturating_sub(it.period.start.0)))
+        && has_doubled(periods.map(|traffic| sum(traffic, false)));
+    has_risen.then(|| format!("{after} requests had no valid key, against {before} before"))
+}
+
+/// Describes a rise of failures of one key, or of all together.
+fn rise_of_keys(keys: &[&KeyTraffic<'_>], reach: &ChangeReach, counted: Counted) -> Option<String> {
+    let evidence_min = EVIDENCE_MIN + (keys.len() as f64).ln();
+    let mut healthy = Comparison::default();
+    let mut total = Comparison::default();
+    for key in keys {
+        let comparison = key.compare(reach, counted);
+        if let Some(rise) = comparison.rise(&format!("key {}", key.name), evidence_min) {
+            return Some(rise);
+        }
+        if comparison.before.share() <= HEALTHY_SHARE_MAX {
+            healthy.add(&comparison);
+        }
+        total.add(&comparison);
+    }
+    let subject = if counted == Counted::All {
+        "all keys"
+    } else {
+        "the affected keys"
+    };
+    // Choosing keys by their past makes that past look too good, so all keys together must be worse too.
+    healthy
+        .rise(subject, EVIDENCE_MIN)
+        .filter(|_| total.after.share() - total.before.share() >= RISE_MIN)
+}
+
+fn keys_of<'a>(
+    reach: &'a ChangeReach,
+    [before, after]: [&'a Traffic; 2],
+    owners_of: impl Fn(&str) -> Vec<String>,
+) -> Vec<KeyTraffic<'a>> {
+    let mut later = by_key(after);
+    let mut earlier = by_key(before);
+    earlier.retain(|name, _| !name.is_empty() && !reach.ended_keys.contains(*name));
+    let keys = earlier.into_iter().map(|(name, rows)| {
+        let owners = owners_of(name);
+        let effects = owners.iter().filter_map(|owner| reach.effects.get(owner));
+        let announced = owners.iter().filter_map(|owner| reach.announced.get(owner));
+        KeyTraffic {
+            name,
+            before: rows,
+            after: later.remove(name).unwrap_or_default(),
+            effects: effects.flatten().copied().collect(),
+            announced: announced.flatten().map(String::as_str).collect(),
+            has_tighter_rate_limits: owners.iter().any(|it| reach.own_rate_limits.contains(it)),
+            has_tighter_budgets: owners.iter().any(|it| reach.own_budgets.contains(it)),
+        }
+    });
+    keys.collect()
 }
 
 pub(super) fn judge(
@@ -269,70 +353,51 @@ pub(super) fn judge(
     after: &Traffic,
     owners_of: impl Fn(&str) -> Vec<String>,
 ) -> Verdict {
-    let mut later = by_key(after);
-    let mut keys = Vec::new();
-    for (name, rows) in by_key(before) {
-        let owners = owners_of(name);
-        let key = KeyTraffic {
-            name,
-            before: rows,
-            after: later.remove(name).unwrap_or_default(),
-            effects: owners
-                .iter()
-                .filter_map(|owner| reach.effects.get(owner))
-                .flatten()
-                .copied()
-                .collect(),
-            announced: owners
-                .iter()
-                .filter_map(|owner| reach.announced.get(owner))
-                .flatten()
-                .collect(),
-        };
-        // The traffic of other keys says nothing about a change, unless it reaches no key at all.
-        let is_relevant = !key.effects.is_empty() || reach.effects.is_empty();
-        if is_relevant && !name.is_empty() && !reach.ended_keys.contains(name) {
-            keys.push(key);
-        }
+    let keys = keys_of(reach, [before, after], owners_of);
+    let all = Vec::from_iter(&keys);
+    // The traffic of other keys does not show that a change is harmless, unless it reaches no key at all.
+    let affected = Vec::from_iter(
+        keys.iter()
+            .filter(|key| !key.effects.is_empty() || reach.effects.is_empty()),
+    );
+    if let Some(rise) = rise_of_keys(&affected, reach, Counted::WithinReach) {
+        return Verdict::Harm(rise);
     }
-    // The refusal of an invalid key has no name, so it is shared among the keys that have gone silent.
-    let silent_keys = keys.iter().filter(|key| key.may_be_locked_out()).count() as u64;
-    let keyless = unexplained_keyless_requests(reach, before, after) / silent_keys.max(1);
-
-    let evidence_min = EVIDENCE_MIN + (keys.len() as f64).ln();
-    let mut healthy = Comparison::default();
-    let mut total = Comparison::default();
-    let mut quiet_keys = 0;
-    for key in &keys {
-        let mut comparison = key.compare(reach);
-        if key.may_be_locked_out() {
-            comparison.after.requests = keyless;
-            comparison
-                .after
-                .failures
-                .insert("unauthenticated".to_owned(), keyless);
-        }
-        if let Some(harm) = comparison.harm(&format!("key {}", key.name), evidence_min) {
-            return harm;
-        }
-        if comparison.before.share() <= HEALTHY_SHARE_MAX {
-            healthy.add(&comparison);
-        }
-        total.add(&comparison);
-        quiet_keys += u64::from(comparison.is_quiet());
+    // The clients of an ended key get their refusals quickly, and may retry at any rate.
+    let is_announced = before
+        .rows
+        .iter()
+        .any(|row| reach.ended_keys.contains(&row.key));
+    let unauthenticated = unauthenticated_rise(reach, [before, after]);
+    let mut suspects = keys
+        .iter()
+        .filter(|key| key.effects.contains(&Effect::Validity));
+    let suspect = suspects.clone().find(|key| key.after.is_empty());
+    let suspect = suspect.or_else(|| suspects.next().filter(|_| !is_announced));
+    if let (Some(rise), Some(key)) = (&unauthenticated, suspect) {
+        return Verdict::Harm(format!(
+            "{rise}, and the validity of key {} has changed",
+            key.name
+        ));
     }
-    // Choosing keys by their past makes that past look too good, so all keys together must be worse too.
-    if total.after.share() - total.before.share() >= RISE_MIN
-        && let Some(harm) = healthy.harm("the affected keys", EVIDENCE_MIN)
+    if let Some(rise) =
+        rise_of_keys(&all, reach, Counted::All).or(unauthenticated.filter(|_| !is_announced))
     {
-        return harm;
+        return Verdict::Rise(rise);
     }
-    if total.is_quiet() {
+    let sum = |keys: &[&KeyTraffic<'_>]| {
+        let mut total = Comparison::default();
+        keys.iter()
+            .for_each(|key| total.add(&key.compare(reach, Counted::All)));
+        total
+    };
+    if sum(&affected).is_quiet() {
         return Verdict::TooLittleTraffic;
     }
+    let total = sum(&all).after;
     Verdict::NoHarm {
-        requests: total.after.requests,
-        quiet_keys,
-        left_out: total.after.requests - total.after.served - total.after.failed(),
+        requests: total.requests,
+        quiet_keys: all.iter().filter(|key| sum(&[key]).is_quiet()).count() as u64,
+        left_out: total.requests - total.served - total.failed(),
     }
 }

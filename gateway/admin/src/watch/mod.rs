@@ -2,11 +2,12 @@
 //!
 //! A watch is part of the stored record of its apply, and is written in the same transaction. So it
 //! outlives the command and any node. `reach` notes what the apply can have caused, `task` reads the
-//! fleet's traffic from the store, and `decision` compares it with the time before. The way back is
-//! the rollback that an operator would use, with the same limits.
+//! fleet's traffic from the store, and `decision` compares it with the time before. `reporters` makes
+//! sure that none of it is missing. The way back is the rollback that an operator would use, with the same limits.
 
 mod decision;
 mod reach;
+mod reporters;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -23,10 +24,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::reach::{ChangeReach, EVERYBODY};
+use self::reporters::Reporters;
 pub use self::task::run;
+use crate::budget_changes::BudgetChanges;
 use crate::conditions::Condition;
-use crate::display;
-use crate::spent_budgets;
+use crate::{AdminState, display};
 
 /// The store keeps the refusals of single seconds only a little longer than the longest watch.
 const LENGTHS: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
@@ -48,6 +50,9 @@ pub struct Watch {
     /// Only an open watch has it.
     #[serde(default)]
     reach: ChangeReach,
+    /// Only an open watch has them.
+    #[serde(default)]
+    reporters: Reporters,
 }
 
 /// How a watch has ended, if it has.
@@ -60,6 +65,10 @@ pub enum WatchState {
     Undone,
     /// The apply did harm, and not all of it could be undone.
     Harmful,
+    /// Failures rose, but not in a way that the apply is known to cause. It stays.
+    FailuresRose,
+    /// The traffic of a node or site did not reach the store in time. The apply stays.
+    Unknown,
     /// Somebody else has rolled the apply back.
     Cancelled,
 }
@@ -81,14 +90,15 @@ impl Watch {
     pub(crate) fn open(
         planned: &PlannedApply,
         predicted: &PredictedRefusals,
-        now: Timestamp,
+        state: &AdminState,
         length: Duration,
     ) -> Self {
+        let now = state.clock.now();
         let mut reach = ChangeReach::default();
         for change in &planned.plan.changes {
             reach.add(change, &planned.before.policy, &planned.after.policy);
         }
-        for budget in spent_budgets::find(&planned.before, &planned.after.policy, now) {
+        for budget in BudgetChanges::of_apply(planned, now).spent() {
             let owner = match (budget.id.virtual_key(), budget.id.scope) {
                 (Some(key), _) => format!("key {key}"),
                 (None, ScopeKind::Team) => format!("team {}", budget.id.entity),
@@ -118,6 +128,7 @@ impl Watch {
             from_ms: now.0,
             until_ms: now.plus(length).0,
             reach,
+            reporters: Reporters::at_start(state),
         }
     }
 
@@ -141,7 +152,8 @@ impl Watch {
             WatchState::Passed | WatchState::Inconclusive => format!("kept: {finding}"),
             WatchState::Undone => format!("undone: {finding}"),
             WatchState::Harmful => format!("harmful and not fully undone: {finding}"),
-            WatchState::Cancelled => format!("not judged: {finding}"),
+            WatchState::FailuresRose => format!("not undone, although failures rose: {finding}"),
+            WatchState::Cancelled | WatchState::Unknown => format!("not judged: {finding}"),
         }
     }
 
@@ -155,6 +167,7 @@ impl Watch {
 pub(crate) fn hide_reach(record: &mut ApplyRecord) {
     if let Some(Value::Object(watch)) = &mut record.watch {
         watch.remove("reach");
+        watch.remove("reporters");
     }
 }
 

@@ -1,6 +1,6 @@
 //! What an apply can do to traffic, and what its plan has announced.
 //!
-//! Providers fail and budgets run out during harmless changes too. So a failure counts against an apply
+//! Providers fail and budgets run out during harmless changes too. So a rise of failures undoes an apply
 //! only if one of its changes could have caused it. This is derived from the plan and stored with the
 //! watch, because the node that judges may never have run the previous configuration.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_config::entities::EntityKind;
 use gateway_config::entities::apply::{ChangeAction, EntityChange};
-use policy::Snapshot;
+use policy::{Limit, Snapshot, Unit};
 use serde::{Deserialize, Serialize};
 
 /// The owner of every key. The others are written as in a replay, such as `team search`.
@@ -40,6 +40,10 @@ pub(super) struct ChangeReach {
     pub(super) new_rules: BTreeSet<String>,
     /// The keys that the plan removes, deactivates or gives another value.
     pub(super) ended_keys: BTreeSet<String>,
+    /// The owners whose keys get tighter rate limits of their own.
+    pub(super) own_rate_limits: BTreeSet<String>,
+    /// The owners whose keys get tighter budgets of their own, or other prices.
+    pub(super) own_budgets: BTreeSet<String>,
     /// By owner: the causes of the refusals that the plan has announced.
     pub(super) announced: BTreeMap<String, BTreeSet<String>>,
 }
@@ -62,6 +66,7 @@ impl ChangeReach {
             self.ended_keys.insert(name.clone());
             return;
         }
+        self.add_own_limits(kind, change, &owner, [before, after]);
         let is_whole = matches!(change.action, ChangeAction::Create | ChangeAction::Remove);
         // An existing key joins or leaves an owner only by a change of its own.
         if is_whole && owner != EVERYBODY {
@@ -102,10 +107,72 @@ impl ChangeReach {
         }
     }
 
+    fn add_own_limits(
+        &mut self,
+        kind: EntityKind,
+        change: &EntityChange,
+        owner: &str,
+        policies: [&Snapshot; 2],
+    ) {
+        let has_field = |names: &[&str]| {
+            let mut fields = change.fields.iter().flat_map(|field| &field.fields);
+            fields.any(|field| names.contains(&field.as_str()))
+        };
+        let [rate_limits, budgets] = match kind {
+            EntityKind::VirtualKey => {
+                let [before, after] = policies.map(|policy| limits_of_key(policy, &change.name));
+                let tighter = after
+                    .iter()
+                    .filter(|new| !before.iter().any(|old| admits_as_much(new, old)));
+                [false, true].map(|is_usd| {
+                    tighter
+                        .clone()
+                        .any(|it| (it.id.unit == Unit::Usd) == is_usd)
+                })
+            }
+            EntityKind::AccessProfile => {
+                ["rate_limits", "budgets"].map(|it| has_field(&[it, "providers"]))
+            }
+            _ => [
+                false,
+                has_field(&[
+                    "price",
+                    "price_multiplier",
+                    "catalogue_name",
+                    "price_usd_per_call",
+                ]),
+            ],
+        };
+        self.own_rate_limits
+            .extend(rate_limits.then(|| owner.to_owned()));
+        self.own_budgets.extend(budgets.then(|| owner.to_owned()));
+    }
+
     pub(super) fn announce(&mut self, owner: &str, causes: &[&str]) {
         let announced = self.announced.entry(owner.to_owned()).or_default();
         announced.extend(causes.iter().copied().map(str::to_owned));
     }
+}
+
+fn limits_of_key(policy: &Snapshot, name: &str) -> Vec<Limit> {
+    let key = policy.seen_key(name);
+    let scopes = key.iter().flat_map(|key| key.scopes());
+    scopes
+        .flat_map(|scope| scope.limits.iter().cloned())
+        .collect()
+}
+
+fn admits_as_much(new: &Limit, old: &Limit) -> bool {
+    let terms = |it: &Limit| {
+        (
+            it.id.clone(),
+            it.models.clone(),
+            it.enforcement,
+            it.on_tight,
+            it.queue,
+        )
+    };
+    new.shadow || !old.shadow && new.amount >= old.amount && terms(new) == terms(old)
 }
 
 fn ends_key(name: &str, before: &Snapshot, after: &Snapshot) -> bool {
@@ -125,7 +192,7 @@ fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
             Effect::Routing,
             Effect::Validity,
         ],
-        (EntityKind::LimitOverride, _)
+        (EntityKind::LimitOverride | EntityKind::GlobalLimits | EntityKind::ModelLimits, _)
         | (_, "rate_limits" | "budgets" | "price" | "price_multiplier" | "weight") => {
             &[Effect::Limits]
         }

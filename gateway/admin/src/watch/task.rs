@@ -6,18 +6,20 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_store::Traffic;
 use gateway_config::EntityService;
-use gateway_config::entities::apply::{ApplyError, NodeAuthority, Proposal};
+use gateway_config::entities::apply::{ApplyError, ApplyPlan, NodeAuthority, Proposal};
 use gateway_config::entities::{Actor, EntityWriteError};
+use gateway_net::clock;
 use policy::Timestamp;
+use serde_json::json;
 
 use super::decision::{Verdict, judge};
 use super::reach::owners_of;
+use super::reporters::{confirms, has_stored};
 use super::{Watch, WatchState};
-use crate::conditions::shares_conditions;
 use crate::display::counted;
 use crate::{AdminState, UsageReader, UsageUnavailable};
 
@@ -35,34 +37,48 @@ const DELAY_MS: u64 = 3_000;
 /// A watch that no node could judge this long after its end is given up. A rollback would now surprise.
 const OVERDUE_MS: u64 = 600_000;
 
+/// How long a watch that has ended waits for missing traffic, once the store responds.
+const REPORTERS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a node remembers of an open watch between two rounds.
+#[derive(Default)]
+struct Progress {
+    baseline: Option<Traffic>,
+    waiting_since: Option<Instant>,
+}
+
 /// Runs the watches of all applies until the future is dropped.
 pub async fn run(state: AdminState) {
-    let mut baselines = HashMap::new();
+    let mut progress = HashMap::new();
+    let mut judged_at = clock::monotonic();
     loop {
-        let began = gateway_net::clock::monotonic();
-        let node = state.clone();
-        let round = tokio::task::spawn_blocking(move || {
-            if let (Some(service), Some(usage)) = (node.entities.applies(), node.usage.as_deref()) {
-                Round {
-                    state: &node,
-                    service,
-                    usage,
-                }
-                .run(&mut baselines);
-            }
-            baselines
-        });
-        baselines = round.await.unwrap_or_default();
+        let began = clock::monotonic();
         let is_leader = state
             .cluster
             .as_ref()
             .is_none_or(|cluster| cluster.view().leaders.cluster.as_deref() == Some(&*state.node));
-        let pause = if is_leader {
-            LEADER_PAUSE
-        } else {
-            FOLLOWER_PAUSE
-        };
-        tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(pause, 2 * FOLLOWER_PAUSE)).await;
+        let is_due = is_leader || judged_at.elapsed() >= FOLLOWER_PAUSE;
+        if is_due {
+            judged_at = began;
+        }
+        let node = state.clone();
+        let round = tokio::task::spawn_blocking(move || {
+            if let (Some(service), Some(usage)) = (node.entities.applies(), node.usage.as_deref()) {
+                let round = Round {
+                    state: &node,
+                    service,
+                    usage,
+                    is_due,
+                };
+                round.run(&mut progress);
+            }
+            progress
+        });
+        progress = round.await.unwrap_or_default();
+        tokio::time::sleep(
+            (began.elapsed() * PAUSE_FACTOR).clamp(LEADER_PAUSE, 2 * FOLLOWER_PAUSE),
+        )
+        .await;
     }
 }
 
@@ -71,11 +87,13 @@ struct Round<'a> {
     state: &'a AdminState,
     service: &'a EntityService,
     usage: &'a dyn UsageReader,
+    /// If false, the node only confirms that it has stored its traffic.
+    is_due: bool,
 }
 
 impl Round<'_> {
-    fn run(&self, baselines: &mut HashMap<u64, Traffic>) {
-        let mut earlier_baselines = std::mem::take(baselines);
+    fn run(&self, all: &mut HashMap<u64, Progress>) {
+        let mut earlier = std::mem::take(all);
         let mut last_rollback_ms = 0;
         // Newest first: of two applies that could have done the harm, the later one is undone.
         for record in self.state.live.load_full().applies() {
@@ -88,6 +106,15 @@ impl Round<'_> {
             };
             let id = record.id;
             let now_ms = self.state.clock.now().0.saturating_sub(DELAY_MS);
+            let progress = all
+                .entry(id)
+                .or_insert(earlier.remove(&id).unwrap_or_default());
+            let has_ended = now_ms >= watch.until_ms;
+            // Before the traffic is read, so that it includes what these have stored.
+            let missing = has_ended.then(|| self.confirm(id, &watch));
+            if !self.is_due {
+                continue;
+            }
             if record.undone_by.is_some() {
                 self.close(
                     id,
@@ -99,44 +126,90 @@ impl Round<'_> {
             if now_ms > watch.until_ms + OVERDUE_MS {
                 self.close(
                     id,
-                    WatchState::Inconclusive,
+                    WatchState::Unknown,
                     "no node could judge the traffic in time",
                 );
                 continue;
             }
             // The failures before a rollback belong to the apply that it has undone.
             let start_ms = watch.from_ms.max(last_rollback_ms + DELAY_MS);
-            let baseline = earlier_baselines
-                .remove(&id)
-                .map_or_else(|| self.baseline(&watch), Ok);
-            let verdict = baseline.and_then(|baseline| {
-                let verdict = self.judge(&watch, &baseline, start_ms..now_ms.min(watch.until_ms));
-                // Until then, late records still add to it.
-                if now_ms > watch.from_ms + RECENT_MS {
-                    baselines.insert(id, baseline);
+            let baseline = progress.baseline.take().filter(|_| !has_ended);
+            let verdict = baseline
+                .map_or_else(|| self.baseline(&watch), Ok)
+                .and_then(|baseline| {
+                    let verdict =
+                        self.judge(&watch, &baseline, start_ms..now_ms.min(watch.until_ms));
+                    // Until then, late records still add to it.
+                    progress.baseline = (now_ms > watch.from_ms + RECENT_MS).then_some(baseline);
+                    verdict
+                });
+            match (verdict, missing) {
+                (Err(error), _) => {
+                    progress.waiting_since = None;
+                    tracing::warn!(apply = id, %error, "cannot watch an apply");
                 }
-                verdict
-            });
-            match verdict {
-                Err(error) => tracing::warn!(apply = id, %error, "cannot watch an apply"),
-                Ok(Verdict::Harm(evidence)) => return self.undo(id, &watch, &evidence),
-                Ok(_) if now_ms < watch.until_ms => {}
-                Ok(Verdict::TooLittleTraffic) => {
-                    self.close(id, WatchState::Inconclusive, "too little traffic to tell")
+                (Ok(Verdict::Harm(evidence)), _) => return self.undo(id, &watch, &evidence),
+                (Ok(verdict), Some(missing)) => {
+                    let since = progress.waiting_since.get_or_insert_with(clock::monotonic);
+                    if missing.is_empty() || since.elapsed() >= REPORTERS_TIMEOUT {
+                        self.conclude(id, verdict, &missing);
+                    }
                 }
-                Ok(Verdict::NoHarm {
-                    requests,
-                    quiet_keys,
-                    left_out,
-                }) => {
-                    self.close(
-                        id,
-                        WatchState::Passed,
-                        &self.all_clear(requests, quiet_keys, left_out),
-                    );
-                }
+                (Ok(_), None) => {}
             }
         }
+    }
+
+    /// Takes this node off the list of a watch that has ended, once the store has its traffic. Returns
+    /// the nodes and sites whose traffic may be missing.
+    fn confirm(&self, id: u64, watch: &Watch) -> Vec<String> {
+        let node = &*self.state.node;
+        let mut missing = watch.reporters.missing(self.state);
+        if !watch.reporters.nodes.contains(node) {
+            return missing;
+        }
+        if !has_stored(
+            self.state,
+            &(Timestamp(watch.from_ms)..Timestamp(watch.until_ms)),
+        ) {
+            missing.push(format!("node {node}"));
+        } else if !self.is_due || !missing.is_empty() {
+            let result = self
+                .service
+                .update_watch(id, &Actor::of_node("watch"), |record| {
+                    let mut watch = Watch::of(record).filter(Watch::is_open)?;
+                    watch.reporters.nodes.remove(node).then(|| json!(watch))
+                });
+            if let Err(error) = result {
+                tracing::warn!(apply = id, ?error, "cannot watch an apply");
+            }
+        }
+        missing
+    }
+
+    fn conclude(&self, id: u64, verdict: Verdict, missing: &[String]) {
+        let (state, finding) = match verdict {
+            Verdict::Harm(evidence) | Verdict::Rise(evidence) => {
+                (WatchState::FailuresRose, evidence)
+            }
+            _ if !missing.is_empty() => (
+                WatchState::Unknown,
+                format!("the store lacks the traffic of {}", first_of(missing)),
+            ),
+            Verdict::TooLittleTraffic => (
+                WatchState::Inconclusive,
+                "too little traffic to tell".to_owned(),
+            ),
+            Verdict::NoHarm {
+                requests,
+                quiet_keys,
+                left_out,
+            } => (
+                WatchState::Passed,
+                self.all_clear(requests, quiet_keys, left_out),
+            ),
+        };
+        self.close(id, state, &finding);
     }
 
     /// Reads the traffic before an apply. The failures of an apply that was undone are no normal state,
@@ -184,12 +257,13 @@ impl Round<'_> {
                 })
             })
         };
-        if period.start + RECENT_MS < period.end
-            && let harm @ Verdict::Harm(_) = judge_from(period.end - RECENT_MS)?
-        {
-            return Ok(harm);
-        }
-        judge_from(period.start)
+        let recent =
+            (period.start + RECENT_MS < period.end).then(|| judge_from(period.end - RECENT_MS));
+        Ok(match (recent.transpose()?, judge_from(period.start)?) {
+            (Some(harm @ Verdict::Harm(_)), _) | (_, harm @ Verdict::Harm(_)) => harm,
+            (Some(rise @ Verdict::Rise(_)), _) => rise,
+            (_, whole) => whole,
+        })
     }
 
     /// Describes a watch that found no harm, with everything that it could not see.
@@ -197,8 +271,8 @@ impl Round<'_> {
         let mut parts = vec![format!("no harm in {}", counted(requests, "request"))];
         if left_out > 0 {
             parts.push(format!(
-                "left out {}",
-                counted(left_out, "announced or unrelated failure")
+                "left out {} that the plan announced or a key's own limit caused",
+                counted(left_out, "refusal")
             ));
         }
         if quiet_keys > 0 {
@@ -211,9 +285,9 @@ impl Round<'_> {
             .state
             .cluster
             .as_ref()
-            .is_some_and(|cluster| !cluster.view().members.iter().all(shares_conditions))
+            .is_some_and(|cluster| !cluster.view().members.iter().all(confirms))
         {
-            parts.push("nodes of an earlier version report no refusals".to_owned());
+            parts.push("nodes of an earlier version do not confirm their counts".to_owned());
         }
         let sites = self.state.hub.iter().flat_map(|hub| hub.overview());
         let unseen = sites
@@ -237,19 +311,19 @@ impl Round<'_> {
         let result = self
             .service
             .apply(Proposal::Rollback(id), &authority, None, |planned| {
-                Some(match &planned.plan.left[..] {
-                    [] => watch.closed(WatchState::Undone, evidence),
-                    [first, rest @ ..] => {
-                        let more = if rest.is_empty() {
-                            String::new()
-                        } else {
-                            format!(" (and {} more)", rest.len())
-                        };
-                        watch.closed(
-                            WatchState::Harmful,
-                            &format!("{evidence}; the rollback left {first}{more}"),
-                        )
-                    }
+                let ApplyPlan { left, kept, .. } = &planned.plan;
+                Some(if !left.is_empty() {
+                    watch.closed(
+                        WatchState::Harmful,
+                        &format!("{evidence}; the rollback left {}", first_of(left)),
+                    )
+                } else if !kept.is_empty() {
+                    watch.closed(
+                        WatchState::Undone,
+                        &format!("{evidence}; except {}", first_of(kept)),
+                    )
+                } else {
+                    watch.closed(WatchState::Undone, evidence)
                 })
             });
         match result {
@@ -285,6 +359,14 @@ impl Round<'_> {
             Ok(_) => tracing::info!(apply = id, finding, "the watch of an apply has ended"),
             Err(error) => tracing::warn!(apply = id, ?error, "cannot watch an apply"),
         }
+    }
+}
+
+/// Returns the first item, and the number of the others.
+fn first_of(items: &[String]) -> String {
+    match items {
+        [first, rest @ ..] if !rest.is_empty() => format!("{first} (and {} more)", rest.len()),
+        _ => items.concat(),
     }
 }
 

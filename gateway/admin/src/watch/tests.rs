@@ -190,6 +190,38 @@ fn a_silent_key_is_harmed_only_if_refusals_without_a_key_rise() {
 }
 
 #[test]
+fn a_rise_beyond_the_reach_of_the_change_is_reported_and_not_undone() {
+    let reach = ChangeReach {
+        effects: [("key a".to_owned(), [Effect::Limits].into())].into(),
+        ..ChangeReach::default()
+    };
+    let before = [served("a", 100), served("b", 100)];
+    for failure in [
+        refused("b", "rate_limit", 50),
+        row("a", "other", TrafficResult::Failed(502), 50),
+        refused("", "unauthenticated", 50),
+    ] {
+        let found = verdict(&reach, &before, &[served("a", 100), failure]);
+        assert!(matches!(found, Verdict::Rise(_)), "{found:?}");
+    }
+}
+
+#[test]
+fn the_own_limit_of_a_key_counts_only_if_it_is_tighter() {
+    let before = [served("a", 100)];
+    let after = [served("a", 50), refused("a", "own_rate_limit", 50)];
+    let mut reach = wide_reach();
+    reach.own_budgets.insert("key a".to_owned());
+    let found = verdict(&reach, &before, &after);
+    assert!(
+        matches!(found, Verdict::NoHarm { left_out: 50, .. }),
+        "{found:?}"
+    );
+    reach.own_rate_limits.insert("key a".to_owned());
+    assert!(is_harm(&reach, &before, &after));
+}
+
+#[test]
 fn a_move_to_a_failing_model_of_the_same_provider_is_harm() {
     let after = [TrafficRow {
         served_model: "retired".to_owned(),

@@ -422,6 +422,7 @@ impl RequestGuard {
             self.start_time(),
             caller.unwrap_or_default(),
             cause,
+            self.outcome.limit.as_deref(),
             is_admitted,
         );
     }
