@@ -50,6 +50,7 @@ pub use self::committer::COMMIT_INTERVAL;
 use self::committer::Committer;
 use self::pacer::Pacer;
 use self::recorder::JournalShared;
+pub(crate) use self::recorder::ReadPositions;
 pub use self::recorder::Recorder;
 pub(crate) use self::recovery::StoreRecovery;
 use self::segment::SegmentDir;

@@ -5,6 +5,7 @@
 //! callers share. Recording never waits for the store, and drops no record as long as disk or
 //! memory has room.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -15,7 +16,7 @@ use policy::Timestamp;
 
 use super::backlog::{Backlog, FlushReply};
 use super::line;
-use super::segment::{SegmentDir, SegmentWriter};
+use super::segment::{SegmentDir, SegmentId, SegmentWriter};
 use super::waker::ThreadWaker;
 use crate::data_dir::DataDir;
 use crate::error::FlushError;
@@ -27,6 +28,10 @@ pub struct Recorder {
     inlet: Arc<RecordQueueSender>,
     pub(super) shared: Arc<JournalShared>,
 }
+
+/// How far a reader has come in each usage file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadPositions(BTreeMap<SegmentId, u64>);
 
 /// The sender of the queue. The fields are dropped in this order, so that the queue is closed
 /// before the journal thread wakes.
@@ -156,6 +161,28 @@ impl Recorder {
         is_wanted: impl Fn(&UsageRecord) -> bool,
     ) -> Vec<UsageRecord> {
         self.shared.backlog.in_memory(most, is_wanted)
+    }
+
+    /// While the store fails, returns the next records that wait for it in files, and the positions
+    /// after them. Blocks on the disk.
+    pub(crate) fn read_refused(
+        &self,
+        from: &ReadPositions,
+    ) -> io::Result<Option<(Vec<UsageRecord>, ReadPositions)>> {
+        if self.shared.status.store_ok() {
+            return Ok(None);
+        }
+        let mut waiting = self.shared.backlog.waiting();
+        for (id, bytes) in &mut waiting {
+            bytes.start = bytes.start.max(from.0.get(id).copied().unwrap_or(0));
+        }
+        let Some((id, bytes)) = waiting.iter().find(|(_, bytes)| !bytes.is_empty()) else {
+            return Ok(None);
+        };
+        let chunk = self.shared.segment_dir.read(*id, bytes.start, bytes.end)?;
+        let mut after = BTreeMap::from_iter(waiting.iter().map(|(id, bytes)| (*id, bytes.start)));
+        after.insert(*id, chunk.next);
+        Ok((chunk.next > bytes.start).then_some((chunk.records, ReadPositions(after))))
     }
 
     pub(crate) fn unstored_count(&self) -> u64 {

@@ -4,8 +4,8 @@
 //! them. A broken link or a restart therefore repeats at most one report, and the hub counts a repeated
 //! record once. Without records, a report is due when the site's state changes, and as a heartbeat.
 //!
-//! At a low rate, or on a full disk, records reach the outbox late. They are sent from memory before, and
-//! only removed once they are there.
+//! At a low rate, or on a full disk, records reach the outbox late. They are sent before, from memory
+//! or from the write-ahead log, and only removed once they are there.
 //!
 //! A report that empties the outbox also has the latest counts of refusals. If they went ahead of the
 //! records, the hub would see only the refused part of the traffic.
@@ -24,6 +24,7 @@ use super::link::Link;
 use super::link_state::CallKind;
 use super::report_size::ReportSize;
 use super::{HEARTBEAT_INTERVAL, RECORDS_MAX, wire};
+use crate::journal::ReadPositions;
 use crate::log_throttle::LogThrottle;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -72,6 +73,8 @@ pub(super) struct Reporter<'a> {
     size: ReportSize,
     /// The ids of records that the hub has stored, and that are still in the outbox.
     acknowledged: HashSet<String>,
+    /// The hub has the records of the write-ahead log before these.
+    sent_from_log: ReadPositions,
     /// The recent counts that the hub has.
     sent_refusals: HashSet<wire::RefusalTotal>,
     /// The last acknowledged report, without its records.
@@ -86,6 +89,7 @@ impl<'a> Reporter<'a> {
             link,
             size: ReportSize::SMALLEST,
             acknowledged: HashSet::new(),
+            sent_from_log: ReadPositions::default(),
             sent_refusals: HashSet::new(),
             last_report: wire::ReportRequest::default(),
             heartbeat_at: Instant::now(),
@@ -150,6 +154,7 @@ impl<'a> Reporter<'a> {
             .link
             .blocking(move |context| context.store.unsent(most));
         let mut stored = reading.await?;
+        let mut unstored = self.unsent_in_log().await?;
         let sent_early = self.link.sent_early.borrow();
         let is_all = stored.len() < most;
         let ids = stored.iter().map(|record| &record.request_id);
@@ -164,11 +169,33 @@ impl<'a> Reporter<'a> {
         if batch.empties_outbox && sent_early.len() < SENT_EARLY_MAX {
             let room = count - batch.from_outbox;
             let is_unsent = |record: &UsageRecord| !sent_early.contains(&record.request_id);
-            let unstored = self.link.context.recorder.unstored(room, is_unsent);
+            if unstored.is_empty() {
+                unstored = self.link.context.recorder.unstored(room, is_unsent);
+            }
             let is_all = unstored.len() < room;
+            unstored.truncate(room);
+            unstored.retain(|record| !batch.ids.contains(&record.request_id));
             batch.empties_outbox = batch.fill(unstored, bytes) && is_all;
         }
         Ok(batch)
+    }
+
+    /// Returns the next records that the store has refused, and that the hub lacks.
+    async fn unsent_in_log(&mut self) -> Result<Vec<UsageRecord>, Status> {
+        loop {
+            let from = self.sent_from_log.clone();
+            let reading = self
+                .link
+                .blocking(move |context| context.recorder.read_refused(&from));
+            let Some((mut records, after)) = reading.await? else {
+                return Ok(Vec::new());
+            };
+            records.retain(|record| !self.link.sent_early.borrow().contains(&record.request_id));
+            if !records.is_empty() {
+                return Ok(records);
+            }
+            self.sent_from_log = after;
+        }
     }
 
     async fn unsent_refusals(&mut self) -> Result<Vec<wire::RefusalTotal>, Status> {
