@@ -171,6 +171,37 @@ fn announced_refusals_undo_nothing() {
     assert_eq!(node.ask(&request("removed", "gpt-4o-mini")).status(), 401);
 }
 
+#[test]
+fn an_automatic_rollback_restores_no_removed_key_and_keeps_a_renamed_one() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    apply(&node, &keys(&["cart", "old", "contractor"]), "", 0);
+    let _clients = Clients::start(vec![(node.data, request("cart", "gpt-4o-mini"))]);
+    let mut file = keys(&["cart", "old"]);
+    file["virtual_keys"][0]["providers"] = json!([]);
+    file["virtual_keys"][1]["name"] = "new".into();
+    assert_contains(
+        &apply(&node, &file, "--watch 2m", 1),
+        &["Apply 2 is undone", "except virtual-keys/contractor"],
+    );
+    let statuses =
+        ["cart", "old", "contractor"].map(|key| node.ask(&request(key, "gpt-4o-mini")).status());
+    assert_eq!(statuses, [200, 200, 401]);
+}
+
+#[test]
+fn a_burst_beyond_a_keys_own_unchanged_limit_is_not_blamed() {
+    let mock = Mock::start();
+    let node = Node::start(&Conf::for_upstream(mock.address));
+    let mut file = keys(&["cart"]);
+    file["virtual_keys"][0]["rate_limits"] = json!([{"requests": 40, "every": "30d"}]);
+    file["virtual_keys"][0]["budgets"] = json!([{"limit_usd": 10, "every": "never"}]);
+    apply(&node, &file, "", 0);
+    let _clients = Clients::start(vec![(node.data, request("cart", "gpt-4o-mini"))]);
+    file["virtual_keys"][0]["budgets"][0]["limit_usd"] = 5.into();
+    assert_contains(&apply(&node, &file, "--watch 5s", 0), &["Apply 2 is kept"]);
+}
+
 /// These tests need a browser.
 mod system_tier {
     use super::*;

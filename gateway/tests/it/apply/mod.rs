@@ -1,5 +1,8 @@
 //! `tyr apply`, `tyr plan --source` and `tyr export` against running nodes.
 
+mod differential;
+mod effects;
+pub mod emergency;
 pub mod rollback;
 
 use std::fs;
@@ -185,7 +188,7 @@ fn a_source_removes_only_its_own_entities_and_sees_edits() {
 
     let empty = source_of_keys("default", &[]);
     let plan = node.call("POST", "/api/applies/plan", &empty).json();
-    edit(&node, "virtual-keys/shop", "active", json!(false));
+    edit(&node, "virtual-keys/shop", "log_content", json!(true));
     let stale = node.call(
         "POST",
         "/api/applies",
@@ -196,7 +199,7 @@ fn a_source_removes_only_its_own_entities_and_sees_edits() {
     assert_eq!(drift.code, 2);
     assert_contains(
         &drift.stdout,
-        &["edited by ops", "- virtual_keys[shop].active: false"],
+        &["edited by ops", "- virtual_keys[shop].log_content: true"],
     );
 
     assert_contains(
@@ -302,6 +305,102 @@ fn a_lead_who_may_read_everything_cannot_adopt_the_key_of_another_team() {
 }
 
 #[test]
+fn a_lead_can_neither_adopt_a_locked_key_nor_weaken_an_override() {
+    let node = Node::start(&conf(&Mock::start()));
+    node.made("teams", &json!({"name": "web"}));
+    node.made("roles", &json!({"name": "lead", "teams": ["web"], "permissions": [{"resource": "virtual-keys", "operations": ["*"]}]}));
+    let lead = token(&node, &json!({"name": "lead", "role": "lead"}));
+    let locked = json!({"name": "locked", "team": "web", "locked": ["budgets"]});
+    node.made("virtual-keys", &locked);
+    let refused = node.call_as(&lead, "POST", "/api/applies", &adoption(locked));
+    assert_contains(
+        &refused.text(),
+        &["cannot take over a key with locked fields"],
+    );
+
+    let limit = json!({"name": "hourly", "tokens": 1_000, "every": "1h"});
+    let key = |limit: &Value| [json!({"name": "job", "team": "web", "rate_limits": [limit]})];
+    assert_eq!(apply_keys(&node, &lead, "web", &key(&limit)).status(), 200);
+    node.printed("limits raise virtual_key/job/tokens/1h/sliding/hourly 2 --until 1d");
+    for (field, value, is_harmless) in [
+        ("models", json!(["gpt-4o-mini"]), false),
+        ("count", json!("output"), false),
+        ("shadow", json!(true), false),
+        ("window", json!("fixed"), false),
+        ("tokens", json!(9_000), true),
+        ("enforcement", json!("strict"), true),
+    ] {
+        let mut edited = limit.clone();
+        edited[field] = value;
+        let response = apply_keys(&node, &lead, "web", &key(&edited));
+        assert_eq!(
+            response.status() == 200,
+            is_harmless,
+            "{field}: {}",
+            response.text()
+        );
+        assert_eq!(
+            response.text().contains("weaken the override"),
+            !is_harmless
+        );
+    }
+}
+
+#[test]
+fn check_accepts_the_files_of_an_apply() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let text = entities(&mock)
+        + "  - {name: generated, team: of-another-source, providers: [{name: openai}], log_content: true}\n\
+           admin: {tokens: [{name: board, role: of-the-node}]}\n\
+           routing_rules: [{name: all, when: 'true', targets: [{provider: openai, model: gpt-4o-mini}]}]\n\
+           governance: {models: [{name: gpt-4o-mini, budgets: [{limit_usd: 1, every: 1d}]}]}\n";
+    let versioned = format!("version: 1\n{text}");
+    for (command, text, code, expected) in [
+        ("check", text.clone(), 0, "files of an apply"),
+        ("check --source", versioned.clone(), 0, "files of an apply"),
+        ("check", versioned, 1, "add --source"),
+        (
+            "check",
+            text.replace("every: never", "every: 3M"),
+            1,
+            "fleet.yaml:16",
+        ),
+        (
+            "check",
+            text.replace("'true'", "'model +'"),
+            1,
+            "fleet.yaml:19",
+        ),
+        (
+            "check",
+            text.replace("generated", "shop"),
+            1,
+            "fleet.yaml:17",
+        ),
+        (
+            "apply --yes",
+            "governance: {users: {budgets: [{limit_usd: 1, every: 1d}]}}".to_owned(),
+            1,
+            "cannot store",
+        ),
+    ] {
+        let Finished {
+            code: actual,
+            stdout,
+            stderr,
+        } = run(&node, command, &text);
+        assert_eq!(actual, code, "{stdout}{stderr}");
+        assert_contains(&(stdout + &stderr), &[expected]);
+    }
+    apply(&node, "", &entities(&mock));
+    assert_eq!(
+        run(&node, "check --source default", &node.printed("export")).code,
+        0
+    );
+}
+
+#[test]
 fn only_an_admin_moves_a_key_from_the_file_to_the_store() {
     let node = Node::start(&conf(&Mock::start()));
     for (role, status) in [("operator", 400), ("admin", 200)] {
@@ -352,5 +451,8 @@ fn the_sample_pipeline_plans_without_secrets_and_applies() {
     }
     assert_eq!(status(&node, SHOP), 200);
     let summary = fs::read_to_string(node.folder().join("summary")).unwrap();
-    assert_contains(&summary, &["fleet/all.yaml:15:", "### 4 changes"]);
+    assert_contains(
+        &summary,
+        &["fleet/all.yaml:15:", "### 4 changes", "### Replay of"],
+    );
 }

@@ -6,11 +6,13 @@ use serde_json::{Value, json};
 
 use super::guards::Caller;
 use super::{Hub, status};
+use crate::apply::emergency::rotate;
 use crate::apply_watch::{APPLY, Clients, apply, request, value_of, write_file};
+use crate::harness::api::chat;
 use crate::harness::command::assert_contains;
 use crate::harness::conf::ADMIN;
 use crate::harness::process::Process;
-use crate::harness::{Node, eventually, tyr_binary};
+use crate::harness::{Ask, Node, eventually, tyr_binary};
 
 fn provider(name: &str, url: &Value) -> Value {
     json!({
@@ -73,6 +75,69 @@ fn an_apply_reaches_the_fleet_and_has_a_way_back() {
         &["is undone", "key k0"],
     );
     await_status(&site, "k0", "gift", 200);
+}
+
+#[test]
+fn emergency_actions_and_the_limits_of_governance_hold_in_the_whole_fleet() {
+    let hub = Hub::start(3);
+    let site = hub.site(10, "");
+    let everywhere = |value: &str| {
+        let nodes = hub.fleet.nodes.iter().chain([&site]);
+        let request = Ask::post("/v1/chat/completions", &chat("gift", 5)).bearer(value);
+        Vec::from_iter(nodes.map(|node| node.ask(&request).status()))
+    };
+    let mut file = factory_keys(1);
+    apply(hub.node(), &file, "", 0);
+    let rotated = rotate(&hub.fleet.nodes[0], "k0", "0s");
+    let limits = json!([{"requests": 1_000, "every": "30d"}]);
+    file["governance"] = json!({"global": {"rate_limits": limits}, "models": [{"name": "gift", "rate_limits": limits}]});
+    assert_contains(
+        &apply(&hub.fleet.nodes[1], &file, "", 0),
+        &["keeps `value`"],
+    );
+    assert_eq!(
+        [&value_of("k0"), &rotated].map(|it| everywhere(it)),
+        [[401; 4], [200; 4]]
+    );
+
+    // Each node has counted one request.
+    for pointer in ["/governance/global", "/governance/models/0"] {
+        let mut lowered = file.clone();
+        lowered.pointer_mut(pointer).unwrap()["rate_limits"][0]["requests"] = 1.into();
+        apply(hub.node(), &lowered, "", 0);
+        assert_eq!(everywhere(&rotated), [429; 4], "{pointer}");
+    }
+    apply(hub.node(), &file, "", 0);
+    assert_eq!(everywhere(&rotated), [200; 4]);
+    let own = site.call("POST", "/api/global-limits", &json!({"name": "all"}));
+    assert_contains(&own.text(), &["the hub"]);
+}
+
+#[test]
+fn a_watch_passes_only_with_the_traffic_of_every_node() {
+    let mut hub = Hub::start(3);
+    let mut lost = hub.fleet.nodes.remove(0);
+    let _site = hub.site(10, "");
+    let mut file = factory_keys(1);
+    apply(hub.node(), &file, "", 0);
+    let _clients = Clients::start(vec![(hub.node().data, request("k0", "gift"))]);
+    file["virtual_keys"][0]["tags"] = json!({"cost": "a"});
+    assert_contains(&apply(hub.node(), &file, "--watch 5s", 0), &["is kept"]);
+
+    file["virtual_keys"][0]["tags"] = json!({"cost": "b"});
+    let node = hub.node();
+    let output = std::thread::scope(|scope| {
+        let watched = scope.spawn(|| apply(node, &file, "--watch 15s", 1));
+        eventually("it is stored", || {
+            (lost.shown("/api/applies")["data"][0]["id"] == 3).then_some(())
+        });
+        lost.process.kill();
+        watched.join().unwrap()
+    });
+    assert_contains(
+        &output,
+        &["is not judged: the store lacks the traffic of node n1"],
+    );
 }
 
 #[test]
@@ -220,7 +285,10 @@ fn ten_kinds_of_harm_are_undone_and_an_outage_is_not() {
     drop(load("calm", "ttft=30"));
     file["virtual_keys"][0]["providers"] = json!([{"name": "calm"}]);
     let _clients = load("calm", "status=503");
-    assert_contains(&apply(hub.node(), &file, "--watch 10s", 0), &["is kept"]);
+    assert_contains(
+        &apply(hub.node(), &file, "--watch 10s", 1),
+        &["is not undone, although failures rose", "key calm"],
+    );
 }
 
 #[test]
