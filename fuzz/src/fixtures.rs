@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use cluster::site::SiteLimits;
-use gateway_config::{Environment, InitialConfig, ReloaderParts};
+use gateway_entities::{InitialConfig, ReloaderParts};
+use gateway_config::{Environment};
 use gateway_net::upstream::ClientPool;
 use policy::{CounterTable, ManualClock, Timestamp};
 
@@ -53,7 +54,7 @@ pub static LIMITS: LazyLock<SiteLimits> = LazyLock::new(|| SiteLimits {
 pub fn start(file: &str) -> InitialConfig {
     let path = DIRECTORY.join("tyr.yaml");
     fs::write(&path, file).expect("the temporary directory is writable");
-    gateway_config::start(ReloaderParts {
+    gateway_entities::start(ReloaderParts {
         path,
         environment: Environment::of([].into(), DIRECTORY.clone()),
         counters: Arc::new(CounterTable::new()),

@@ -16,8 +16,8 @@ use cluster::site::{BundleUpdate, SiteConfig, decompress_entities, wire};
 use cluster::{Change, Entity, EntityWrite, Persisted, hub, site};
 use cluster_store::audit::AuditKey;
 use cluster_store::{StoreError, WriteError};
-use gateway_config::InitialConfig;
-use gateway_config::entities::EntityStore;
+use gateway_entities::InitialConfig;
+use gateway_entities::EntityStore;
 use proto::Message;
 
 use crate::fixtures::{self, DIRECTORY, LIMITS, NOW};

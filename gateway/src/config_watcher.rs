@@ -8,8 +8,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster::Node;
-use gateway_config::entities::Actor;
-use gateway_config::{EntityService, FileCheck, Reloader};
+use gateway_entities::Actor;
+use gateway_entities::{EntityService, FileCheck, Reloader};
 use gateway_net::edge::TlsIdentity;
 use gateway_proxy::FreezeDetector;
 use policy::CounterTable;

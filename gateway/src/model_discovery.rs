@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use gateway_config::Reloader;
 use gateway_config::live::{DiscoveredModels, LiveConfig};
+use gateway_entities::Reloader;
 use gateway_net::upstream::{ResponseBody, SendError, SendProgress, Upstream};
 use gateway_protocol::vendor::ModelServer;
 use gateway_proxy::model_list::{self, MODELS_MAX};

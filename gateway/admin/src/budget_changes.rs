@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use gateway_config::entities::EntityKind;
-use gateway_config::entities::apply::PlannedApply;
+use gateway_config::EntityKind;
 use gateway_config::live::LiveConfig;
+use gateway_entities::apply::PlannedApply;
 use policy::{CounterId, Limit, LimitCounter, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::display::{self, money};

@@ -1,6 +1,6 @@
 //! The limits of an entity with their state.
 
-use gateway_config::entities::{EntityKind, EntityView};
+use gateway_entities::{EntityKind, EntityView};
 use gateway_proxy::limit_status::{HeldBySites, LimitStanding, amount};
 use policy::{CounterId, Enforcement, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 

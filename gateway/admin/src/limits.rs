@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
-use gateway_config::entities::EntityWriteError;
+use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{CounterId, ScopeKind, Snapshot, Timestamp, VirtualKey};
 use schemars::JsonSchema;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::{Extension, Json};
-use gateway_config::entities::EntityWriteError;
 use gateway_config::file::Money;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
 use http::StatusCode;
 use policy::{NanoUsd, TimeZone};
@@ -91,7 +91,7 @@ async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, Api
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     // Read before the records, so that a request which ends meanwhile counts twice rather than never.
-    let budget = live.budget_balance(id, now).map_err(limits::refusal)?;
+    let budget = gateway_entities::budget_balance(&live, id, now).map_err(limits::refusal)?;
     flush_records(shared).await?;
     let mut query = spend_query(&live.policy, &budget.counter, budget.period, now);
     let models = live

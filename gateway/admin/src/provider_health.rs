@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use gateway_config::file;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;

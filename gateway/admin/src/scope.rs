@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use cluster_store::UsageGroup;
-use gateway_config::entities::{Actor, EntityKind, EntityView};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_config::sso::personal_key;
+use gateway_entities::{Actor, EntityKind, EntityView};
 use policy::{CounterId, ScopeKind, Snapshot, VirtualKey};
 use serde_json::Value;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use gateway_config::entities::Actor;
 use gateway_config::sso::Person;
+use gateway_entities::Actor;
 use http::{HeaderMap, HeaderValue, Method, header};
 use policy::{KeyHash, Timestamp};
 use ring::hmac;
@@ -57,7 +57,7 @@ impl Session {
         live.is_locked_out(&accounts)
             || accounts
                 .iter()
-                .any(|it| live.has_session_ended(it, began(until)))
+                .any(|it| gateway_entities::has_session_ended(&live, it, began(until)))
     }
 
     /// Returns the account that records a sign-out. It does not change with a name.

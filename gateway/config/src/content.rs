@@ -24,7 +24,7 @@ pub struct ContentConfig {
     pub(crate) global: Option<ContentSettings>,
     pub(crate) customers: HashMap<String, ContentSettings>,
     pub(crate) teams: HashMap<String, ContentSettings>,
-    pub(crate) profiles: HashMap<String, ContentSettings>,
+    pub profiles: HashMap<String, ContentSettings>,
     /// By `ModelId`.
     pub(crate) changes: Vec<Option<Arc<RequestChanges>>>,
     /// Encrypts the content log.
@@ -153,19 +153,19 @@ impl ContentConfig {
     }
 
     /// Returns the provider whose credentials a guardrail uses.
-    pub(crate) fn guardrail_provider(&self, guardrail: &str) -> Option<&str> {
+    pub fn guardrail_provider(&self, guardrail: &str) -> Option<&str> {
         self.guardrail(guardrail)?.provider()
     }
 
     /// Returns the model that an external guardrail asks.
-    pub(crate) fn guardrail_model(&self, guardrail: &str) -> Option<&str> {
+    pub fn guardrail_model(&self, guardrail: &str) -> Option<&str> {
         match &self.guardrail(guardrail)?.checker {
             Checker::External(external) => Some(external.model()),
             Checker::Builtin(_) => None,
         }
     }
 
-    pub(crate) fn has_api_key(&self, guardrail: &str) -> bool {
+    pub fn has_api_key(&self, guardrail: &str) -> bool {
         matches!(
             self.checker_address(guardrail),
             Some(CheckerAddress::Url {
@@ -182,7 +182,7 @@ impl ContentConfig {
 
 impl LiveConfig {
     /// The global settings, and those of a key's customer and team.
-    pub(crate) fn content_settings_of_owners(
+    pub fn content_settings_of_owners(
         &self,
         key: &VirtualKey,
     ) -> impl Iterator<Item = &ContentSettings> {

@@ -16,7 +16,7 @@ use crate::tree::{ConfigField, ConfigNode, Value, number};
 
 /// Why a value could not be typed.
 #[derive(Debug)]
-pub(crate) struct TypeError {
+pub struct TypeError {
     /// Unknown until the error has passed the value it is about.
     pub(crate) place: Option<(PathBuf, u32)>,
     pub(crate) message: String,
@@ -48,7 +48,7 @@ impl serde::de::Error for TypeError {
 }
 
 /// Returns the value of `2.0` or `2e+06`. Tools write integers so, and JSON Schema allows it.
-pub(crate) fn whole_float(number: &serde_json::Value) -> Option<u64> {
+pub fn whole_float(number: &serde_json::Value) -> Option<u64> {
     let float = number.as_f64().filter(|_| number.is_f64())?;
     float.to_string().parse().ok()
 }

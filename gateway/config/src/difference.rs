@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::encryption::mask_body;
-use crate::entities::EntityKind;
+use crate::index::EntityKind;
 use crate::load::Document;
 
 /// Most changes in one row of the audit log.
-pub(crate) const AUDITED_MAX: usize = 1_000;
+pub const AUDITED_MAX: usize = 1_000;
 
 /// A field or an entity that differs. Defaults are filled in, and secrets are masked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -35,7 +35,7 @@ struct Part<'a> {
     written: &'a Value,
 }
 
-pub(crate) fn between(before: &Document, after: &Document) -> Vec<ConfigChange> {
+pub fn between(before: &Document, after: &Document) -> Vec<ConfigChange> {
     let sides = [before, after].map(|document| (masked(document), document.tree.to_json()));
     let [before, after] = sides
         .each_ref()
@@ -46,7 +46,7 @@ pub(crate) fn between(before: &Document, after: &Document) -> Vec<ConfigChange> 
 }
 
 /// Compares two decrypted bodies of an entity. A new or removed one is shown without its defaults.
-pub(crate) fn of_entity(
+pub fn of_entity(
     kind: EntityKind,
     name: &str,
     before: Option<&Value>,
@@ -81,7 +81,7 @@ pub(crate) fn of_entity(
 }
 
 /// Returns the values before and after, each as a JSON object by path.
-pub(crate) fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
+pub fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
     let (mut before, mut after) = (Map::new(), Map::new());
     for change in changes.iter().take(AUDITED_MAX) {
         before

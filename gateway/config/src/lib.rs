@@ -1,48 +1,41 @@
-//! Loads, validates, resolves and watches the configuration.
+//! Loads, validates and resolves the configuration.
 //!
 //! A document becomes a `LiveConfig` as a whole. If it has problems, all of
 //! them are returned with file and line, and the running configuration stays.
-//! The same holds for each entity that is written through the API. `active_config`
+//! The same holds for each entity that is written through the API. `gateway_entities`
 //! owns the running configuration.
 //!
 //! In processing order: `tree` (YAML with line numbers), `validate` (the JSON
-//! schema), `file` (types and defaults), `resolve` (rules across fields),
-//! `watch` (reloads), `entities` (entities of the file and of the API).
+//! schema), `file` (types and defaults), `resolve` (rules across fields).
+//! `index` has the entities of the file and of the store.
 
-mod active_config;
-pub mod cluster_events;
 pub mod content;
-mod de;
+pub mod de;
 pub mod difference;
 pub mod encoding;
 pub mod encryption;
-pub mod entities;
 pub mod entity_kinds;
 pub mod file;
-mod file_hashes;
+pub mod index;
 pub mod live;
-mod load;
+pub mod load;
 pub mod permissions;
-mod placeholder;
-pub mod preview;
-pub mod price_schedule;
-pub mod price_sync;
-mod problem;
+pub mod placeholder;
+pub mod problem;
 pub mod prompts;
 mod redaction;
-mod reference;
-mod resolve;
-mod schema;
+pub mod reference;
+pub mod resolve;
+pub mod schema;
 pub mod sso;
 #[cfg(test)]
 mod tests;
-mod tree;
-mod validate;
-mod watch;
+pub mod tree;
+pub mod validate;
 
-pub use entities::{EntityIndex, EntityService};
 pub use gateway_identity as users;
 pub use gateway_prices as prices;
+pub use index::{EntityIndex, EntityKind};
 pub use load::{Document, load, load_parts, parse_all, read_sources};
 pub use problem::Problem;
 pub use redaction::redacted;
@@ -53,10 +46,6 @@ pub use resolve::{
     TlsFiles, broker, check, check_at, resolve, store_and_keys,
 };
 pub use schema::{schema, schema_text};
-pub use watch::{
-    ConfigEvent, ConfigEventHandler, FileCheck, InitialConfig, Reloaded, Reloader, ReloaderParts,
-    start,
-};
 
 /// Returns the counters for the node of the file at `path`. Only a cluster and a site need to know
 /// which of them change. `start` reports the problems of an invalid file.

@@ -21,8 +21,8 @@ use rpds::RedBlackTreeMapSync;
 use serde_json::{Map, Value};
 
 use crate::encryption::DerivedKey;
-use crate::entities::EntityKind;
 use crate::file::{AlertKind, McpApproval};
+use crate::index::EntityKind;
 use crate::permissions::{Permissions, ScopedPermissions};
 use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
 use crate::prompts::PromptLibrary;
@@ -196,7 +196,7 @@ impl LiveConfig {
     }
 
     /// The prices of the provider's models in `policy` include it already.
-    pub(crate) fn price_multiplier(&self, provider: ProviderId) -> Option<PriceMultiplier> {
+    pub fn price_multiplier(&self, provider: ProviderId) -> Option<PriceMultiplier> {
         *self.pricing.multipliers.get(usize::from(provider.0))?
     }
 

@@ -12,8 +12,8 @@ use std::{fmt, fs, io};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use crate::entities::EntityKind;
 use crate::file::ConfigFile;
+use crate::index::EntityKind;
 use crate::problem::{FieldPath, Problem};
 use crate::reference::{Environment, TextSource, text_source};
 use crate::tree::{ConfigField, ConfigNode, Value, parse};
@@ -27,23 +27,23 @@ const MAX_FILE: u64 = 64 << 20;
 pub struct Document {
     /// The typed content.
     pub file: ConfigFile,
-    pub(crate) tree: ConfigNode,
+    pub tree: ConfigNode,
     /// Unknown fields. They are removed from `file` and `tree`, so that the
     /// rest can be validated in the same run. A document that has any is
     /// refused.
     pub(crate) pending: Vec<Problem>,
     /// Files in its directory that may be meant as configuration, but are not read.
-    pub(crate) ignored: Vec<PathBuf>,
+    pub ignored: Vec<PathBuf>,
 }
 
 impl Document {
     /// A problem with the field at `path`.
-    pub(crate) fn problem(&self, path: &FieldPath, message: impl Into<String>) -> Problem {
+    pub fn problem(&self, path: &FieldPath, message: impl Into<String>) -> Problem {
         self.tree.problem(path, message)
     }
 
     /// The files that references of the document point to, as they are opened.
-    pub(crate) fn referenced(&self, environment: &Environment) -> BTreeSet<PathBuf> {
+    pub fn referenced(&self, environment: &Environment) -> BTreeSet<PathBuf> {
         let mut found = BTreeSet::new();
         self.tree.for_each_text(&mut |_, text| {
             if let Ok(TextSource::FilePath(path)) = text_source(text) {
@@ -54,7 +54,7 @@ impl Document {
     }
 
     /// The items of the list at `section`. A mapping of lists is one item, unless all are empty.
-    pub(crate) fn items(&self, section: &[&str]) -> &[ConfigNode] {
+    pub fn items(&self, section: &[&str]) -> &[ConfigNode] {
         let list =
             (section.iter()).try_fold(&self.tree, |node, name| Some(&node.entry(name)?.node));
         let has_items = |field: &ConfigField| matches!(&field.node.value, Value::List(items) if !items.is_empty());
@@ -133,7 +133,7 @@ pub fn load_parts(paths: &[PathBuf]) -> Result<ConfigFile, Vec<Problem>> {
 }
 
 /// Like [`load_parts`], with the place of every field.
-pub(crate) fn load_partial(paths: &[PathBuf]) -> Result<Document, Vec<Problem>> {
+pub fn load_partial(paths: &[PathBuf]) -> Result<Document, Vec<Problem>> {
     let mut texts = vec![(PathBuf::new(), "version: 1\n".to_owned())];
     let mut unread = Vec::new();
     for path in paths {
@@ -225,7 +225,7 @@ pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> 
 
 /// The file itself, or the directory's `*.yaml` sorted by name. Includes symbolic
 /// links, because mounted config maps consist of them.
-pub(crate) fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !fs::metadata(path)?.is_dir() {
         return Ok(vec![path.to_path_buf()]);
     }
@@ -274,7 +274,7 @@ fn ignored(directory: &Path, sources: &[PathBuf]) -> Vec<PathBuf> {
     ignored
 }
 
-pub(crate) fn is_yaml(file: &Path) -> bool {
+pub fn is_yaml(file: &Path) -> bool {
     has_extension(file, &["yaml", "yml"])
 }
 
@@ -284,7 +284,7 @@ fn has_extension(file: &Path, extensions: &[&str]) -> bool {
 }
 
 /// Returns true if one of the files at `path` has the field `version`.
-pub(crate) fn has_version(path: &Path) -> bool {
+pub fn has_version(path: &Path) -> bool {
     let mut texts = read_sources(path).into_iter().flatten();
     texts.any(|(file, text)| {
         parse(&file.into(), &text).is_ok_and(|it| it.entry("version").is_some())
@@ -292,7 +292,7 @@ pub(crate) fn has_version(path: &Path) -> bool {
 }
 
 /// A fingerprint of all the files' names and contents.
-pub(crate) fn fingerprint<'a>(files: impl Iterator<Item = &'a Path>) -> [u8; 32] {
+pub fn fingerprint<'a>(files: impl Iterator<Item = &'a Path>) -> [u8; 32] {
     let mut digest = Sha256::new();
     for file in files {
         let content = match bytes(file) {

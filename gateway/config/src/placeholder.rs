@@ -110,7 +110,7 @@ pub(crate) fn find(text: &str) -> Option<&'static str> {
 }
 
 /// The same for a secret, in which a path or the name of a variable is a mistake too.
-pub(crate) fn find_in_secret(text: &str) -> Option<&'static str> {
+pub fn find_in_secret(text: &str) -> Option<&'static str> {
     let first = MATCHER.matches(text).into_iter().next()?;
     Some(all_syntaxes().nth(first)?.0)
 }

@@ -28,7 +28,7 @@ const API: &str = "api: ";
 
 /// The location of an entity of the API, from the path of its kind and its
 /// name.
-pub(crate) fn api_place(path: &str, name: &str) -> PathBuf {
+pub fn api_place(path: &str, name: &str) -> PathBuf {
     PathBuf::from(format!("{API}{path}/{name}"))
 }
 
@@ -44,12 +44,12 @@ impl Problem {
     }
 
     /// Returns true if a change by the API may solve the problem.
-    pub(crate) fn involves_entity(&self) -> bool {
+    pub fn involves_entity(&self) -> bool {
         self.entity().is_some() || self.message.contains(API)
     }
 
     /// `teams/search`, for a problem with an entity of the API.
-    pub(crate) fn entity(&self) -> Option<&str> {
+    pub fn entity(&self) -> Option<&str> {
         let file = self.file.to_str().filter(|_| self.line == 0)?;
         file.strip_prefix(API)
     }
@@ -75,7 +75,7 @@ impl std::error::Error for Problem {}
 
 /// The way from the document's root to a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FieldPath(Vec<PathSegment>);
+pub struct FieldPath(Vec<PathSegment>);
 
 /// One step of a `FieldPath`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,17 +88,17 @@ pub(crate) enum PathSegment {
 
 impl FieldPath {
     /// The whole document.
-    pub(crate) fn root() -> Self {
+    pub fn root() -> Self {
         FieldPath::default()
     }
 
     /// The field `name` below this one.
-    pub(crate) fn key(&self, name: &str) -> Self {
+    pub fn key(&self, name: &str) -> Self {
         self.with(PathSegment::Key(name.to_owned()))
     }
 
     /// The item `index` of this list, from 0.
-    pub(crate) fn index(&self, index: usize) -> Self {
+    pub fn index(&self, index: usize) -> Self {
         self.with(PathSegment::Index(index))
     }
 
@@ -108,7 +108,7 @@ impl FieldPath {
 
     /// The part below the first list item on the path, or the whole path if
     /// there is none.
-    pub(crate) fn within_item(&self) -> Self {
+    pub fn within_item(&self) -> Self {
         let item = self
             .0
             .iter()
@@ -123,7 +123,7 @@ impl FieldPath {
     }
 
     /// As a JSON pointer (RFC 6901).
-    pub(crate) fn pointer(&self) -> String {
+    pub fn pointer(&self) -> String {
         let mut pointer = String::new();
         for step in &self.0 {
             pointer.push('/');

@@ -12,13 +12,13 @@ use gateway_net::upstream::Secret;
 use crate::load::bytes;
 
 /// The values of `file.` references, by the path that is opened.
-pub(crate) type FileValues = BTreeMap<PathBuf, Secret>;
+pub type FileValues = BTreeMap<PathBuf, Secret>;
 
 /// The `$comment` that marks the fields of the JSON Schema in which references are resolved.
 pub(crate) const TAKES_REFERENCES: &str = "May be `env.NAME` or `file.PATH`.";
 
 /// Returns true if a text is a reference, `env.…` or `file.…`.
-pub(crate) fn is_reference(text: &str) -> bool {
+pub fn is_reference(text: &str) -> bool {
     text.starts_with("env.") || text.starts_with("file.")
 }
 
@@ -53,7 +53,7 @@ impl Environment {
     }
 
     /// The same environment with these values in place of the files on disk.
-    pub(crate) fn with_files(&self, pinned: FileValues) -> Self {
+    pub fn with_files(&self, pinned: FileValues) -> Self {
         Environment {
             pinned,
             ..self.clone()
@@ -129,7 +129,7 @@ impl Environment {
 }
 
 /// Reads these files. Leaves out those that are missing, empty or not text.
-pub(crate) fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValues {
+pub fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValues {
     let read = |path: &PathBuf| Some((path.clone(), Secret::new(file_value(path).ok()?)));
     paths.into_iter().filter_map(read).collect()
 }
@@ -170,7 +170,7 @@ pub enum References<'a> {
 
 /// A text after its reference was handled.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ResolvedText {
+pub enum ResolvedText {
     /// The literal text, or the value that the reference points to.
     Text(String),
     /// A reference that was not read.
@@ -179,14 +179,14 @@ pub(crate) enum ResolvedText {
 
 /// A text, parsed as a literal or a reference.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum TextSource<'a> {
+pub enum TextSource<'a> {
     Literal(&'a str),
     Variable(&'a str),
     FilePath(&'a str),
 }
 
 /// Parses a text. A malformed reference is an error.
-pub(crate) fn text_source(text: &str) -> Result<TextSource<'_>, String> {
+pub fn text_source(text: &str) -> Result<TextSource<'_>, String> {
     if let Some(name) = text.strip_prefix("env.") {
         let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -224,7 +224,7 @@ fn foreign(text: &str) -> Option<&str> {
 
 impl References<'_> {
     /// Resolves `text`.
-    pub(crate) fn read(&self, text: &str) -> Result<ResolvedText, String> {
+    pub fn read(&self, text: &str) -> Result<ResolvedText, String> {
         Ok(match (text_source(text)?, self) {
             (TextSource::Literal(text), _) => ResolvedText::Text(text.to_owned()),
             (_, References::Skip) => ResolvedText::Unread,

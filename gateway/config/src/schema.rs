@@ -12,8 +12,8 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::{Transform, transform_subschemas};
 use serde_json::Value;
 
-use crate::entities::EntityKind;
 use crate::file::ConfigFile;
+use crate::index::EntityKind;
 use crate::problem::{FieldPath, PathSegment};
 use crate::reference::TAKES_REFERENCES;
 
@@ -43,7 +43,7 @@ pub(crate) fn validator() -> &'static Compiled {
 }
 
 /// Returns true if `env.` and `file.` references are resolved in the field at `path`.
-pub(crate) fn takes_references(path: &FieldPath) -> bool {
+pub fn takes_references(path: &FieldPath) -> bool {
     is_marked(&validator().schema, path.segments())
 }
 
@@ -82,7 +82,7 @@ fn of_entity(kind: EntityKind) -> Compiled {
 }
 
 /// The schema of one entity, as the API takes it.
-pub(crate) fn entity_schema(kind: EntityKind) -> Value {
+pub fn entity_schema(kind: EntityKind) -> Value {
     let generator = SchemaSettings::draft2020_12()
         .with_transform(NullIsNoValue)
         .into_generator();

@@ -20,16 +20,16 @@ const MAX_DEPTH: usize = 64;
 
 /// A value and its location.
 #[derive(Clone, Debug)]
-pub(crate) struct ConfigNode {
-    pub(crate) file: Arc<Path>,
+pub struct ConfigNode {
+    pub file: Arc<Path>,
     /// From 1; 0 in an entity of the API, which `file` names.
-    pub(crate) line: u32,
-    pub(crate) value: Value,
+    pub line: u32,
+    pub value: Value,
 }
 
 /// The content of a node.
 #[derive(Clone, Debug)]
-pub(crate) enum Value {
+pub enum Value {
     Null,
     Bool(bool),
     /// As written.
@@ -41,16 +41,16 @@ pub(crate) enum Value {
 
 /// One field of a mapping.
 #[derive(Clone, Debug)]
-pub(crate) struct ConfigField {
-    pub(crate) key: String,
+pub struct ConfigField {
+    pub key: String,
     /// Line of the field's name.
-    pub(crate) line: u32,
-    pub(crate) node: ConfigNode,
+    pub line: u32,
+    pub node: ConfigNode,
 }
 
 impl ConfigNode {
     /// A text or a number, as written.
-    pub(crate) fn text(&self) -> Option<String> {
+    pub fn text(&self) -> Option<String> {
         match &self.value {
             Value::Text(text) | Value::Number(text) => Some(text.clone()),
             _ => None,
@@ -58,7 +58,7 @@ impl ConfigNode {
     }
 
     /// The field `name`, when this is a mapping that has it.
-    pub(crate) fn entry(&self, name: &str) -> Option<&ConfigField> {
+    pub fn entry(&self, name: &str) -> Option<&ConfigField> {
         match &self.value {
             Value::Map(entries) => entries.iter().find(|entry| entry.key == name),
             _ => None,
@@ -133,7 +133,7 @@ impl ConfigNode {
     }
 
     /// The names of the fields of a mapping.
-    pub(crate) fn field_names(&self) -> impl Iterator<Item = &str> {
+    pub fn field_names(&self) -> impl Iterator<Item = &str> {
         let entries = match &self.value {
             Value::Map(entries) => entries.as_slice(),
             _ => &[],
@@ -142,15 +142,11 @@ impl ConfigNode {
     }
 
     /// Calls `see` with every text value and its path, but not with field names.
-    pub(crate) fn for_each_text(&self, see: &mut impl FnMut(&FieldPath, &str)) {
+    pub fn for_each_text(&self, see: &mut impl FnMut(&FieldPath, &str)) {
         self.for_each_text_below(&FieldPath::root(), see);
     }
 
-    pub(crate) fn for_each_text_below(
-        &self,
-        at: &FieldPath,
-        see: &mut impl FnMut(&FieldPath, &str),
-    ) {
+    pub fn for_each_text_below(&self, at: &FieldPath, see: &mut impl FnMut(&FieldPath, &str)) {
         match &self.value {
             Value::Text(text) => see(at, text),
             Value::List(items) => {
@@ -208,7 +204,7 @@ impl ConfigNode {
 
     /// The value as JSON, for validation by the schema. Only here do numbers
     /// beyond 64 bits lose digits.
-    pub(crate) fn to_json(&self) -> serde_json::Value {
+    pub fn to_json(&self) -> serde_json::Value {
         use serde_json::Value as Json;
         match &self.value {
             Value::Null => Json::Null,

@@ -8,8 +8,8 @@ use jsonschema::error::{TypeKind, ValidationErrorKind};
 use jsonschema::{JsonType, ValidationError};
 use serde_json::Value as Json;
 
-use crate::entities::EntityKind;
 use crate::file::text::expectation;
+use crate::index::EntityKind;
 use crate::problem::{FieldPath, Problem};
 use crate::schema::{Compiled, entity_validator, validator};
 use crate::tree::{ConfigNode, Value};
@@ -30,7 +30,7 @@ pub(crate) fn validate(root: &ConfigNode) -> SchemaReport {
 }
 
 /// Validates an entity of the API by the schema of its kind.
-pub(crate) fn validate_entity(kind: EntityKind, root: &ConfigNode) -> Vec<Problem> {
+pub fn validate_entity(kind: EntityKind, root: &ConfigNode) -> Vec<Problem> {
     verdict(root, entity_validator(kind)).problems
 }
 

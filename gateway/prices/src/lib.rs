@@ -5,7 +5,7 @@
 //! stays in use, also after a restart. A model that the list drops keeps its last known price.
 //!
 //! The list in use is part of the running configuration, which is resolved again when a
-//! price changes. `PriceSync` of `gateway-config` fetches new lists and installs them. Each
+//! price changes. `PriceSync` of `gateway-entities` fetches new lists and installs them. Each
 //! [`FetchError`] is logged, counted and published by [`PriceStatusPublisher`].
 //!
 //! Read in this order: `litellm` (the published format), `facts` (what a list says besides

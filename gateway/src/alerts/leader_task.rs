@@ -13,8 +13,8 @@ use std::time::Duration;
 use cluster::{Outcome, Task, TaskScope};
 use gateway_admin::AdminState;
 use gateway_admin::conditions::{Condition, NODE_DOWN, NodeConditions, by_cause};
-use gateway_config::cluster_events::{TaskCommand, TaskCommands};
 use gateway_config::live::AlertChannel;
+use gateway_entities::cluster_events::{TaskCommand, TaskCommands};
 use policy::Timestamp;
 use tokio::time::MissedTickBehavior;
 

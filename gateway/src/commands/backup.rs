@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use cluster::{Change, Restore, StoreConfig};
 use cluster_store::{RestoreSummary, back_up_sqlite};
 use gateway_config::Environment;
-use gateway_config::entities::{audit_key, kept_after_restore};
+use gateway_entities::{audit_key, kept_after_restore};
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use gateway_config::entities::apply::SourceFiles;
 use gateway_config::{Environment, Problem, References};
+use gateway_entities::apply::SourceFiles;
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use gateway_config::Environment;
-use gateway_config::entities::{new_admin_token, new_virtual_key};
+use gateway_entities::{new_admin_token, new_virtual_key};
 use gateway_import::public_providers;
 use gateway_net::clock::SystemClock;
 use policy::Clock;

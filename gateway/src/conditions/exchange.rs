@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterHandle, NOTICE_BYTES, Notice};
-use gateway_config::cluster_events::NoticeSubscriber;
+use gateway_entities::cluster_events::NoticeSubscriber;
 use gateway_net::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -10,7 +10,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ::cluster::ClusterHandle;
-use gateway_config::{EntityService, StartupConfig};
+use gateway_config::StartupConfig;
+use gateway_entities::EntityService;
 use gateway_net::clock;
 use gateway_proxy::FreezeDetector;
 use gateway_telemetry::readiness::Readiness;

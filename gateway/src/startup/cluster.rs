@@ -13,9 +13,9 @@ use ::cluster::{
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use gateway_config::ClusterSettings;
-use gateway_config::entities::ClusterNotifier;
 use gateway_config::file::{self, SecretText};
 use gateway_config::live::LiveConfig;
+use gateway_entities::ClusterNotifier;
 use policy::{CounterId, Limit, LimitSource, Timestamp};
 
 /// Builds the cluster settings of the node.

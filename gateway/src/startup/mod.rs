@@ -36,17 +36,17 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use certificates::Certificates;
 use gateway_admin::conditions::ConditionBoard;
-use gateway_config::cluster_events::{
+use gateway_config::live::LiveConfig;
+use gateway_config::{Environment, Problem, StartupConfig};
+use gateway_entities::ClusterNotifier;
+pub(crate) use gateway_entities::audit_key;
+use gateway_entities::cluster_events::{
     ClusterEventHandler, ClusterEventListener, NoticeSubscriber, TaskChannel,
 };
-use gateway_config::entities::ClusterNotifier;
-pub(crate) use gateway_config::entities::audit_key;
-use gateway_config::live::LiveConfig;
-use gateway_config::price_schedule::PriceSchedule;
-use gateway_config::price_sync::PriceSync;
-use gateway_config::{
-    ConfigEvent, ConfigEventHandler, EntityService, Environment, InitialConfig, Problem, Reloader,
-    ReloaderParts, StartupConfig,
+use gateway_entities::price_schedule::PriceSchedule;
+use gateway_entities::price_sync::PriceSync;
+use gateway_entities::{
+    ConfigEvent, ConfigEventHandler, EntityService, InitialConfig, Reloader, ReloaderParts,
 };
 use gateway_mcp::McpServerPool;
 use gateway_net::clock::{NodeClock, ShiftedClock, SystemClock};
@@ -161,7 +161,7 @@ impl NodeComponents {
                 .map(|it| TaskChannel::new(task, it))
                 .unzip()
         };
-        let (price_task, price_commands) = channel(gateway_config::price_sync::TASK);
+        let (price_task, price_commands) = channel(gateway_entities::price_sync::TASK);
         let (alert_task, alert_commands) = channel(crate::alerts::TASK);
         let tasks = price_task.into_iter().chain(alert_task).collect();
         let (alerts, subscribers) = monitoring::tasks(self, alert_commands);
@@ -327,7 +327,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
     gateway_telemetry::count_panics(metrics.clone());
     let counters = Arc::new(gateway_config::counter_table(conf));
     let readiness = Arc::new(Readiness::default());
-    let started = gateway_config::start(ReloaderParts {
+    let started = gateway_entities::start(ReloaderParts {
         path: conf.to_owned(),
         environment: Environment::of_process(),
         counters: counters.clone(),
@@ -473,7 +473,7 @@ fn start_node(
     let settings = startup.cluster.as_ref();
     let live = started.live.load_full();
     let prices = live.pricing.source.as_ref();
-    let prices = prices.map(|prices| gateway_config::price_sync::task(prices));
+    let prices = prices.map(|prices| gateway_entities::price_sync::task(prices));
     let alerts = (!live.alerts.is_empty()).then(crate::alerts::task);
     let tasks: Vec<_> = prices.into_iter().chain(alerts).collect();
     let cluster = settings.map(|settings| cluster_config(settings, &startup.node_id, tasks));

@@ -1,6 +1,6 @@
 //! Wires the tasks that find conditions to those that send them to webhooks, and starts the watch of applies.
 
-use gateway_config::cluster_events::{NoticeSubscriber, TaskCommands};
+use gateway_entities::cluster_events::{NoticeSubscriber, TaskCommands};
 use tokio::sync::watch;
 
 use super::{NodeComponents, admin};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cluster::Node;
-use gateway_config::{EntityService, StartupConfig};
+use gateway_config::StartupConfig;
+use gateway_entities::EntityService;
 use gateway_net::upstream::ClientPool;
 use gateway_proxy::content_log::ContentLog;
 use gateway_telemetry::Metrics;

@@ -7,8 +7,9 @@ use anyhow::Context;
 use cluster::hub::{Hub, HubPort};
 use cluster::site::Site;
 use cluster::{LeaseClient, Node, Worker};
-use gateway_config::entities::SiteExporter;
-use gateway_config::{EntityService, StartupConfig};
+use gateway_config::StartupConfig;
+use gateway_entities::EntityService;
+use gateway_entities::SiteExporter;
 use gateway_net::clock::NodeClock;
 use policy::CounterTable;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use regex::Regex;
 use serde_json::{Value, json};
 

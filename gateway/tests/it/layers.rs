@@ -7,7 +7,7 @@ use regex::Regex;
 use crate::tidy::{none, product_files};
 
 /// Crates, and the most modules that one of their cycles may span.
-const LARGEST_CYCLE: [(&str, usize); 10] = [
+const LARGEST_CYCLE: [(&str, usize); 11] = [
     ("policy", 20),
     ("cluster/core", 0),
     ("cluster/net", 0),
@@ -15,7 +15,8 @@ const LARGEST_CYCLE: [(&str, usize); 10] = [
     ("cluster/store", 2),
     ("cluster", 0),
     ("gateway/net", 0),
-    ("gateway/config", 15),
+    ("gateway/config", 0),
+    ("gateway/entities", 0),
     // Tool loops and WebSockets send subrequests through the service that calls them.
     ("gateway/proxy", 5),
     ("gateway/admin", 0),

@@ -1,10 +1,10 @@
 //! Gives each entity of an apply the permission checks of a single write.
 
-use gateway_config::entities::Actor;
-use gateway_config::entities::apply::ApplyAuthority;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::{Create, Delete, Read, Run, Update};
 use gateway_config::permissions::{AdminResource, Permissions};
+use gateway_entities::Actor;
+use gateway_entities::apply::ApplyAuthority;
 use serde_json::Value;
 
 use crate::AdminContext;

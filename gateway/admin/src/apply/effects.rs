@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::{Traffic, TrafficResult};
-use gateway_config::entities::apply::{ApplyPlan, ChangeAction, PlannedApply};
-use gateway_config::entities::{EntityKind, SiteChange};
 use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_entities::apply::{ApplyPlan, ChangeAction, PlannedApply};
+use gateway_entities::{EntityKind, SiteChange};
 use policy::Timestamp;
 
 use crate::auth::AdminCaller;

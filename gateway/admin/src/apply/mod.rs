@@ -10,16 +10,16 @@ use axum::body::Bytes;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
-use gateway_config::EntityService;
-use gateway_config::entities::SiteChange;
-use gateway_config::entities::apply::{
-    ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
-    PlannedApply, Proposal,
-};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::Read;
 use gateway_config::permissions::AdminResource;
 use gateway_config::sso::personal_key;
+use gateway_entities::EntityService;
+use gateway_entities::SiteChange;
+use gateway_entities::apply::{
+    ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
+    PlannedApply, Proposal, applies, changes_of_apply,
+};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -233,13 +233,13 @@ pub(crate) async fn details(
         .into_iter()
         .find(|record| record.id == id)
         .ok_or(ApplyError::Unknown(id))?;
-    let changes = shared.read(move || live.changes_of_apply(id)).await??;
+    let changes = shared.read(move || changes_of_apply(&live, id)).await??;
     Ok(Json(ApplyDetails { record, changes }))
 }
 
 /// Without the permission to read the audit log, callers see their own applies and their rollbacks.
 fn visible_applies(live: &LiveConfig, caller: &AdminCaller) -> Vec<ApplyRecord> {
-    let mut records = live.applies();
+    let mut records = applies(live);
     if !caller.rights.contains(AdminResource::Audit, Read) {
         let own = records.iter().filter(|record| *record.by == *caller.name);
         let ids: Vec<u64> = own

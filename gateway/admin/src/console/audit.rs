@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use http::StatusCode;
 use maud::{Markup, html};
 use policy::Timestamp;

@@ -6,7 +6,7 @@
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Redirect;
-use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord, EntityChange};
+use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord, EntityChange};
 use http::Method;
 use maud::{Markup, html};
 use policy::Timestamp;

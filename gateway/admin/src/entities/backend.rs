@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use gateway_config::EntityService;
-use gateway_config::entities::{
+use gateway_config::live::LiveConfig;
+use gateway_entities::EntityService;
+use gateway_entities::{
     Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, SiteRotation,
     WriteOutcome,
 };
-use gateway_config::live::LiveConfig;
 use policy::{Charge, NanoUsd, Timestamp};
 use serde_json::Value;
 

@@ -25,11 +25,11 @@ use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 pub use backend::EntityBackend;
-pub(crate) use gateway_config::entities::{
-    EntityKind, EntitySource, EntityView, EntityWriteError, WriteOutcome,
-};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation;
+pub(crate) use gateway_entities::{
+    EntityKind, EntitySource, EntityView, EntityWriteError, WriteOutcome,
+};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
 use http::{HeaderMap, HeaderValue, StatusCode, header};

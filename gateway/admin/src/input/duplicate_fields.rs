@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::fmt;
 
-use gateway_config::entities::PointerProblem;
+use gateway_entities::PointerProblem;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// The maximum number of problems that are reported for a body.

@@ -4,7 +4,7 @@ mod duplicate_fields;
 
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
-use gateway_config::entities::PointerProblem;
+use gateway_entities::PointerProblem;
 use serde::Deserialize;
 
 use crate::response::ApiError;

@@ -18,9 +18,9 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use gateway_config::Problem;
 use gateway_config::difference::ConfigChange;
-use gateway_config::entities::apply::{ApplyRequest, Proposal};
 use gateway_config::permissions::{AdminOperation, AdminResource};
-use gateway_config::preview::Preview;
+use gateway_entities::apply::{ApplyRequest, Proposal};
+use gateway_entities::preview::Preview;
 use http::{StatusCode, header};
 use policy::TimeZone;
 use schemars::JsonSchema;
@@ -135,10 +135,8 @@ pub(crate) async fn run(
             }) => {
                 let budgets = BudgetChanges::of_file(&current.config, &proposed.config.policy, now);
                 warnings.extend(budgets.warnings(shows_spend));
-                let change = gateway_config::entities::SiteChange::between(
-                    &current.config,
-                    &proposed.config,
-                );
+                let change =
+                    gateway_entities::SiteChange::between(&current.config, &proposed.config);
                 warnings.extend(shared.site_warnings(&caller, change));
                 let replay = since
                     .zip(shared.state.usage.as_deref())

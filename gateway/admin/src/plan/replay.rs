@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cluster_store::UsageRecord;
 use gateway_config::difference::ConfigChange;
-use gateway_config::preview::PolicySandbox;
+use gateway_entities::preview::PolicySandbox;
 use gateway_net::clock;
 use gateway_protocol::ApiOperation;
 use gateway_proxy::simulation::{SimulatedOutcome, SimulatedRefusal, Simulation, qualified_name};

@@ -10,9 +10,9 @@ use axum::extract::DefaultBodyLimit;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Extension, Router, middleware};
-use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRequest};
 use gateway_config::permissions::AdminOperation::{Create, Delete, Read, Run, Update};
 use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRequest};
 use http::Method;
 
 pub(crate) use self::parameters::Parameter;

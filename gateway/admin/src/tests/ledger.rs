@@ -5,11 +5,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use gateway_config::entities::{
+use gateway_config::live::LiveConfig;
+use gateway_entities::{
     Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyOffer,
     PointerProblem, Revoked, WriteOutcome,
 };
-use gateway_config::live::LiveConfig;
 use gateway_net::upstream::Secret;
 use policy::Timestamp;
 use serde_json::{Value, json};
@@ -201,7 +201,7 @@ impl EntityBackend for Ledger {
     fn rotate_site(
         &self,
         name: &str,
-        _: gateway_config::entities::SiteRotation,
+        _: gateway_entities::SiteRotation,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         let found = self.owned(EntityKind::Site, name, None)?;

@@ -10,7 +10,7 @@ use axum::body::{Body, to_bytes};
 use cluster_store::{
     DailyTokens, DailyUsage, ReconciliationQuery, StoredUsage, SummaryQuery, UsageSummary,
 };
-use gateway_config::entities::EntityIndex;
+use gateway_config::EntityIndex;
 use gateway_config::live::{AdminAccess, AdminToken, LiveConfig, RequestBounds};
 use gateway_config::permissions::Permissions;
 use gateway_mcp::McpServerPool;

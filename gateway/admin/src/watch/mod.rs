@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use gateway_config::entities::apply::{ApplyRecord, PlannedApply};
 use gateway_config::file::{AlertKind, DurationText};
 use gateway_config::live::LiveConfig;
+use gateway_entities::apply::{ApplyRecord, PlannedApply};
 use policy::{ScopeKind, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -174,7 +174,7 @@ pub(crate) fn hide_reach(record: &mut ApplyRecord) {
 /// Returns a condition for each source whose latest apply was harmful: its files still have the fault.
 pub fn conditions(live: &LiveConfig, now: Timestamp) -> Vec<Condition> {
     let mut sources = BTreeSet::new();
-    let mut latest = live.applies();
+    let mut latest = gateway_entities::apply::applies(live);
     latest.retain(|record| record.undoes.is_none() && sources.insert(record.source.clone()));
     let conditions = latest.iter().filter_map(|record| {
         let watch = Watch::of(record)?;

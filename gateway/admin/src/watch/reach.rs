@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gateway_config::entities::EntityKind;
-use gateway_config::entities::apply::{ChangeAction, EntityChange};
+use gateway_config::EntityKind;
+use gateway_entities::apply::{ChangeAction, EntityChange};
 use policy::{Limit, Snapshot, Unit};
 use serde::{Deserialize, Serialize};
 

@@ -9,9 +9,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use cluster_store::Traffic;
-use gateway_config::EntityService;
-use gateway_config::entities::apply::{ApplyError, ApplyPlan, NodeAuthority, Proposal};
-use gateway_config::entities::{Actor, EntityWriteError};
+use gateway_entities::EntityService;
+use gateway_entities::apply::{ApplyError, ApplyPlan, NodeAuthority, Proposal, applies};
+use gateway_entities::{Actor, EntityWriteError};
 use gateway_net::clock;
 use policy::Timestamp;
 use serde_json::json;
@@ -96,7 +96,7 @@ impl Round<'_> {
         let mut earlier = std::mem::take(all);
         let mut last_rollback_ms = 0;
         // Newest first: of two applies that could have done the harm, the later one is undone.
-        for record in self.state.live.load_full().applies() {
+        for record in applies(&self.state.live.load_full()) {
             if record.undoes.is_some() {
                 last_rollback_ms =
                     last_rollback_ms.max(Timestamp::from_rfc3339(&record.at).unwrap_or_default().0);
@@ -216,7 +216,7 @@ impl Round<'_> {
     /// and would hide the same fault on a second attempt.
     fn baseline(&self, watch: &Watch) -> Result<Traffic, UsageUnavailable> {
         let period = watch.from_ms.saturating_sub(BASELINE_MS)..watch.from_ms;
-        let records = self.state.live.load().applies();
+        let records = applies(&self.state.live.load());
         let faults = records.iter().filter_map(|record| {
             let rollback = records
                 .iter()

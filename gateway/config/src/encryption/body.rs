@@ -63,7 +63,7 @@ const MASKED: &[(&str, &[SecretPathStep])] = &[
 ];
 
 /// The top-level fields of stored entities that may hold a secret or the hash of a credential.
-pub(crate) const SECRET_FIELDS: [&str; 7] = [
+pub const SECRET_FIELDS: [&str; 7] = [
     "sha256", "keys", "auth", "api_key", "headers", "proxy", "tls",
 ];
 
@@ -304,7 +304,7 @@ fn masked(kind: &str) -> impl Iterator<Item = &'static [SecretPathStep]> {
 
 /// Replaces every secret and hash of a body with `***`. References (`env.NAME`) are
 /// kept, because they only name a secret.
-pub(crate) fn mask_body(kind: &str, body: &mut Value) {
+pub fn mask_body(kind: &str, body: &mut Value) {
     for steps in masked(kind) {
         for found in secrets(body, steps) {
             if !found.text().is_some_and(is_reference) {
@@ -315,14 +315,14 @@ pub(crate) fn mask_body(kind: &str, body: &mut Value) {
 }
 
 /// Like [`mask_body`], for a copy.
-pub(crate) fn masked_body(kind: &str, body: &Value) -> Value {
+pub fn masked_body(kind: &str, body: &Value) -> Value {
     let mut body = body.clone();
     mask_body(kind, &mut body);
     body
 }
 
 /// Returns the secrets and hashes below these top-level fields of a body.
-pub(crate) fn secret_values(kind: &str, body: &Value, fields: &[&str]) -> BTreeSet<String> {
+pub fn secret_values(kind: &str, body: &Value, fields: &[&str]) -> BTreeSet<String> {
     let mut body = body.clone();
     let mut values = BTreeSet::new();
     for steps in
@@ -338,7 +338,7 @@ pub(crate) fn secret_values(kind: &str, body: &Value, fields: &[&str]) -> BTreeS
 }
 
 /// Returns true if a body has secrets that are encrypted at rest.
-pub(crate) fn has_sealed_fields(kind: &str, body: &Value) -> bool {
+pub fn has_sealed_fields(kind: &str, body: &Value) -> bool {
     SEALED
         .iter()
         .any(|(of, steps)| *of == kind && !secrets(&mut body.clone(), steps).is_empty())
@@ -346,7 +346,7 @@ pub(crate) fn has_sealed_fields(kind: &str, body: &Value) -> bool {
 
 /// Replaces each `***` of a write with the value of the same field in `stored`. List
 /// items are matched by name. Reports every `***` without a stored value.
-pub(crate) fn restore_masked(
+pub fn restore_masked(
     kind: &str,
     body: &mut Value,
     stored: &Value,

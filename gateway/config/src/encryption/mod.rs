@@ -18,13 +18,13 @@ mod site_keys;
 mod tests;
 
 pub use body::{BodyError, MissingSecret, SecretLocation, key_ids};
-pub(crate) use body::{
+pub use body::{
     SECRET_FIELDS, has_sealed_fields, mask_body, masked_body, restore_masked, secret_values,
 };
 pub use ring::{DerivedKey, KeyRing, KeyRingError};
 pub(crate) use sealed::is_sealed;
 pub use sealed::{OpenError, SealError, SecretContext, key_id};
-pub(crate) use site_keys::{SiteKeys, successor_token};
+pub use site_keys::{SiteKeys, successor_token};
 
 /// Replaces a secret in output. In a write, it keeps the stored secret.
-pub(crate) const MASK: &str = "***";
+pub const MASK: &str = "***";

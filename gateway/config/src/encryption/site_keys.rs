@@ -51,14 +51,14 @@ pub(crate) enum SiteKeysError {
 
 /// Empty on a node that is no site.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SiteKeys {
+pub struct SiteKeys {
     /// The key of the present token comes first.
     pub(super) storage: Vec<DerivedKey>,
     passphrases: Vec<Secret>,
 }
 
 /// Returns a token that also opens the file of a site whose token has one of these hashes.
-pub(crate) fn successor_token<'a>(
+pub fn successor_token<'a>(
     random: &Secret,
     former_hashes: impl Iterator<Item = &'a str>,
 ) -> Secret {

@@ -302,7 +302,7 @@ pub struct ProviderKey {
 
 impl ProviderKey {
     /// The name of a provider's only key.
-    pub(crate) const MAIN: &str = "main";
+    pub const MAIN: &str = "main";
 
     fn main() -> String {
         Self::MAIN.to_owned()

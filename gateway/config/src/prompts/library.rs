@@ -65,7 +65,7 @@ impl PromptLibrary {
     }
 
     /// The newest version of a prompt; 0 if there is none.
-    pub(crate) fn last_version(&self, name: &str) -> u32 {
+    pub fn last_version(&self, name: &str) -> u32 {
         let versions = self.0.get(name).map(|named| &named.versions);
         let last = versions.and_then(|versions| versions.last_key_value());
         last.map_or(0, |(version, _)| *version)

@@ -5,15 +5,12 @@ use std::sync::Arc;
 
 use policy::{CounterId, NanoUsd, Override, ScopeKind, Unit, UserLimitAdjustment};
 
-use crate::entities::{EntityIndex, EntityKind, RecordKind};
 use crate::file::LimitOverride;
+use crate::index::{EntityIndex, EntityKind, RecordKind};
 
 /// Returns the id of a limit's counter in its current generation, and the
 /// override of its amount, if there is one.
-pub(crate) fn adjusted_limit(
-    entries: &EntityIndex,
-    id: &CounterId,
-) -> (CounterId, Option<Override>) {
+pub fn adjusted_limit(entries: &EntityIndex, id: &CounterId) -> (CounterId, Option<Override>) {
     let resets = entries.has_stored(RecordKind::LimitReset);
     let overrides = entries.has_stored(EntityKind::LimitOverride);
     if !resets && !overrides {

@@ -14,14 +14,14 @@ use crate::problem::{FieldPath, Problem};
 
 /// One reference to something that does not exist.
 #[derive(Clone, Debug)]
-pub(crate) struct Dangling {
+pub struct Dangling {
     name: String,
     problem: Problem,
 }
 
 /// Which dangling references are not errors.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Tolerate<'a> {
+pub enum Tolerate<'a> {
     /// Those of the running configuration, so that they do not block other changes.
     Known(&'a [Dangling]),
     /// All, because the entities are stored already.
@@ -47,7 +47,7 @@ impl Dangling {
 }
 
 impl Tolerate<'_> {
-    pub(crate) const NONE: Self = Tolerate::Known(&[]);
+    pub const NONE: Self = Tolerate::Known(&[]);
 }
 
 impl DanglingReferences {
@@ -60,7 +60,7 @@ impl DanglingReferences {
         &self.base
     }
 
-    pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
+    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
         let in_keys = self.keys.values().flatten();
         self.base
             .iter()
@@ -68,7 +68,7 @@ impl DanglingReferences {
             .map(|dangling| &dangling.problem)
     }
 
-    pub(crate) fn in_key(&self, name: &str) -> &[Dangling] {
+    pub fn in_key(&self, name: &str) -> &[Dangling] {
         self.keys.get(name).map_or(&[], Vec::as_slice)
     }
 
@@ -81,7 +81,7 @@ impl DanglingReferences {
         self.base = found.into();
     }
 
-    pub(crate) fn set_key(&mut self, name: &str, found: &[Dangling]) {
+    pub fn set_key(&mut self, name: &str, found: &[Dangling]) {
         log_new(found, self.in_key(name));
         if found.is_empty() {
             self.keys.remove_mut(name);

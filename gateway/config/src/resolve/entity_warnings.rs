@@ -8,14 +8,14 @@ use policy::Timestamp;
 use super::served::ListInUse;
 use super::{CheckSubject, Checks, base_plan, identity, in_order, key, merge};
 use crate::encryption::KeyRing;
-use crate::entities::EntityKind;
+use crate::index::EntityKind;
 use crate::live::LiveConfig;
 use crate::load::Document;
 use crate::problem::{FieldPath, Problem, api_place};
 use crate::reference::References;
 
 /// Returns the warnings about everything except virtual keys.
-pub(crate) fn base_warnings(
+pub fn base_warnings(
     document: &Document,
     live: &LiveConfig,
     ring: &KeyRing,
@@ -35,7 +35,7 @@ pub(crate) fn base_warnings(
 }
 
 /// Returns the warnings about one stored key.
-pub(crate) fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
+pub fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
     let stored = live.entries.stored(EntityKind::VirtualKey, name);
     let Some(Ok(stored)) = stored.map(|stored| serde_json::from_str(&stored.body)) else {
         return Vec::new();

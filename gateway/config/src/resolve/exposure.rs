@@ -125,7 +125,7 @@ profiles: file.access_profiles.iter().filter(|profile| profile.guardrails.contai
 }
 
 /// All warnings about a running configuration, whose entities come from the file and from the API.
-pub(crate) fn exposure_warnings(live: &LiveConfig) -> ExposureWarnings {
+pub fn exposure_warnings(live: &LiveConfig) -> ExposureWarnings {
     let exposures = &live.entries.names().exposures;
     let mut all = exposures.of_owners();
     // There may be a million keys.

@@ -18,7 +18,7 @@ use crate::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
 use crate::problem::FieldPath;
 
 /// A virtual key without its counters.
-pub(crate) struct KeyPlan {
+pub struct KeyPlan {
     pub(super) name: Arc<str>,
     /// All zeros if the key has none, which is reported as a problem.
     pub(crate) hash: KeyHash,
@@ -33,7 +33,7 @@ pub(crate) struct KeyPlan {
     pub(super) active: bool,
     pub(super) not_before: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
-    pub(crate) dangling: Vec<Dangling>,
+    pub dangling: Vec<Dangling>,
 }
 
 /// A provider that a key may use.
@@ -44,6 +44,14 @@ pub(super) struct GrantPlan {
     pub(super) scope: ScopePlan,
 }
 
+impl std::fmt::Debug for KeyPlan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyPlan")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
 impl KeyPlan {
     /// The key's name.
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -51,7 +59,7 @@ impl KeyPlan {
     }
 
     /// All hashes that authenticate the key, including those of former values.
-    pub(crate) fn hashes(&self) -> impl Iterator<Item = KeyHash> {
+    pub fn hashes(&self) -> impl Iterator<Item = KeyHash> {
         let retiring = self.retiring.iter().map(|(hash, _)| *hash);
         std::iter::once(self.hash).chain(retiring)
     }

@@ -25,7 +25,7 @@ pub(super) fn lint(checks: &mut Checks<'_>, document: &Document, startup: &Start
 }
 
 /// Checks the texts of a body that the API has received. `section` is where a file would have it.
-pub(crate) fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
+pub fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
     let list = section
         .iter()
         .fold(FieldPath::root(), |path, name| path.key(name));

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Document;
-use crate::entities::{EntityIndex, EntityKind, RecordKind};
 use crate::file::{ConfigFile, Governance};
+use crate::index::{EntityIndex, EntityKind, RecordKind};
 use crate::problem::{FieldPath, Problem, api_place};
 use crate::tree::{ConfigField, ConfigNode, Value};
 

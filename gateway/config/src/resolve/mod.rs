@@ -60,38 +60,38 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use adjust::adjusted_limit;
+pub use adjust::adjusted_limit;
 pub use broker::broker;
 pub use cluster::{ClusterSettings, ClusterTlsFiles};
 pub use content::RESERVED_HEADERS;
 use dangling::Dangling;
 pub use dangling::DanglingReferences;
-pub(crate) use dangling::Tolerate;
-pub(crate) use entity_warnings::{base_warnings, key_warnings};
-pub(crate) use exposure::exposure_warnings;
+pub use dangling::Tolerate;
+pub use entity_warnings::{base_warnings, key_warnings};
+pub use exposure::exposure_warnings;
 use gateway_mcp::{McpConfig, ToolRedaction};
 use gateway_net::upstream::{ClientPool, Secret};
 use gateway_telemetry::otlp::OtlpSettings;
 use ipnet::IpNet;
 pub(crate) use key::KeyPlan;
-pub(crate) use lint::lint_entity;
+pub use lint::lint_entity;
 pub use memory::MemoryBudget;
 pub(crate) use names::EntityNames;
 use policy::{CounterTable, Timestamp};
-pub(crate) use removed_names::keys_losing_a_reference;
+pub use removed_names::keys_losing_a_reference;
 use served::ListInUse;
-pub(crate) use served::price_vendors;
+pub use served::price_vendors;
 pub use site::HubSettings;
 pub use store::{PostgresSettings, StoreSettings};
-pub(crate) use whole::{
+pub use whole::{
     DryRun, base, base_tolerating, build_key, dry_run, key_problem, plan_file_key, plan_stored_key,
     withdraw_stored_key,
 };
 pub use whole::{Resolved, resolve};
 
 use crate::encryption::{KeyRing, SecretContext, is_sealed};
-use crate::entities::EntityIndex;
 use crate::file::ConfigFile;
+use crate::index::EntityIndex;
 use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
 use crate::load::Document;
 use crate::placeholder;
@@ -181,14 +181,14 @@ pub struct StartupConfig {
 
 impl StartupConfig {
     /// At a site: the URL and the CAs of its hub. Unlike the token, they need a restart to change.
-    pub(crate) fn hub_address(&self) -> Option<(&http::Uri, Option<&str>)> {
+    pub fn hub_address(&self) -> Option<(&http::Uri, Option<&str>)> {
         self.site
             .as_ref()
             .map(|access| (&access.url, access.ca_pem.as_deref()))
     }
 
     /// Returns the fields in which `other` differs, by their names in the file.
-    pub(crate) fn changed(&self, other: &StartupConfig) -> Vec<&'static str> {
+    pub fn changed(&self, other: &StartupConfig) -> Vec<&'static str> {
         let in_cluster = self.cluster.is_some();
         let fields = [
             ("server.listen", self.listen != other.listen),
@@ -297,7 +297,7 @@ pub fn check_at(
 }
 
 /// Like [`check_at`] for a part of a configuration, which may refer to the entities of other parts.
-pub(crate) fn check_part(
+pub fn check_part(
     document: &Document,
     references: References<'_>,
     now: Timestamp,

@@ -16,7 +16,7 @@ use crate::problem::FieldPath;
 
 /// The names of one base.
 #[derive(Debug, Default)]
-pub(crate) struct EntityNames {
+pub struct EntityNames {
     providers: BTreeMap<Arc<str>, ProviderNames>,
     /// By provider, including unknown ones.
     models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,

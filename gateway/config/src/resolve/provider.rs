@@ -23,10 +23,10 @@ use super::served::check_listed;
 use super::url::{PrivateNetworks, parse_url};
 use super::{Checks, retry, unknown};
 use crate::encryption::SecretContext;
-use crate::entities::EntityIndex;
 use crate::file::{
     self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
 };
+use crate::index::EntityIndex;
 use crate::prices::{PriceList, PriceQuery};
 use crate::problem::FieldPath;
 use crate::reference::{References, ResolvedText};

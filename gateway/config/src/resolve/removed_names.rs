@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::names::EntityNames;
-use crate::entities::{EntityIndex, EntityKind};
+use crate::index::{EntityIndex, EntityKind};
 use crate::live::LiveConfig;
 use crate::problem::{Problem, api_place};
 
@@ -53,7 +53,7 @@ pub(super) fn problems(
 }
 
 /// Returns the name and the problem of each such key. Visits the keys only if a name was removed.
-pub(crate) fn keys_losing_a_reference<'a>(
+pub fn keys_losing_a_reference<'a>(
     previous: &'a LiveConfig,
     names: &EntityNames,
     entries: &'a EntityIndex,

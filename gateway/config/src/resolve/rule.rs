@@ -9,8 +9,8 @@ use super::model::choose;
 use super::names::EntityNames;
 use super::served::check_listed;
 use super::{Checks, unknown};
-use crate::entities::{EntityIndex, EntityKind};
 use crate::file::{ConfigFile, RoutingRule, RuleScope, RuleTarget};
+use crate::index::{EntityIndex, EntityKind};
 use crate::problem::FieldPath;
 
 /// Resolves the rules of `file`. If the entities of the API are merged into it, `api`

@@ -196,7 +196,7 @@ fn vendor_of_protocol(provider: &file::Provider) -> Option<&'static str> {
 }
 
 /// Returns the vendors under which a price list may have models of a provider without references.
-pub(crate) fn price_vendors(provider: &file::Provider) -> Vec<String> {
+pub fn price_vendors(provider: &file::Provider) -> Vec<String> {
     let vendor = Vendor::of(References::Skip, provider);
     let is_at_aws = vendor.is_mantle || vendor.aws_region.is_some();
     let names = [

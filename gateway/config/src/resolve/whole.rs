@@ -17,8 +17,8 @@ use super::{
     exposure, in_order, plan, prices, removed_names,
 };
 use crate::encryption::KeyRing;
-use crate::entities::{EntityIndex, EntityKind};
 use crate::file::{self, ConfigFile};
+use crate::index::{EntityIndex, EntityKind};
 use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
 use crate::load::Document;
 use crate::problem::{FieldPath, Problem, api_place};
@@ -157,15 +157,16 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
 }
 
 /// A document that is valid together with the entities of the API.
-pub(crate) struct DryRun {
+#[derive(Debug)]
+pub struct DryRun {
     /// It has the keys of the document, but not those of the API.
-    pub(crate) policy: Snapshot,
-    pub(crate) entries: EntityIndex,
-    pub(crate) warnings: Vec<Problem>,
+    pub policy: Snapshot,
+    pub entries: EntityIndex,
+    pub warnings: Vec<Problem>,
 }
 
 /// Makes the checks of [`resolve`] against `live`, but prepares no connection.
-pub(crate) fn dry_run(
+pub fn dry_run(
     document: &Document,
     references: References<'_>,
     live: &LiveConfig,
@@ -244,7 +245,7 @@ fn with_file_keys(
 
 /// Returns `previous` with a new base from `document` and `entries`. The virtual keys in
 /// `entries` must be those of `previous`.
-pub(crate) fn base(
+pub fn base(
     document: &Document,
     previous: &LiveConfig,
     entries: &EntityIndex,
@@ -257,7 +258,7 @@ pub(crate) fn base(
 
 /// The same with other dangling references. With `Tolerate::All`, the caller must resolve the
 /// virtual keys that lose a reference again.
-pub(crate) fn base_tolerating(
+pub fn base_tolerating(
     tolerate: Tolerate<'_>,
     document: &Document,
     previous: &LiveConfig,
@@ -324,7 +325,7 @@ fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
 }
 
 /// Parses and validates the key of the API that is stored under `name`.
-pub(crate) fn plan_stored_key(
+pub fn plan_stored_key(
     name: &str,
     body: &str,
     names: &EntityNames,
@@ -349,7 +350,7 @@ pub(crate) fn plan_stored_key(
 }
 
 /// Returns a problem of a key of the API.
-pub(crate) fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
+pub fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
     Problem {
         file: api_place(EntityKind::VirtualKey.path(), name),
         line: 0,
@@ -359,7 +360,7 @@ pub(crate) fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
 }
 
 /// Validates one key of the file again, to rebuild it with changed limits.
-pub(crate) fn plan_file_key(
+pub fn plan_file_key(
     document: &Document,
     index: usize,
     names: &EntityNames,
@@ -381,11 +382,7 @@ pub(crate) fn plan_file_key(
 }
 
 /// Builds a validated key with its counters.
-pub(crate) fn build_key(
-    plan: KeyPlan,
-    into: &ResolveContext<'_>,
-    entries: &EntityIndex,
-) -> VirtualKey {
+pub fn build_key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex) -> VirtualKey {
     build::key(plan, into, entries)
 }
 
@@ -517,7 +514,7 @@ fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc
 }
 
 /// Takes a key out of the snapshot, unless the file has it.
-pub(crate) fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
+pub fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
     if live.policy.seen_key(name).is_some()
         && live
             .entries

@@ -3,7 +3,7 @@
 use sha2::{Digest, Sha256};
 
 use super::Person;
-use crate::entities::EntityKind;
+use crate::index::EntityKind;
 use crate::live::LiveConfig;
 
 /// Maximum number of characters of the person and of the device.
@@ -47,7 +47,7 @@ pub fn person_of(key: &str) -> Option<&str> {
 }
 
 /// Returns true if the key is named after the account `issuer/name`.
-pub(crate) fn is_of(key: &str, account: &str) -> bool {
+pub fn is_of(key: &str, account: &str) -> bool {
     let names = person_of(key).zip(account.split_once('/'));
     names.is_some_and(|(person, (_, name))| person == printable(name, PERSON_MAX))
 }

@@ -3,8 +3,6 @@
 mod auth;
 mod bad;
 mod cluster;
-mod entities;
-mod file_hashes;
 mod folder;
 mod governance;
 mod lint;
@@ -13,7 +11,6 @@ mod mcp;
 mod meaning;
 mod prices;
 mod prompts;
-mod reload;
 mod robust;
 mod samples;
 mod served;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::UsageRecord;
-use gateway_config::preview::PolicySandbox;
+use gateway_entities::preview::PolicySandbox;
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     ActualUsage, Admitted, Candidate, Choice, Enforcement, LimitCheck, Model, ModelId, NanoUsd,

@@ -2,7 +2,7 @@
 
 use gateway_admin::apply::Export;
 use gateway_admin::client::{AdminClient, AdminClientError};
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use serde_json::{Map, Value};
 
 use crate::commands::CommandError;

@@ -18,7 +18,7 @@ use gateway_admin::apply::{ApplyDetails, ApplyHistory};
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::plan::Replay;
 use gateway_admin::watch;
-use gateway_config::entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord};
+use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord};
 use http::Method;
 use serde_json::json;
 

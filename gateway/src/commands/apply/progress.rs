@@ -10,7 +10,7 @@ use gateway_admin::apply::ApplyHistory;
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::watch::{Watch, WatchState};
 use gateway_admin::{Rollout, RolloutState};
-use gateway_config::entities::apply::{ApplyOutcome, ApplyRecord};
+use gateway_entities::apply::{ApplyOutcome, ApplyRecord};
 use gateway_net::clock;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use gateway_admin::client::AdminClient;
-use gateway_config::entities::apply::{ApplyPlan, ApplyRequest, ChangeAction, SourceFiles};
 use gateway_config::{Environment, Problem, References};
+use gateway_entities::apply::{ApplyPlan, ApplyRequest, ChangeAction, SourceFiles};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

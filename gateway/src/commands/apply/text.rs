@@ -2,7 +2,7 @@
 
 use gateway_admin::display::{self, counted};
 use gateway_admin::watch::Watch;
-use gateway_config::entities::apply::{ApplyPlan, ApplyRecord, ChangeAction, EntityChange};
+use gateway_entities::apply::{ApplyPlan, ApplyRecord, ChangeAction, EntityChange};
 
 use crate::commands::node::table;
 use crate::commands::plan::{Section, change_lines};

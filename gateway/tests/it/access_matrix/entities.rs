@@ -1,6 +1,6 @@
 //! The rows of entities: their reads, and each way to create, update and delete them.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use serde_json::{Value, json};
 
 use super::company::{Company, budget_of, desired, form, key, prompt};

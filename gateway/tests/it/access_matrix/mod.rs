@@ -7,7 +7,7 @@ mod routes;
 
 use std::collections::BTreeSet;
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 
 use crate::harness::{Answer, Conf, Node};
 use crate::tidy::none;

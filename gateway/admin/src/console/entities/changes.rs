@@ -3,7 +3,7 @@
 use axum::Form;
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};

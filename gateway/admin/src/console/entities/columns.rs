@@ -1,6 +1,6 @@
 //! What the list and the page of each kind of entity show.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use maud::{Markup, Render, html};
 use serde_json::Value;
 

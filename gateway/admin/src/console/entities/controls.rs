@@ -4,7 +4,7 @@
 //! in step. Only the text is submitted. It preserves the order of the names, and those that the
 //! list lacks, so saving a form never drops a name that its reader may not see.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use gateway_config::permissions::AdminResource;
 use maud::{Markup, html};
 use serde_json::Value;

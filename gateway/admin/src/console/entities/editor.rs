@@ -1,6 +1,6 @@
 //! The editor of an entity. Its tabs are buttons of one form, so that unsaved changes move along.
 
-use gateway_config::entities::{EntityKind, PointerProblem};
+use gateway_entities::{EntityKind, PointerProblem};
 use maud::{Markup, html};
 use saphyr::{LoadableYamlNode, Yaml, YamlEmitter};
 use serde_json::{Value, json};

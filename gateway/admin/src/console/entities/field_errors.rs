@@ -4,7 +4,7 @@
 //! goes to the innermost field, row or section that contains its pointer, and labels replace the
 //! names. A problem of a field that only the JSON tab has keeps its pointer.
 
-use gateway_config::entities::PointerProblem;
+use gateway_entities::PointerProblem;
 use maud::{Markup, html};
 use policy::NanoUsd;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! The fields of the form of each kind. The JSON tab has all others.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use serde_json::{Value, json};
 
 use self::Input::{

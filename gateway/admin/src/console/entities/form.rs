@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use serde_json::{Value, json};
 
 use super::fields::{Field, Input, Offer, Section};

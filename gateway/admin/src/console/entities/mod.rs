@@ -14,7 +14,7 @@ mod provider_quota;
 mod vendors;
 
 use axum::extract::Path;
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use gateway_config::entity_kinds::READ_ONLY_FIELDS;
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::{IntoResponse, Response};
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use gateway_proxy::connection_test::ConnectionTest;
 use http::Method;
 use maud::{Markup, html};

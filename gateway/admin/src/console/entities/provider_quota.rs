@@ -3,7 +3,7 @@
 //! The offer only fills in the form. The headers state neither their period nor whether credentials
 //! share the quota, so an operator checks the numbers before they apply.
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,7 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use cluster::{Node, NodeConfig, StoreConfig};
-use gateway_config::{Environment, ReloaderParts};
+use gateway_config::Environment;
+use gateway_entities::ReloaderParts;
 use gateway_mcp::McpServerPool;
 use gateway_net::clock::{self, SystemClock};
 use gateway_net::edge::{EdgeBounds, TrustedProxies};
@@ -61,7 +62,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tyr.yaml");
     std::fs::write(&path, conf).unwrap();
-    let started = gateway_config::start(ReloaderParts {
+    let started = gateway_entities::start(ReloaderParts {
         path,
         environment: Environment::of_process(),
         counters: Arc::new(CounterTable::new()),

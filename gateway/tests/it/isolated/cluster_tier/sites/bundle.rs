@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::site::{BUNDLE_PROTOCOL, BearerToken, HubAccess, decompress_entities, wire};
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use prost::Message;
 
 use super::*;

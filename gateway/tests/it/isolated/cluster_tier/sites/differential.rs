@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use gateway_config::entities::EntityKind;
+use gateway_config::EntityKind;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

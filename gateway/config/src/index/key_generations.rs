@@ -1,0 +1,176 @@
+//! Distinguishes the virtual keys that have had the same name, so that none inherits from another.
+//!
+//! Stored objects and MCP connections belong to a name and a generation. The first generation has no
+//! record and is written as the bare name, as in earlier versions. Removing a key begins the next
+//! generation; rotating it does not. A key that returns with its last value is the same key.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use policy::{KeyHash, Unit, VirtualKey};
+use serde::{Deserialize, Serialize};
+
+use super::{EntityIndex, RecordKind};
+use crate::live::LiveConfig;
+
+/// Events that the store does not have yet, by the name of the key.
+pub type UnsavedKeyEvents = BTreeMap<Arc<str>, Vec<KeyEvent>>;
+
+/// Number of removed keys of one name that can return.
+const REMOVED_MAX: usize = 8;
+
+/// Identifies the value of a key. The default stands for a value that is not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Fingerprint(u64);
+
+/// What happens to a name. Repeating an event has no effect, so every node may report it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub enum KeyEvent {
+    Added(Fingerprint),
+    Removed(Fingerprint),
+}
+
+/// The record of one name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Generations {
+    /// The generation of every value that is not in `removed`.
+    current: u64,
+    pub highest: u64,
+    /// Removed keys with their generations, oldest first. Nodes with an older file still serve them.
+    removed: VecDeque<(Fingerprint, u64)>,
+    /// The last removed key, until the name is used again. Version 0.3 does not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<KeyCounters>,
+}
+
+/// The counters of a key, and whose spend they hold.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct KeyCounters {
+    pub team: Option<Arc<str>>,
+    pub customer: Option<Arc<str>>,
+    /// The ids of its limits.
+    #[serde(default)]
+    pub limits: BTreeSet<String>,
+}
+
+impl KeyCounters {
+    pub fn of(key: &VirtualKey) -> Self {
+        let limits = key
+            .scopes()
+            .flat_map(|scope| scope.limits.iter())
+            .filter(|limit| limit.id.unit != Unit::Concurrent)
+            .map(|limit| limit.id.without_generation().to_string());
+        KeyCounters {
+            team: key.team.clone(),
+            customer: key.customer.clone(),
+            limits: limits.collect(),
+        }
+    }
+}
+
+impl Fingerprint {
+    pub fn of(hash: &KeyHash) -> Self {
+        Fingerprint(
+            hash.0
+                .iter()
+                .take(8)
+                .fold(0, |id, byte| id << 8 | u64::from(*byte)),
+        )
+    }
+}
+
+impl Generations {
+    pub fn stored(entries: &EntityIndex, name: &str) -> Self {
+        entries
+            .record(RecordKind::KeyGenerations, name)
+            .unwrap_or_default()
+    }
+
+    fn of_removed(&self, value: Fingerprint) -> Option<u64> {
+        let found = self.removed.iter().find(|(removed, _)| *removed == value);
+        found.map(|(_, generation)| *generation)
+    }
+
+    fn of(&self, value: Fingerprint) -> u64 {
+        self.of_removed(value).unwrap_or(self.current)
+    }
+
+    pub fn after(mut self, events: &[KeyEvent]) -> Self {
+        for event in events {
+            match *event {
+                KeyEvent::Added(value) => {
+                    self.current = self.of(value);
+                    self.removed.retain(|(removed, _)| *removed != value);
+                }
+                KeyEvent::Removed(value) if self.of_removed(value).is_some() => {}
+                KeyEvent::Removed(value) => {
+                    if self.removed.len() >= REMOVED_MAX {
+                        self.removed.pop_front();
+                    }
+                    self.removed.push_back((value, self.current));
+                    self.highest += 1;
+                    self.current = self.highest;
+                }
+            }
+        }
+        self
+    }
+}
+
+impl LiveConfig {
+    /// Returns the owner of a key's objects and connections; `None` if that is the key's name.
+    pub fn qualified_name(&self, key: &VirtualKey) -> Option<Arc<str>> {
+        if !has_history(&self.entries, &key.name) {
+            return None;
+        }
+        let unsaved = self.entries.unsaved_key_events(&key.name);
+        let generations = Generations::stored(&self.entries, &key.name).after(unsaved);
+        let generation = generations.of(Fingerprint::of(&key.hash));
+        // No name contains a control character.
+        (generation > 0).then(|| format!("{}\t{generation}", key.name).into())
+    }
+}
+
+pub fn has_history(entries: &EntityIndex, name: &str) -> bool {
+    entries.stored(RecordKind::KeyGenerations, name).is_some()
+        || !entries.unsaved_key_events(name).is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyEvent::{Added, Removed};
+    use super::*;
+
+    #[test]
+    fn only_a_removal_begins_a_generation() {
+        let [a, b, c] = [1, 2, 3].map(Fingerprint);
+        let cases: [(&[KeyEvent], [u64; 3]); 6] = [
+            (&[Added(a)], [0, 0, 0]),
+            (&[Removed(a), Added(b)], [0, 1, 1]),
+            // A second node reports the removal later.
+            (&[Removed(a), Added(b), Removed(a)], [0, 1, 1]),
+            (&[Removed(a), Added(a)], [0, 0, 0]),
+            (&[Removed(a), Removed(b), Added(a)], [0, 1, 0]),
+            (&[Removed(a), Removed(b), Added(a), Removed(a)], [0, 1, 3]),
+        ];
+        for (events, expected) in cases {
+            let generations = Generations::default().after(events);
+            assert_eq!(
+                [a, b, c].map(|it| generations.of(it)),
+                expected,
+                "{events:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_record_is_bounded() {
+        let events: Vec<_> = (0..100).map(Fingerprint).map(Removed).collect();
+        let generations = Generations::default().after(&events);
+        assert_eq!(
+            (generations.removed.len(), generations.current),
+            (REMOVED_MAX, 100)
+        );
+    }
+}

@@ -1,0 +1,233 @@
+//! The index of all entities, of the file and of the API.
+//!
+//! It is immutable. A change of one entity of the API makes a new `EntityIndex`
+//! that shares everything else, in O(log n). Each `LiveConfig` owns one. Bodies
+//! are kept as stored: encrypted and hashed, never in plain text.
+//!
+//! The submodules read the records that Tyr stores beside the entities. `gateway_entities` writes them.
+
+mod bundle;
+mod holders;
+mod hub_prices;
+mod invalidations;
+mod key_generations;
+mod kind;
+mod ownership;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+pub use self::bundle::{BundleState, DeferredEntity, HUB_KINDS, HubSettings, RecordId};
+pub use self::holders::{Holdings, Lockout, has_account, holders_record};
+pub use self::hub_prices::HubPrices;
+pub use self::invalidations::purge_name;
+pub use self::key_generations::{
+    Fingerprint, Generations, KeyCounters, KeyEvent, UnsavedKeyEvents, has_history,
+};
+pub use self::kind::{EntityKind, RebuildScope, RecordKind, SideEffect};
+pub use self::ownership::{Ownership, label};
+use crate::load::Document;
+use crate::resolve::EntityNames;
+
+type Map = RedBlackTreeMapSync<Arc<str>, Arc<StoredEntity>>;
+
+/// An entity of the API.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoredEntity {
+    /// Revision of its last change in the store.
+    pub revision: u64,
+    /// JSON as it is stored.
+    pub body: Box<str>,
+}
+
+impl StoredEntity {
+    /// Parses the body. Returns `Null` for invalid JSON, which no writer
+    /// produces.
+    pub fn value(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or(Value::Null)
+    }
+}
+
+/// Hashes and sealed secrets are not shown.
+impl fmt::Debug for StoredEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredEntity")
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
+}
+
+/// An entity of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileEntity {
+    /// `file:line`.
+    pub place: String,
+    /// Position in its section.
+    pub index: usize,
+}
+
+/// Entities of the file by kind and name.
+#[derive(Debug, Default)]
+struct FileEntities {
+    kinds: [BTreeMap<Arc<str>, FileEntity>; EntityKind::ALL.len()],
+}
+
+/// All entities.
+#[derive(Clone, Debug)]
+pub struct EntityIndex {
+    file: Arc<FileEntities>,
+    api: [Map; RecordKind::COUNT],
+    /// The names in the running base that entities may refer to.
+    names: Arc<EntityNames>,
+    unsaved_key_events: Arc<UnsavedKeyEvents>,
+    bundle: Arc<BundleState>,
+}
+
+impl Default for EntityIndex {
+    fn default() -> Self {
+        Self {
+            file: Arc::default(),
+            api: std::array::from_fn(|_| Map::default()),
+            names: Arc::default(),
+            unsaved_key_events: Arc::default(),
+            bundle: Arc::default(),
+        }
+    }
+}
+
+impl EntityIndex {
+    /// At an edge site: which entities of its hub are in effect.
+    pub fn bundle(&self) -> &BundleState {
+        &self.bundle
+    }
+
+    pub fn bundle_mut(&mut self) -> &mut BundleState {
+        Arc::make_mut(&mut self.bundle)
+    }
+
+    /// The names that virtual keys may refer to.
+    pub fn names(&self) -> &Arc<EntityNames> {
+        &self.names
+    }
+
+    pub(crate) fn set_names(&mut self, names: Arc<EntityNames>) {
+        self.names = names;
+    }
+
+    /// Returns the changes of a key of the file that the store does not have yet.
+    pub(crate) fn unsaved_key_events(&self, name: &str) -> &[KeyEvent] {
+        self.unsaved_key_events.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn set_unsaved_key_events(&mut self, events: &UnsavedKeyEvents) {
+        self.unsaved_key_events = Arc::new(events.clone());
+    }
+
+    /// Returns an index with the same entities of the API and those of this
+    /// file.
+    pub(crate) fn with_file(&self, document: &Document) -> Self {
+        EntityIndex {
+            file: Arc::new(FileEntities::of(document)),
+            ..self.clone()
+        }
+    }
+
+    /// Adds an entity of the API, or replaces the one with this name.
+    pub fn put(
+        &mut self,
+        class: impl Into<RecordKind>,
+        name: impl Into<Arc<str>>,
+        stored: StoredEntity,
+    ) {
+        self.api[class.into().index()].insert_mut(name.into(), Arc::new(stored));
+    }
+
+    /// Removes an entity of the API.
+    pub fn remove(&mut self, class: impl Into<RecordKind>, name: &str) {
+        self.api[class.into().index()].remove_mut(name);
+    }
+
+    /// An entity of the API.
+    pub fn stored(&self, class: impl Into<RecordKind>, name: &str) -> Option<&Arc<StoredEntity>> {
+        self.api[class.into().index()].get(name)
+    }
+
+    /// Parses a stored record.
+    pub fn record<T: DeserializeOwned>(&self, class: RecordKind, name: &str) -> Option<T> {
+        serde_json::from_str(&self.stored(class, name)?.body).ok()
+    }
+
+    /// An entity of the file.
+    pub fn file_entity(&self, kind: EntityKind, name: &str) -> Option<&FileEntity> {
+        self.file.kinds[kind as usize].get(name)
+    }
+
+    /// All entities of a kind that the API made, by name.
+    pub fn all_stored(
+        &self,
+        class: impl Into<RecordKind>,
+    ) -> impl Iterator<Item = (&Arc<str>, &Arc<StoredEntity>)> {
+        self.api[class.into().index()].iter()
+    }
+
+    /// All entities of a kind that the file has, by name.
+    pub fn file_entities(
+        &self,
+        kind: EntityKind,
+    ) -> impl Iterator<Item = (&Arc<str>, &FileEntity)> {
+        self.file.kinds[kind as usize].iter()
+    }
+
+    /// Returns true if the API has any entity of this kind.
+    pub fn has_stored(&self, class: impl Into<RecordKind>) -> bool {
+        !self.api[class.into().index()].is_empty()
+    }
+
+    /// Names after `after`, `limit` of them at most, of both sources.
+    pub fn names_after(
+        &self,
+        kind: EntityKind,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Vec<Arc<str>> {
+        let from = match after {
+            Some(name) => Bound::Excluded(Arc::<str>::from(name)),
+            None => Bound::Unbounded,
+        };
+        let range = (from, Bound::Unbounded);
+        let file = self.file.kinds[kind as usize].range(range.clone());
+        let api = self.api[RecordKind::Entity(kind).index()].range(range);
+        let mut names: Vec<Arc<str>> = file
+            .take(limit)
+            .map(|(name, _)| Arc::clone(name))
+            .chain(api.take(limit).map(|(name, _)| Arc::clone(name)))
+            .collect();
+        names.sort();
+        names.truncate(limit);
+        names
+    }
+}
+
+impl FileEntities {
+    fn of(document: &Document) -> Self {
+        let mut all = FileEntities::default();
+        for kind in EntityKind::ALL {
+            let Some(section) = kind.section() else {
+                continue;
+            };
+            for (index, node) in document.items(section).iter().enumerate() {
+                let name = kind.name_from(|field| node.entry(field)?.node.text());
+                let place = document.place(&kind.item_path(index));
+                let file_entity = FileEntity { place, index };
+                all.kinds[kind as usize].insert(name.into(), file_entity);
+            }
+        }
+        all
+    }
+}

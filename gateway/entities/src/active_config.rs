@@ -1,0 +1,217 @@
+//! The running configuration, shared by its two writers.
+//!
+//! `ActiveConfig` owns the only `ArcSwap<LiveConfig>`. One lock serializes
+//! reloads of the file and writes of the API. Requests and reads never take it.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use policy::KeyHash;
+use tokio::sync::Notify;
+
+use crate::watch::{ConfigEvent, ReloaderParts};
+use crate::{ClusterNotifier, EntityStore, EntityTombstones, FileKeys};
+use gateway_config::difference::ConfigChange;
+use gateway_config::encryption::KeyRing;
+use gateway_config::index::SideEffect;
+use gateway_config::live::LiveConfig;
+use gateway_config::load::Document;
+use gateway_config::reference::FileValues;
+use gateway_config::resolve::{ResolveContext, StartupConfig};
+
+/// Shared by `Reloader` and `EntityService`.
+pub(crate) struct ActiveConfig {
+    pub(crate) parts: ReloaderParts,
+    pub(crate) live: Arc<ArcSwap<LiveConfig>>,
+    /// The store of API entities; unset until the node has opened it. Set once,
+    /// so that readers never wait.
+    pub(crate) entity_store: OnceLock<Arc<dyn EntityStore>>,
+    /// Notifies the other nodes; unset on a standalone node.
+    pub(crate) notifier: OnceLock<Arc<dyn ClusterNotifier>>,
+    /// Notified when changes of other processes should be polled immediately.
+    pub(crate) news: Arc<Notify>,
+    /// `site.token` as of the last reload.
+    pub(crate) site_token: ArcSwapOption<cluster::site::BearerToken>,
+    /// Polls in progress, which may have read changes that are not active yet.
+    polls: AtomicUsize,
+    /// Held during a poll, so that changes are applied in the order of their revisions.
+    poll_turn: Mutex<()>,
+    state: Mutex<ActiveConfigState>,
+    /// What reloads have changed since the last audit row of a reload.
+    unaudited: Mutex<Vec<ConfigChange>>,
+    /// Hashes refused by calls that do not wait for `state`. Every
+    /// configuration that is activated meanwhile refuses them too. Locked only
+    /// for a swap, never while waiting.
+    refused: Mutex<Vec<KeyHash>>,
+}
+
+/// What the running configuration was resolved from.
+#[derive(Debug)]
+pub(crate) struct ActiveConfigState {
+    /// The number of the last configuration that worked.
+    pub(crate) revision: u64,
+    /// The settings that the node was started with.
+    pub(crate) startup: StartupConfig,
+    /// The document in use.
+    pub(crate) document: Document,
+    /// Its keys for secrets at rest.
+    pub(crate) ring: KeyRing,
+    /// Recent deletions, so that late updates do not restore the entities.
+    pub(crate) tombstones: EntityTombstones,
+    /// The virtual keys of the document; unset until the node has its `data_dir`.
+    pub(crate) file_keys: Option<FileKeys>,
+    /// The values of the files that the document in use refers to.
+    pub(crate) file_values: FileValues,
+    /// Files that references point to, in the document in use and in the last
+    /// one that could be parsed.
+    pub(crate) referenced: BTreeSet<PathBuf>,
+    /// Fingerprint of what was read last, whether it worked or not.
+    pub(crate) seen: [u8; 32],
+    /// A newer fingerprint. The files are read if the next check finds it
+    /// again.
+    pub(crate) settling: Option<[u8; 32]>,
+    /// The revision at which the files were refused because of stored entities. They are read
+    /// again when these have changed.
+    pub(crate) refused_at: Option<u64>,
+}
+
+impl ActiveConfig {
+    pub(crate) fn new(parts: ReloaderParts, live: LiveConfig, state: ActiveConfigState) -> Self {
+        ActiveConfig {
+            parts,
+            live: Arc::new(ArcSwap::from_pointee(live)),
+            entity_store: OnceLock::new(),
+            notifier: OnceLock::new(),
+            news: Arc::default(),
+            site_token: ArcSwapOption::empty(),
+            polls: AtomicUsize::new(0),
+            poll_turn: Mutex::default(),
+            state: Mutex::new(state),
+            refused: Mutex::default(),
+            unaudited: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ActiveConfigState> {
+        // A panic while it was held leaves an old fingerprint at worst: `live`
+        // is swapped as a whole.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn unaudited(&self) -> MutexGuard<'_, Vec<ConfigChange>> {
+        self.unaudited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `read`, which polls and applies changes of other processes, and
+    /// counts it as a poll in progress.
+    pub(crate) fn polling<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _turn = self
+            .poll_turn
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.polls.fetch_add(1, Ordering::SeqCst);
+        let done = read();
+        self.polls.fetch_sub(1, Ordering::SeqCst);
+        done
+    }
+
+    /// Reports the revision up to which this node has applied all entities.
+    /// Does nothing if an entity is in conflict, or during a poll, which
+    /// reports at its end. The caller must hold the lock.
+    pub(crate) fn announce_applied(&self) {
+        let (Some(notifier), Some(entity_store)) = (self.notifier.get(), self.entity_store.get())
+        else {
+            return;
+        };
+        // Read before the check, so that it excludes what a later poll reads.
+        let revision = entity_store.revision();
+        if self.polls.load(Ordering::SeqCst) == 0 && self.live.load().entity_conflict.is_none() {
+            notifier.applied(revision);
+        }
+    }
+
+    /// What the next configuration is resolved with.
+    pub(crate) fn resolve_with<'a>(
+        &'a self,
+        state: &ActiveConfigState,
+        previous: Option<&'a LiveConfig>,
+    ) -> ResolveContext<'a> {
+        self.parts.resolve_with(state.revision + 1, previous)
+    }
+
+    /// Activates a configuration, and reports it as `event`. The caller must hold the lock.
+    pub(crate) fn swap(
+        &self,
+        state: &mut ActiveConfigState,
+        mut live: LiveConfig,
+        event: fn(&LiveConfig) -> ConfigEvent<'_>,
+    ) {
+        self.compare_file_keys(state, &mut live);
+        state.revision = live.policy.revision();
+        (self.parts.on_reload)(event(&live));
+        self.run(live);
+    }
+
+    /// Activates a configuration that the API changed, and applies the side
+    /// effects of the changed kinds. The caller must hold the lock.
+    pub(crate) fn swap_written(
+        &self,
+        state: &mut ActiveConfigState,
+        live: LiveConfig,
+        effects: &[SideEffect],
+    ) {
+        state.revision = live.policy.revision();
+        if effects.contains(&SideEffect::Labels) {
+            (self.parts.on_reload)(ConfigEvent::EntityChanged(&live));
+        }
+        let upstreams = Arc::clone(&live.upstreams);
+        self.run(live);
+        if effects.contains(&SideEffect::Connections) {
+            self.parts.clients.retain(&upstreams);
+        }
+    }
+
+    fn run(&self, mut live: LiveConfig) {
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if !refused.is_empty() {
+            live = live.with_refused(live.policy.revision(), &refused);
+        }
+        self.live.store(Arc::new(live));
+    }
+
+    /// Refuses these hashes immediately, without waiting for the lock. A
+    /// configuration that is activated meanwhile refuses them too, until
+    /// `clear_refused`.
+    pub(crate) fn refuse(&self, hashes: &[KeyHash]) {
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let live = self.live.load_full();
+        let news = |hash: &&KeyHash| !refused.contains(hash) && !live.is_revoked(hash);
+        let news: Vec<KeyHash> = hashes.iter().filter(news).copied().collect();
+        if news.is_empty() {
+            return;
+        }
+        refused.extend_from_slice(&news);
+        let revision = live.policy.revision();
+        self.live
+            .store(Arc::new(live.with_refused(revision, &news)));
+    }
+
+    /// Hashes that were refused by `refuse` and are not in the configuration
+    /// yet.
+    pub(crate) fn refused(&self) -> Vec<KeyHash> {
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        refused.clone()
+    }
+
+    /// Forgets hashes that the running configuration refuses by itself. The
+    /// caller must hold the lock.
+    pub(crate) fn clear_refused(&self, hashes: &[KeyHash]) {
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        refused.retain(|hash| !hashes.contains(hash));
+    }
+}

@@ -1,0 +1,338 @@
+//! At the hub: everything that sites may receive, prepared once for all of them.
+//!
+//! Entities of the file and of the API get the same form here, with their secrets in plain text. The
+//! catalog is read again when the base changes. Keys change far more often and may number a million,
+//! so they are followed one by one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster::site::BundleEntity;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{PRICE_SETTINGS, legacy};
+use crate::EntityKind;
+use crate::active_config::ActiveConfigState;
+use crate::body::reference_fields;
+use gateway_config::file::{self, ConfigFile};
+use gateway_config::index::HubPrices;
+use gateway_config::index::HubSettings;
+use gateway_config::index::RecordKind;
+use gateway_config::live::LiveConfig;
+use gateway_config::reference::{Environment, TextSource, text_source};
+use gateway_config::resolve::price_vendors;
+use gateway_config::tree::{ConfigNode, Value as Tree};
+
+pub(super) struct Catalog {
+    /// The configuration that it was last updated from.
+    pub(super) live: Arc<LiveConfig>,
+    pub(super) base: Vec<BaseEntity>,
+    pub(super) governance: Arc<BundleEntity>,
+    /// The settings that are the same for all sites.
+    pub(super) settings: HubSettings,
+    /// The record of prices for each set of providers that a site has.
+    pub(super) prices: BTreeMap<BTreeSet<String>, Arc<BundleEntity>>,
+    /// The keys of the teams that sites serve, by team and name.
+    pub(super) keys: BTreeMap<String, BTreeMap<Arc<str>, CatalogKey>>,
+}
+
+pub(super) struct BaseEntity {
+    pub(super) kind: EntityKind,
+    pub(super) name: Arc<str>,
+    /// As the hub has it.
+    pub(super) body: Value,
+    pub(super) current: Arc<BundleEntity>,
+    /// For sites of 0.3.0, if they know its kind.
+    pub(super) legacy: Option<Arc<BundleEntity>>,
+}
+
+pub(super) struct CatalogKey {
+    pub(super) entity: Arc<BundleEntity>,
+    /// For sites of 0.3.0, if the key has `identities`. They still accept its value.
+    pub(super) legacy: Option<Arc<BundleEntity>>,
+    /// True if an administrator has locked its guardrails, and so approved those that a lead chose.
+    pub(super) has_locked_guardrails: bool,
+}
+
+pub(super) fn bundle_entity(
+    kind: impl Into<RecordKind>,
+    name: &str,
+    body: &str,
+) -> Arc<BundleEntity> {
+    BundleEntity::new(kind.into().store_word(), name, body)
+}
+
+impl Catalog {
+    pub(super) fn read(
+        state: &ActiveConfigState,
+        live: &Arc<LiveConfig>,
+        environment: &Environment,
+    ) -> Self {
+        // A secret file that has vanished since the last reload must not remove an entity from sites.
+        let environment = environment.with_files(state.file_values.clone());
+        let file = &state.document.file;
+        let (governance, settings) = governance_and_settings(file, live, &environment);
+        let mut catalog = Self {
+            live: Arc::clone(live),
+            base: read_base(state, live, &environment),
+            governance,
+            settings,
+            prices: BTreeMap::new(),
+            keys: BTreeMap::new(),
+        };
+        for site in live.sites.0.values() {
+            catalog.add_prices(&site.providers);
+            for team in &site.teams {
+                catalog.keys.entry(team.clone()).or_default();
+            }
+        }
+        for key in &file.virtual_keys {
+            if live
+                .entries
+                .replaces_file(EntityKind::VirtualKey, &key.name)
+            {
+                continue;
+            }
+            let resolved = live.policy.seen_key(&key.name);
+            let body = json!(file::VirtualKey {
+                value: None,
+                sha256: resolved.map(|key| hex::encode(key.hash.0)),
+                ..key.clone()
+            });
+            catalog.add_key(&key.name, &body.to_string());
+        }
+        catalog
+    }
+
+    fn add_prices(&mut self, providers: &BTreeSet<String>) {
+        if self.prices.contains_key(providers) {
+            return;
+        }
+        let mut vendors = BTreeSet::new();
+        let mut entries = BTreeSet::new();
+        for BaseEntity {
+            kind, name, body, ..
+        } in &self.base
+        {
+            if *kind == EntityKind::Provider && providers.contains(&**name) {
+                vendors.extend(
+                    file::Provider::deserialize(body)
+                        .iter()
+                        .flat_map(price_vendors),
+                );
+            } else if body["provider"]
+                .as_str()
+                .is_some_and(|name| providers.contains(name))
+            {
+                entries.extend(body["catalogue_name"].as_str());
+            }
+        }
+        let prices = HubPrices {
+            providers: providers.clone(),
+            list: Arc::new(self.live.pricing.list.excerpt(&vendors, &entries)),
+        };
+        let record = bundle_entity(RecordKind::HubSettings, PRICE_SETTINGS, &prices.to_body());
+        self.prices.insert(providers.clone(), record);
+    }
+
+    fn add_key(&mut self, name: &str, body: &str) {
+        let key = self.live.policy.seen_key(name);
+        let Some(keys) = key.and_then(|key| self.keys.get_mut(key.team.as_deref()?)) else {
+            return;
+        };
+        let mut body: Value = serde_json::from_str(body).unwrap_or_default();
+        // Nobody edits keys at a site, and one of 0.3.0 would refuse the field.
+        let locked = remove_field(&mut body, "locked");
+        let encode = |body: &Value| bundle_entity(EntityKind::VirtualKey, name, &body.to_string());
+        let entity = encode(&body);
+        let has_identities = !remove_field(&mut body, "identities").is_null();
+        let key = CatalogKey {
+            entity,
+            legacy: has_identities.then(|| encode(&body)),
+            has_locked_guardrails: locked
+                .as_array()
+                .is_some_and(|fields| fields.contains(&json!("guardrails"))),
+        };
+        keys.insert(name.into(), key);
+    }
+
+    /// Takes over the keys of the API that differ between `before` and `live`.
+    pub(super) fn update_keys(&mut self, before: Option<&LiveConfig>, live: &Arc<LiveConfig>) {
+        self.live = Arc::clone(live);
+        if self.keys.is_empty() {
+            return;
+        }
+        let mut old_keys = before
+            .iter()
+            .flat_map(|before| before.entries.all_stored(EntityKind::VirtualKey))
+            .peekable();
+        let mut outdated = BTreeSet::new();
+        let mut added = Vec::new();
+        for (name, stored) in live.entries.all_stored(EntityKind::VirtualKey) {
+            while let Some((old_name, _)) =
+                old_keys.next_if(|(old_name, old)| !Arc::ptr_eq(old, stored) && *old_name <= name)
+            {
+                outdated.insert(old_name);
+            }
+            if old_keys
+                .next_if(|(_, old)| Arc::ptr_eq(old, stored))
+                .is_none()
+            {
+                added.push((name, stored));
+            }
+        }
+        outdated.extend(old_keys.map(|(name, _)| name));
+        for keys in self.keys.values_mut() {
+            keys.retain(|name, _| !outdated.contains(name));
+        }
+        for (name, stored) in added {
+            self.add_key(name, &stored.body);
+        }
+    }
+}
+
+impl BaseEntity {
+    fn new(kind: EntityKind, body: Value, live: &LiveConfig) -> Self {
+        let name = kind.name_of(&body);
+        let encode = |body: &Value| bundle_entity(kind.kind_in_bundle(), &name, &body.to_string());
+        let mut sent = body.clone();
+        remove_field(&mut sent, "site_local");
+        let mut current = encode(&sent);
+        let mut legacy = Some(Arc::clone(&current));
+        match (kind, body["subject"].as_str()) {
+            (EntityKind::Prompt | EntityKind::PromptDeployment, _) => legacy = None,
+            (EntityKind::Provider, _) if sent.get("price_multiplier").is_some() => {
+                remove_field(&mut sent, "price_multiplier");
+                legacy = Some(encode(&sent));
+            }
+            (EntityKind::Model, _) => {
+                legacy = legacy::with_hub_price(&body, live)
+                    .as_ref()
+                    .map(encode)
+                    .or(legacy);
+            }
+            (EntityKind::RoutingRule, Some(user)) if body["scope"] == "user" => {
+                sent["subject"] = policy::hashed_user(user).into();
+                current = encode(&sent);
+            }
+            _ => {}
+        }
+        Self {
+            kind,
+            name: name.into(),
+            body,
+            current,
+            legacy,
+        }
+    }
+}
+
+pub(super) fn remove_field(body: &mut Value, field: &str) -> Value {
+    let removed = body.as_object_mut().and_then(|fields| fields.remove(field));
+    removed.unwrap_or_default()
+}
+
+fn read_base(
+    state: &ActiveConfigState,
+    live: &LiveConfig,
+    environment: &Environment,
+) -> Vec<BaseEntity> {
+    let document = &state.document;
+    let mut base = Vec::new();
+    let kinds = EntityKind::ALL.into_iter();
+    for kind in kinds.filter(|kind| kind.is_base() && kind.is_sent_to_sites()) {
+        let of_file = kind
+            .bodies(&document.file)
+            .into_iter()
+            .zip(document.items(kind.section().unwrap_or_default()))
+            .filter(|(body, _)| !live.entries.replaces_file(kind, &kind.name_of(body)))
+            .map(|(body, node)| with_secrets(kind, body, node, environment));
+        let of_api = live.entries.all_stored(kind).map(|(name, stored)| {
+            let mut body = stored.value();
+            let opened = state.ring.open_body(kind.store_word(), name, &mut body);
+            opened.map(|()| body).map_err(|error| error.to_string())
+        });
+        for body in of_file.chain(of_api) {
+            match body {
+                Ok(body) => base.push(BaseEntity::new(kind, body, live)),
+                Err(error) => tracing::error!(error, "cannot read an entity for sites"),
+            }
+        }
+    }
+    base
+}
+
+/// Replaces the masks and references in an entity of the file by their values.
+fn with_secrets(
+    kind: EntityKind,
+    mut body: Value,
+    node: &ConfigNode,
+    environment: &Environment,
+) -> Result<Value, String> {
+    for pointer in reference_fields(kind, &body) {
+        let mut steps = pointer.split('/').skip(1);
+        let written = steps.try_fold(node, |node, step| match &node.value {
+            Tree::List(items) => items.get(step.parse::<usize>().ok()?),
+            _ => Some(&node.entry(step)?.node),
+        });
+        if let Some(Value::String(text)) = body.pointer_mut(&pointer)
+            && let Some(written) = written.and_then(ConfigNode::text)
+        {
+            *text = environment.secret(&written)?;
+        }
+    }
+    Ok(body)
+}
+
+fn with_stored_limits(mut governance: file::Governance, live: &LiveConfig) -> file::Governance {
+    let entries = &live.entries;
+    let global = entries.record(EntityKind::GlobalLimits.into(), file::GlobalLimits::NAME);
+    governance.global = global.map_or(governance.global, file::GlobalLimits::into);
+    let kind = EntityKind::ModelLimits;
+    governance
+        .models
+        .retain(|limits| !entries.replaces_file(kind, &limits.name));
+    let stored = entries.all_stored(kind);
+    governance
+        .models
+        .extend(stored.filter_map(|(name, _)| entries.record(kind.into(), name)));
+    governance
+}
+
+fn governance_and_settings(
+    file: &ConfigFile,
+    live: &LiveConfig,
+    environment: &Environment,
+) -> (Arc<BundleEntity>, HubSettings) {
+    let mut settings = HubSettings {
+        expected_providers: file
+            .hub
+            .iter()
+            .flat_map(|hub| hub.local_providers.clone())
+            .collect(),
+        ..HubSettings::default()
+    };
+    let mut governance = with_stored_limits(file.governance.clone(), live);
+    settings.issuers = std::mem::take(&mut governance.issuers);
+    for issuer in &mut settings.issuers {
+        issuer.jwks.0 = environment.secret(&issuer.jwks.0).unwrap_or_default();
+    }
+    if let Some(users) = &mut governance.users
+        && let Some(mut jwt) = users.jwt.take()
+    {
+        let is_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)));
+        // The running configuration has read the same value.
+        jwt.jwks.0 = environment.secret(&jwt.jwks.0).unwrap_or_default();
+        if is_file {
+            settings.jwt = Some(jwt);
+        } else {
+            users.jwt = Some(jwt);
+        }
+    }
+    let body = json!(governance).to_string();
+    (
+        bundle_entity(RecordKind::HubGovernance, "limits", &body),
+        settings,
+    )
+}

@@ -1,0 +1,108 @@
+//! A write that keeps a stored secret must also keep the server that receives it.
+
+use serde_json::Value;
+
+use super::PointerProblem;
+use gateway_config::encryption::{MASK, key_ids, restore_masked};
+use gateway_config::index::EntityKind;
+
+/// Refuses a write that would send stored credentials to another address, or to one that another
+/// authority vouches for: the caller could read credentials there without knowing them.
+///
+/// `body` has its defaults, and still has `***` for the secrets that it keeps.
+pub(super) fn credential_redirect(
+    kind: EntityKind,
+    stored: Option<&Value>,
+    body: &Value,
+) -> Option<PointerProblem> {
+    // A value from a copy of the database would be decrypted for any address.
+    if !key_ids(kind.store_word(), body).is_empty() {
+        return Some(PointerProblem {
+            pointer: String::new(),
+            message: "has an encrypted value: give the secret itself, or `***`".to_owned(),
+        });
+    }
+    let moved = changed_destination(kind, stored?, body)?;
+    // Without a stored body, every `***` is reported.
+    let kept = restore_masked(kind.store_word(), &mut body.clone(), &Value::Null).err()?;
+    Some(PointerProblem {
+        pointer: kept.into_iter().next()?.pointer,
+        message: format!(
+            "is required because {moved} changes: a stored credential is not sent to another server"
+        ),
+    })
+}
+
+/// The first changed field that decides who receives the credentials.
+fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<&'static str> {
+    let fields: &[&str] = match kind {
+        EntityKind::Provider if keeps_addresses(found, body) => &["tls.ca", "proxy", "auth.region"],
+        EntityKind::Provider => &["tls.ca", "base_url", "endpoints"],
+        EntityKind::McpServer => &["tls.ca", "url", "auth.issuer", "auth.token_url"],
+        EntityKind::Guardrail => &["url"],
+        _ => &[],
+    };
+    let is_changed = |field: &&str| {
+        let [before, after] = [found, body].map(|it| field.split('.').fold(it, |it, at| &it[at]));
+        // The URL of a proxy is a secret itself, and can be kept.
+        before != after && !(*field == "proxy" && after == MASK)
+    };
+    fields.iter().copied().find(is_changed)
+}
+
+/// A provider may lose endpoints, or change their order and weights. Without any address, that of
+/// its region applies.
+fn keeps_addresses(found: &Value, body: &Value) -> bool {
+    let has_any = |body| addresses(body).next().is_some();
+    let is_known = |address| addresses(found).any(|known| known == address);
+    has_any(found) == has_any(body) && addresses(body).all(is_known)
+}
+
+/// The addresses that receive the credentials of a provider.
+fn addresses(body: &Value) -> impl Iterator<Item = &Value> {
+    let endpoints = body.get("endpoints").and_then(Value::as_array);
+    let endpoints = endpoints.into_iter().flatten();
+    let endpoints = endpoints.filter_map(|endpoint| endpoint.get("base_url"));
+    body.get("base_url").into_iter().chain(endpoints)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_kept_secret_stays_with_its_address() {
+        use EntityKind::{McpServer, Provider};
+        let keys = json!({"base_url": "https://a", "keys": [{"value": "new"}, {"value": MASK}]});
+        let azure = json!({"base_url": "https://a", "auth": {"type": "azure", "api_key": MASK}});
+        let aws = json!({"auth": {"type": "aws", "region": "a", "session_token": MASK}});
+        let header = json!({"url": "https://a", "headers": {"x-key": MASK}});
+        let oauth = json!({"url": "https://a", "auth": {"type": "oauth", "client_secret": MASK}});
+        for (kind, found, field, pointer) in [
+            (Provider, &keys, "base_url", "/keys/1/value"),
+            (Provider, &keys, "tls.ca", "/keys/1/value"),
+            (Provider, &keys, "proxy", "/keys/1/value"),
+            (Provider, &azure, "base_url", "/auth/api_key"),
+            (Provider, &aws, "auth.region", "/auth/session_token"),
+            (Provider, &aws, "base_url", "/auth/session_token"),
+            (McpServer, &header, "url", "/headers/x-key"),
+            (McpServer, &header, "tls.ca", "/headers/x-key"),
+            (McpServer, &oauth, "url", "/auth/client_secret"),
+            (McpServer, &oauth, "auth.issuer", "/auth/client_secret"),
+            (McpServer, &oauth, "auth.token_url", "/auth/client_secret"),
+        ] {
+            assert!(credential_redirect(kind, Some(found), found).is_none());
+            let mut moved = found.clone();
+            *field.split('.').fold(&mut moved, |it, at| &mut it[at]) = "https://b".into();
+            for (stored, body) in [(found, &moved), (&moved, found)] {
+                let refused = credential_redirect(kind, Some(stored), body);
+                assert_eq!(refused.expect(field).pointer, pointer);
+            }
+            let with_secret = moved.to_string().replace(MASK, "new");
+            let with_secret = serde_json::from_str(&with_secret).unwrap();
+            assert!(credential_redirect(kind, Some(found), &with_secret).is_none());
+        }
+    }
+}

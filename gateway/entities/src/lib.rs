@@ -1,0 +1,297 @@
+//! Owns the running configuration: reloads the file, and reads and writes entities.
+//!
+//! A write is validated by the same schema, types and rules as the file, and
+//! all its problems are returned at once. It takes effect only after the store
+//! has it. If the store fails, nothing changes. Entities of the file are
+//! read-only here, and a name is in both only while `apply` moves it to the
+//! store. Reads take no lock.
+//!
+//! The `EntityIndex` of the running `LiveConfig` owns the entities of the API.
+//! Their bodies contain no plaintext secrets: credentials are encrypted,
+//! virtual keys and admin tokens are stored as hashes. The cost of changing a
+//! virtual key hardly depends on their number. A change of any other entity
+//! resolves the whole base again.
+//!
+//! Read in this order: `active_config`, `watch` (reloads), `body` (validation of a request
+//! body), `write` (the steps of a change), `keys` and `limits` (operations that
+//! only these have), `remote_changes` (changes of other processes),
+//! `many_keys` (many of them at once), `notifier` (notifications to other nodes),
+//! `records` (what Tyr stores for itself), `bundle` (what edge sites receive),
+//! `apply` (many changes in one transaction).
+
+mod active_config;
+pub mod apply;
+mod body;
+mod bundle;
+pub mod cluster_events;
+mod file_hashes;
+mod kept_secrets;
+mod keys;
+mod lead_edits;
+mod limits;
+mod many_keys;
+mod new_fields;
+mod new_names;
+mod notifier;
+mod opening_balance;
+pub mod preview;
+pub mod price_schedule;
+pub mod price_sync;
+mod prompts;
+mod records;
+mod remote_changes;
+mod restore;
+mod site_tokens;
+mod site_warnings;
+mod store;
+#[cfg(test)]
+mod tests;
+mod tombstones;
+mod value;
+mod warnings;
+mod watch;
+mod write;
+
+use std::fmt;
+use std::sync::Arc;
+
+pub use bundle::SiteExporter;
+use gateway_config::index::StoredEntity;
+pub use gateway_config::index::{EntityKind, Holdings, Lockout};
+use gateway_net::upstream::Secret;
+pub use lead_edits::KeyRestriction;
+pub use notifier::ClusterNotifier;
+pub use opening_balance::{BudgetBalance, budget_balance};
+pub(crate) use records::FileKeys;
+pub use records::{KeyOffer, has_session_ended};
+pub use restore::kept_after_restore;
+use serde_json::Value;
+pub use site_tokens::SiteRotation;
+pub use site_warnings::SiteChange;
+pub use store::{EntityStore, audit_key};
+pub(crate) use tombstones::EntityTombstones;
+pub use value::{admin_token as new_admin_token, virtual_key as new_virtual_key};
+pub use watch::{
+    ConfigEvent, ConfigEventHandler, FileCheck, InitialConfig, Reloaded, Reloader, ReloaderParts,
+    start,
+};
+
+use crate::active_config::ActiveConfig;
+use gateway_config::encryption::mask_body;
+use gateway_config::live::LiveConfig;
+
+/// Where an entity is defined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EntitySource {
+    /// The file; read-only here.
+    File {
+        /// `file:line`.
+        place: String,
+    },
+    /// The API.
+    Api,
+}
+
+/// An entity as it is shown: what can be written, and where it comes from.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EntityView {
+    /// Its kind.
+    pub kind: EntityKind,
+    /// Its name, unique in its kind.
+    pub name: String,
+    /// Where it is defined.
+    pub source: EntitySource,
+    /// Revision of its last change in the store. For entities of the file, the
+    /// revision of the running configuration.
+    pub revision: u64,
+    /// The fields of the YAML with all defaults; secrets and hashes are `***`.
+    pub body: Value,
+}
+
+/// The author of a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Actor {
+    /// The name of the admin token.
+    pub name: String,
+    /// The caller's address.
+    pub peer: String,
+    /// The accounts of the person, or the holders of the token, its owner first.
+    pub accounts: Vec<String>,
+    /// True if the permission for this change is limited to some teams or customers.
+    pub is_lead: bool,
+}
+
+impl Actor {
+    fn is_node(&self) -> bool {
+        self.peer.is_empty()
+    }
+
+    /// The node itself, with the cause of the change as its name.
+    pub fn of_node(name: &str) -> Self {
+        Actor {
+            name: name.to_owned(),
+            peer: String::new(),
+            accounts: Vec::new(),
+            is_lead: false,
+        }
+    }
+}
+
+/// A write that was done.
+#[derive(Clone, Debug)]
+pub struct WriteOutcome {
+    /// As it is now.
+    pub shown: EntityView,
+    /// True if the entity did not exist before.
+    pub created: bool,
+    /// A generated credential. It is not stored and not shown again.
+    pub value: Option<Secret>,
+}
+
+/// A virtual key that was revoked on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revoked {
+    /// True if the store has the revocation. If not, it is written there later.
+    pub persisted: bool,
+    /// The hashes of its values, in hexadecimal digits.
+    pub hashes: Vec<String>,
+}
+
+/// One thing that is wrong with a body.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct PointerProblem {
+    /// JSON pointer into the body (RFC 6901). Empty for the whole body, and for
+    /// problems that the change causes elsewhere.
+    pub pointer: String,
+    /// What is wrong and what would be right; no secret.
+    pub message: String,
+}
+
+/// Why a write failed. Nothing has changed on this node. After `Store`, the
+/// change may still have reached the store.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EntityWriteError {
+    /// The body, or the configuration that it leads to, is invalid.
+    #[error("the entity is invalid")]
+    Invalid(Vec<PointerProblem>),
+    /// There is no entity with this name.
+    #[error("there is no entity with this name")]
+    NotFound,
+    /// There is already an entity with this name.
+    #[error("there is already an entity with this name")]
+    Exists {
+        /// Where that entity is defined.
+        r#source: EntitySource,
+    },
+    /// The entity is defined in the file and can only be changed there.
+    #[error("the entity is defined at {place}; change it there")]
+    FileOwned {
+        /// `file:line`.
+        place: String,
+    },
+    /// The entity has changed since the caller read it.
+    #[error("the entity has changed since it was read; read it again")]
+    Stale {
+        /// The revision that it has; `None` when it is gone.
+        found: Option<u64>,
+    },
+    /// Others refer to it.
+    #[error("the entity is used by {}; change these first", .by.join(", "))]
+    InUse {
+        /// `teams/search` of the API, `file:line` of the file.
+        by: Vec<String>,
+    },
+    /// A version of a prompt cannot change while it is deployed.
+    #[error("this version is used by {}; create {next} instead", .by.join(", "))]
+    Deployed {
+        /// `prompt-deployments/greeting@production`.
+        by: Vec<String>,
+        /// The name of the next version.
+        next: String,
+    },
+    /// The change would undo a restriction that an administrator has set.
+    #[error("{0}: ask an administrator")]
+    Restricted(#[from] KeyRestriction),
+    /// It holds a secret, and the node has no key to seal it with.
+    #[error("cannot store a secret without a key; configure `encryption.keys`")]
+    NoEncryptionKey,
+    /// The store is unavailable or failed.
+    #[error("cannot write to the store: {0}")]
+    Store(String),
+}
+
+/// Reads and writes the entities of the node. Reads are cheap; every other
+/// method may block on the store and on files.
+pub struct EntityService {
+    pub(crate) running: Arc<ActiveConfig>,
+}
+
+impl EntityService {
+    pub(crate) fn new(running: Arc<ActiveConfig>) -> Self {
+        EntityService { running }
+    }
+
+    /// At most `limit` entities of a kind by name, those after `after`.
+    pub fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView> {
+        let live = self.running.live.load_full();
+        let names = live.entries.names_after(kind, after, limit);
+        let shown = names.iter().filter_map(|name| shown(&live, kind, name));
+        shown.collect()
+    }
+
+    /// One entity.
+    pub fn show(&self, kind: EntityKind, name: &str) -> Option<EntityView> {
+        shown(&self.running.live.load(), kind, name)
+    }
+}
+
+/// An entity of this configuration.
+fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> {
+    if let Some(stored) = live.entries.stored(kind, name) {
+        let mut body = presentable(kind, stored);
+        if let (EntityKind::AdminToken, Some(fields)) = (kind, body.as_object_mut())
+            && let Some(owner) = live.holders(kind, name).into_iter().next()
+        {
+            fields.insert("owner".to_owned(), owner.into());
+        }
+        return Some(EntityView {
+            kind,
+            name: name.to_owned(),
+            source: EntitySource::Api,
+            revision: stored.revision,
+            body,
+        });
+    }
+    let file_entity = live.entries.file_entity(kind, name)?;
+    let section = kind.section()?.iter();
+    let list = section.fold(&*live.redacted, |value, name| &value[*name]);
+    let mut body = list.get(file_entity.index).unwrap_or(list).clone();
+    if kind.is_single() {
+        body["name"] = name.into();
+    }
+    mask_body(kind.store_word(), &mut body);
+    Some(EntityView {
+        kind,
+        name: name.to_owned(),
+        source: EntitySource::File {
+            place: file_entity.place.clone(),
+        },
+        revision: live.policy.revision(),
+        body,
+    })
+}
+
+/// A stored body with all defaults and nothing secret.
+fn presentable(kind: EntityKind, stored: &StoredEntity) -> Value {
+    let mut body = kind
+        .with_defaults(&stored.body)
+        .unwrap_or_else(|| stored.value());
+    mask_body(kind.store_word(), &mut body);
+    body
+}
+
+impl fmt::Debug for EntityService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EntityService").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,177 @@
+//! Overrides and resets of limits.
+
+use policy::{CounterId, Limit, Period, Timestamp, Unit};
+use serde_json::json;
+
+use super::body::{EntityDraft, invalid};
+use super::write::{PendingChange, with_key};
+use super::{Actor, EntityService, EntityWriteError};
+use crate::active_config::{ActiveConfig, ActiveConfigState};
+use gateway_config::file::{LimitOverride, TimestampText};
+use gateway_config::index::EntityIndex;
+use gateway_config::index::{EntityKind, RecordKind};
+use gateway_config::live::LiveConfig;
+use gateway_config::problem::Problem;
+use gateway_config::resolve;
+
+impl EntityService {
+    /// Resets the counter of a limit to zero. `id` is its name in the list of
+    /// limits. Open reservations stay in the old counter. Returns the revision
+    /// of the change.
+    pub fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
+        let mut state = self.running.lock();
+        let live = self.running.live.load_full();
+        let now = self.running.parts.clock.now();
+        let limit = find(&live, id, now).ok_or(EntityWriteError::NotFound)?;
+        if limit.id.unit == Unit::Concurrent {
+            let message = "a `concurrent` limit has no count to reset, only requests in flight";
+            return Err(invalid("", message));
+        }
+        let generation = next_generation(limit.id.generation, now);
+        let step = PendingChange {
+            class: RecordKind::LimitReset,
+            name: id,
+            owner: None,
+            body: Some(json!({ "generation": generation }).to_string()),
+            action: "reset",
+            actor,
+        };
+        self.write(&mut state, &live, step)
+    }
+}
+
+/// Returns the time in seconds since 1970, if that is larger than the current generation. A sequence
+/// number would repeat after a restore of the database, while nodes still know its usage.
+pub(super) fn next_generation(current: u32, now: Timestamp) -> u32 {
+    let seconds = u32::try_from(now.millis() / 1_000).unwrap_or(0);
+    seconds.max(current.saturating_add(1))
+}
+
+/// The limit of this name, which has no generation in it.
+pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
+    let text = id;
+    let id: CounterId = text.parse().ok()?;
+    // Another spelling would be stored under a name that no lookup uses.
+    if id.generation != 0 || id.to_string() != text {
+        return None;
+    }
+    let scope = live.policy.scope(id.scope, &id.entity, now)?;
+    let limits = scope.limits.iter();
+    let mut found = limits.filter(|limit| limit.id.without_generation() == id);
+    found.next().cloned()
+}
+
+/// Returns the limits of a key, including those at its providers and from its access profile.
+pub(super) fn limits_of_key(live: &LiveConfig, name: &str) -> Vec<Limit> {
+    let key = live.policy.seen_key(name);
+    let scopes = key.iter().flat_map(|key| key.scopes());
+    scopes
+        .flat_map(|scope| scope.limits.iter().cloned())
+        .collect()
+}
+
+/// Validates an override of a limit and converts `periods` to `until`.
+pub(super) fn validate_override(
+    live: &LiveConfig,
+    mut draft: EntityDraft,
+    now: Timestamp,
+) -> Result<EntityDraft, EntityWriteError> {
+    let body: LimitOverride = serde_json::from_value(draft.body.clone())
+        .map_err(|error| invalid("", &error.to_string()))?;
+    let Some(limit) = find(live, &body.limit, now) else {
+        let message = format!("there is no limit '{}'", body.limit.escape_debug());
+        return Err(invalid("/limit", &message));
+    };
+    match (limit.id.unit, &body.limit_usd, body.amount) {
+        (Unit::Usd, Some(money), None) => {
+            policy::NanoUsd::from_decimal(&money.0)
+                .map_err(|error| invalid("/limit_usd", &error.to_string()))?;
+        }
+        (Unit::Usd, _, _) => return Err(invalid("", "a budget needs `limit_usd`, not `amount`")),
+        (_, None, Some(_)) => {}
+        (_, _, _) => return Err(invalid("", "a rate limit needs `amount`, not `limit_usd`")),
+    }
+    let until = match (&body.until, body.periods) {
+        (Some(_), Some(_)) => {
+            return Err(invalid(
+                "/periods",
+                "cannot be combined with `until`: give only one of them",
+            ));
+        }
+        (Some(until), None) => match until.at() {
+            Some(at) if at <= now => return Err(invalid("/until", "is in the past")),
+            Some(at) => Some(at),
+            None => return Err(invalid("/until", "is not a valid date and time")),
+        },
+        (None, Some(periods)) => Some(end(&limit, now, periods)?),
+        (None, None) => None,
+    };
+    if let Some(fields) = draft.body.as_object_mut() {
+        fields.remove("periods");
+        if let Some(until) = until {
+            fields.insert(
+                "until".to_owned(),
+                TimestampText::from_timestamp(until).0.into(),
+            );
+        }
+    }
+    Ok(draft)
+}
+
+/// The end of the last of so many periods, the present one being the first.
+fn end(limit: &Limit, now: Timestamp, periods: u32) -> Result<Timestamp, EntityWriteError> {
+    let Some(period) = &limit.id.period else {
+        return Err(invalid(
+            "/periods",
+            "a `concurrent` limit has no periods: give `until`",
+        ));
+    };
+    if *period == Period::Never {
+        let message = "a budget with `every: never` has no periods: give `until`, or neither";
+        return Err(invalid("/periods", message));
+    }
+    Ok(period.start(period.epoch(now).saturating_add(i64::from(periods))))
+}
+
+/// Resolves the configuration after a limit changed: its key, or the whole
+/// base.
+pub(super) fn next(
+    running: &ActiveConfig,
+    state: &ActiveConfigState,
+    live: &LiveConfig,
+    entries: EntityIndex,
+    id: &str,
+) -> Result<LiveConfig, Vec<Problem>> {
+    let id: Option<CounterId> = id.parse().ok();
+    let key = id.as_ref().and_then(CounterId::virtual_key);
+    let Some(name) = key else {
+        let into = running.resolve_with(state, Some(live));
+        return resolve::base(&state.document, live, &entries, &state.ring, &into);
+    };
+    rebuild_key(running, state, live, entries, name)
+}
+
+/// Resolves the configuration after one key, of the API or the file, changed.
+pub(super) fn rebuild_key(
+    running: &ActiveConfig,
+    state: &ActiveConfigState,
+    live: &LiveConfig,
+    entries: EntityIndex,
+    name: &str,
+) -> Result<LiveConfig, Vec<Problem>> {
+    if entries.stored(EntityKind::VirtualKey, name).is_some() {
+        return with_key(running, state, live, entries, name);
+    }
+    let mut next = live.clone();
+    // A stored key of the same name may have been deleted.
+    next.unresolved.remove_mut(name);
+    if let Some(file_entity) = entries.file_entity(EntityKind::VirtualKey, name) {
+        let into = running.resolve_with(state, Some(live));
+        let plan =
+            resolve::plan_file_key(&state.document, file_entity.index, entries.names(), &into)?;
+        let key = resolve::build_key(plan, &into, &entries);
+        next.policy = live.policy.with_key(into.revision, key);
+    }
+    next.entries = entries;
+    Ok(next)
+}

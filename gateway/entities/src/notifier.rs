@@ -1,0 +1,35 @@
+//! Notifications to the other nodes of a cluster.
+
+use std::fmt::Debug;
+
+use cluster::{Change, ConfigurationMark, Entity};
+
+use gateway_config::file::SecretText;
+
+/// Notifies the other nodes of configuration changes. No method blocks.
+pub trait ClusterNotifier: Send + Sync + Debug {
+    /// Sends entities that this node wrote and the store has.
+    fn announce(&self, entities: Vec<Entity>);
+
+    /// Asks all nodes to refuse the key with this hash (hexadecimal), as this
+    /// node does.
+    fn revoke(&self, hash: &str, change: &Change);
+
+    /// Reports that this node has applied a revocation that a peer sent.
+    fn revocation_applied(&self, hash: &str);
+
+    /// Reports that this node has applied all changes up to this revision.
+    fn applied(&self, revision: u64);
+
+    /// Sets the hashes of the file, which the nodes compare.
+    fn set_configuration(&self, mark: ConfigurationMark);
+
+    /// Returns the names of the live nodes that have none of these capabilities.
+    fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Replaces the cluster secrets after a reload. The first one seals
+    /// messages.
+    fn set_secrets(&self, secrets: &[SecretText]);
+}

@@ -1,0 +1,279 @@
+//! What would happen if a node loaded another configuration file.
+//!
+//! The file passes the checks of a reload, with counters and clients of its own. Nothing connects to an
+//! address in it.
+//!
+//! It may come from a pull request that nobody has reviewed yet, and the message of a check can quote the
+//! value of a reference. So the checks first run without references, and only these messages are shown.
+//! Of a problem that appears only with the values, the preview reports just the place.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use gateway_net::upstream::ClientPool;
+use policy::{CounterId, CounterTable, Snapshot, Timestamp, VirtualKey};
+
+use crate::Reloader;
+use crate::active_config::ActiveConfig;
+use crate::apply::PlannedApply;
+use crate::{EntityKind, EntityService};
+use gateway_config::difference::{self, ConfigChange};
+use gateway_config::encryption::KeyRing;
+use gateway_config::live::LiveConfig;
+use gateway_config::reference::is_reference;
+use gateway_config::resolve::{self, DryRun, ResolveContext, Tolerate};
+use gateway_config::schema::takes_references;
+use gateway_config::{Document, Problem, References, Resolved, parse_all};
+
+/// The most that the references of a proposed file may make the node read.
+const REFERENCED_BYTES_MAX: usize = 64 << 20;
+
+/// A valid file, compared with the one in use.
+#[derive(Debug)]
+pub struct Preview {
+    pub changes: Vec<ConfigChange>,
+    /// The changed settings that a node reads only at its start.
+    pub needs_restart: Vec<&'static str>,
+    pub warnings: Vec<String>,
+    pub current: PolicySandbox,
+    pub proposed: PolicySandbox,
+}
+
+/// The policy of a configuration, with counters of its own that start at zero.
+pub struct PolicySandbox {
+    /// The whole configuration, only to be read: its limits may count the node's real requests.
+    pub config: Arc<LiveConfig>,
+    running: Arc<ActiveConfig>,
+    counters: Arc<CounterTable>,
+    resolved: DryRun,
+}
+
+impl Reloader {
+    /// Checks files, given by name and text, together with the stored entities. Changes nothing. Blocks.
+    pub fn preview(&self, files: &[(PathBuf, String)]) -> Result<Preview, Vec<Problem>> {
+        let document = parse_all(files)?;
+        let environment = &self.running.parts.environment;
+        let state = self.running.lock();
+        let in_use = state.document.clone();
+        let environment_in_use = environment.with_files(state.file_values.clone());
+        let startup = state.startup.clone();
+        let ring = state.ring.clone();
+        let live = self.running.live.load_full();
+        drop(state);
+
+        let warnings = self
+            .sandbox(&document, References::Skip, &live, &ring)?
+            .resolved
+            .warnings;
+        let resolved = self.try_reload(&document, &live)?;
+        let proposed = self
+            .sandbox(
+                &document,
+                References::Resolve(environment),
+                &live,
+                &resolved.ring,
+            )
+            .map_err(|problems| self.without_values(&document, problems))?;
+        // The proposed file may be the repair for a certificate that has disappeared.
+        let current = self
+            .sandbox(
+                &in_use,
+                References::Resolve(&environment_in_use),
+                &live,
+                &ring,
+            )
+            .or_else(|_| self.sandbox(&in_use, References::Skip, &live, &ring))?;
+        Ok(Preview {
+            changes: difference::between(&in_use, &document),
+            needs_restart: startup.changed(&resolved.startup),
+            warnings: warnings.iter().map(Problem::to_string).collect(),
+            current,
+            proposed: PolicySandbox {
+                config: Arc::new(resolved.live),
+                ..proposed
+            },
+        })
+    }
+
+    fn sandbox(
+        &self,
+        document: &Document,
+        references: References<'_>,
+        live: &Arc<LiveConfig>,
+        ring: &KeyRing,
+    ) -> Result<PolicySandbox, Vec<Problem>> {
+        let counters = Arc::new(CounterTable::new());
+        let resolved = resolve::dry_run(
+            document,
+            references,
+            live,
+            ring,
+            &context(&self.running, &counters),
+        )?;
+        Ok(PolicySandbox {
+            config: Arc::clone(live),
+            running: Arc::clone(&self.running),
+            counters,
+            resolved,
+        })
+    }
+
+    /// Resolves a document as a reload does, but does not activate it.
+    fn try_reload(&self, document: &Document, live: &LiveConfig) -> Result<Resolved, Vec<Problem>> {
+        let mut bytes = 0;
+        for (field, reference) in references(document) {
+            bytes += self
+                .running
+                .parts
+                .environment
+                .secret(&reference)
+                .map_or(0, |value| value.len());
+            if bytes > REFERENCED_BYTES_MAX {
+                let message = "a plan reads at most 64 MiB of referenced values".to_owned();
+                return Err(vec![Problem { message, ..field }]);
+            }
+        }
+        let counters = Arc::new(CounterTable::new());
+        let context = ResolveContext {
+            clients: &ClientPool::new(),
+            previous: Some(live),
+            ..context(&self.running, &counters)
+        };
+        resolve::resolve(document, &context)
+            .map_err(|problems| self.without_values(document, problems))
+    }
+
+    /// Replaces each message by one that cannot quote the value of a reference.
+    fn without_values(&self, document: &Document, mut problems: Vec<Problem>) -> Vec<Problem> {
+        const ADVICE: &str = "`tyr check --resolve` or a reload on the node shows the reason";
+        let references: BTreeMap<_, _> = references(document)
+            .into_iter()
+            .map(|(field, reference)| ((field.file, field.path), reference))
+            .collect();
+        for problem in &mut problems {
+            problem.message = match references.get(&(problem.file.clone(), problem.path.clone())) {
+                Some(reference) if self.running.parts.environment.secret(reference).is_err() => {
+                    format!("this node cannot read `{reference}`, and would refuse the file")
+                }
+                Some(reference) => {
+                    format!("this node would refuse the value of `{reference}`; {ADVICE}")
+                }
+                None => format!(
+                    "this node would refuse it, because a file, certificate or key that it needs is missing or invalid; {ADVICE}"
+                ),
+            };
+        }
+        problems
+    }
+}
+
+impl EntityService {
+    /// Prepares the replay of a planned apply. Blocks.
+    pub fn preview(&self, planned: PlannedApply) -> Result<Preview, Vec<Problem>> {
+        let state = self.running.lock();
+        let environment = self
+            .running
+            .parts
+            .environment
+            .with_files(state.file_values.clone());
+        let reloader = Reloader {
+            running: Arc::clone(&self.running),
+        };
+        let sandbox = |config| {
+            reloader.sandbox(
+                &state.document,
+                References::Resolve(&environment),
+                config,
+                &state.ring,
+            )
+        };
+        let current = sandbox(&planned.before)?;
+        let mut proposed = sandbox(&planned.after)?;
+        let mut changes = Vec::new();
+        for change in planned.plan.changes {
+            // A renamed key is found by its value, so it must be built before its first use.
+            if change.kind == EntityKind::VirtualKey.path() {
+                proposed.key(&change.name);
+            }
+            changes.extend(change.fields);
+        }
+        Ok(Preview {
+            changes,
+            needs_restart: Vec::new(),
+            warnings: Vec::new(),
+            current,
+            proposed,
+        })
+    }
+}
+
+impl PolicySandbox {
+    pub fn policy(&self) -> &Snapshot {
+        &self.resolved.policy
+    }
+
+    /// Returns the key that accepts the clients of the running key `name`. They go on sending the same
+    /// value, so a renamed key serves them, and a key with a new value does not.
+    pub fn authenticate(&mut self, name: &str, now: Timestamp) -> Option<Arc<VirtualKey>> {
+        let namesake = self.key(name);
+        let key = self
+            .running
+            .live
+            .load()
+            .policy
+            .seen_key(name)
+            .or(namesake)?;
+        self.policy().authenticate(&key.hash, now).ok().cloned()
+    }
+
+    /// Returns the counters in use whose windows last a day or longer.
+    pub fn long_counters(&self) -> Vec<CounterId> {
+        self.counters.ids(CounterId::is_long)
+    }
+
+    /// Returns a key. Those of the API are built at their first use, because there may be millions.
+    fn key(&mut self, name: &str) -> Option<Arc<VirtualKey>> {
+        let DryRun {
+            policy, entries, ..
+        } = &mut self.resolved;
+        if policy.key_named(name).is_none() {
+            let body = &entries.stored(EntityKind::VirtualKey, name)?.body;
+            let plan = resolve::plan_stored_key(name, body, entries.names(), Tolerate::All).ok()?;
+            policy.put_key(
+                0,
+                resolve::build_key(plan, &context(&self.running, &self.counters), entries),
+            );
+        }
+        policy.key_named(name).cloned()
+    }
+
+    /// Frees the counters of end users whose windows have ended.
+    pub fn drop_idle(&self, now: Timestamp) {
+        self.counters.drop_idle(now);
+    }
+}
+
+impl std::fmt::Debug for PolicySandbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PolicySandbox").finish_non_exhaustive()
+    }
+}
+
+fn context<'a>(running: &'a ActiveConfig, counters: &'a Arc<CounterTable>) -> ResolveContext<'a> {
+    ResolveContext {
+        counters,
+        ..running.parts.resolve_with(0, None)
+    }
+}
+
+/// Returns each reference with its place, as a problem without a message.
+fn references(document: &Document) -> Vec<(Problem, String)> {
+    let mut found = Vec::new();
+    document.tree.for_each_text(&mut |path, text| {
+        if is_reference(text) && takes_references(path) {
+            found.push((document.problem(path, ""), text.to_owned()));
+        }
+    });
+    found
+}

@@ -1,0 +1,479 @@
+//! Applies entities that this process did not write: those in the store at
+//! startup, later changes of other processes, and revocations from peers.
+//!
+//! Changes from the store wait for the lock of all changes. A revocation does
+//! not wait; it takes effect immediately.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster::{Change, Entity};
+use cluster_store::StoreError;
+use gateway_telemetry::tags::Tags;
+use policy::{CounterId, KeyHash, VirtualKey};
+use tokio::sync::Notify;
+
+use super::many_keys::add_many_keys;
+use super::write::{duplicate_key, with_key_tolerating};
+use super::{
+    Actor, ClusterNotifier, EntityService, EntityStore, EntityTombstones, EntityWriteError, limits,
+};
+use crate::active_config::ActiveConfigState;
+use gateway_config::index::{EntityIndex, StoredEntity};
+use gateway_config::index::{EntityKind, RebuildScope, RecordKind, SideEffect};
+use gateway_config::live::LiveConfig;
+use gateway_config::problem::Problem;
+use gateway_config::resolve::{self, Tolerate};
+
+/// What a batch of entities touches.
+#[derive(Clone, Default)]
+pub(super) struct AffectedConfig {
+    pub(super) base: bool,
+    pub(super) keys: BTreeSet<Arc<str>>,
+    revoked: Vec<(KeyHash, bool)>,
+    pub(super) effects: Vec<SideEffect>,
+    /// Number of entities in the batch that were new.
+    many: usize,
+}
+
+impl EntityService {
+    /// Applies the entities of the store and reports later changes to
+    /// `notifier`. Fails if they conflict with the file. A reference to something
+    /// that this node lacks is no conflict: see `LiveConfig::dangling`.
+    pub fn open(
+        &self,
+        entity_store: Arc<dyn EntityStore>,
+        loaded: Vec<Entity>,
+        notifier: Option<Arc<dyn ClusterNotifier>>,
+    ) -> Result<(), Vec<Problem>> {
+        let mut state = self.running.lock();
+        let entity_store = self.running.entity_store.get_or_init(|| entity_store);
+        if state.startup.site.is_some() {
+            self.open_at_site(&mut state, loaded)?;
+        } else if !loaded.is_empty() {
+            let live = self.running.live.load_full();
+            let mut entries = live.entries.clone();
+            let affected = update_index(&mut state.tombstones, &mut entries, loaded);
+            let twice = in_both(&entries);
+            if !twice.is_empty() {
+                return Err(twice);
+            }
+            let effects = affected.effects.clone();
+            let next = self.resolve_entities(&state, &live, entries, affected)?;
+            self.running.swap_written(&mut state, next, &effects);
+        }
+        if let Some(notifier) = notifier {
+            let notifier = self.running.notifier.get_or_init(|| notifier);
+            notifier.set_configuration(self.running.file_hashes(&state));
+            notifier.applied(entity_store.revision());
+        }
+        Ok(())
+    }
+
+    /// Notified when `poll` should run immediately.
+    pub fn news(&self) -> Arc<Notify> {
+        Arc::clone(&self.running.news)
+    }
+
+    /// Applies changes of other processes since the last call. Those that
+    /// cannot be read now are read by the next call. Returns true if none is left.
+    pub fn poll(&self) -> bool {
+        self.keep_refusing();
+        let Some(entity_store) = self.running.entity_store.get() else {
+            return true;
+        };
+        let is_all = self.running.polling(|| self.take_all(&**entity_store));
+        if !is_all && entity_store.revision() == 0 {
+            // The store was never read.
+            return false;
+        }
+        // Take the lock, so that a write of this node counts only once it is
+        // active. Report even if the store is unavailable, as changes from
+        // peers are applied without it.
+        let mut state = self.running.lock();
+        self.running.announce_applied();
+        if is_all {
+            self.store_key_events(&mut state);
+        }
+        is_all
+    }
+
+    /// Applies all new changes. Returns false if the store failed before the
+    /// end.
+    fn take_all(&self, entity_store: &dyn EntityStore) -> bool {
+        loop {
+            // Do not hold the lock here: the store may block.
+            match entity_store.poll() {
+                Ok(entities) if entities.is_empty() => return true,
+                Ok(entities) => self.apply_remote_entities(entities),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read changes of other processes");
+                    return false;
+                }
+            }
+        }
+    }
+
+    /// Refuses a key that a peer revoked, without waiting for the store or for
+    /// a write that holds the lock.
+    pub(crate) fn apply_peer_revocation(&self, hash: &str, change: &Change) {
+        let mut key = [0; 32];
+        if hex::decode_to_slice(hash, &mut key).is_err() {
+            tracing::warn!(hash, "ignored a revocation without a valid key hash");
+            return;
+        }
+        self.running.refuse(&[KeyHash(key)]);
+        if let Some(notifier) = self.running.notifier.get() {
+            notifier.revocation_applied(hash);
+        }
+        if let Some(entity_store) = self.running.entity_store.get() {
+            entity_store.adopt_revocation(hash, change);
+        }
+        self.running.news.notify_one();
+    }
+
+    /// Adds the hashes that `refuse` refused to the running configuration.
+    fn keep_refusing(&self) {
+        if self.running.refused().is_empty() {
+            return;
+        }
+        let mut state = self.running.lock();
+        let refused = self.running.refused();
+        let live = self.running.live.load_full();
+        let next = live.with_refused(state.revision + 1, &refused);
+        self.running.swap_written(&mut state, next, &[]);
+        self.running.clear_refused(&refused);
+    }
+
+    pub(super) fn apply_remote_entities(&self, entities: Vec<Entity>) {
+        let mut state = self.running.lock();
+        let live = self.running.live.load_full();
+        let mut entries = live.entries.clone();
+        let mut applied_keys = applied_keys(&entities);
+        let mut affected = update_index(&mut state.tombstones, &mut entries, entities);
+        let (many, effects) = (affected.many, affected.effects.clone());
+        if many == 0 {
+            return;
+        }
+        match self.resolve_entities(&state, &live, entries.clone(), affected.clone()) {
+            Ok(next) => self.running.swap_written(&mut state, next, &effects),
+            Err(problems) => {
+                for problem in &problems {
+                    tracing::error!(%problem, "cannot apply an entity of another process");
+                }
+                // The keys of an apply wait for its other entities, so that no node serves half of it.
+                applied_keys.retain(|name| affected.keys.remove(name));
+                let mut next = self.keys_only(&state, &live, entries, affected);
+                for name in applied_keys {
+                    next.unresolved.insert_mut(
+                        name,
+                        "this node has rejected the apply that changes it".into(),
+                    );
+                }
+                next.entity_conflict = problems.first().map(|first| first.to_string().into());
+                self.running.swap_written(&mut state, next, &[]);
+            }
+        }
+        tracing::info!(entities = many, "applied changes of other processes");
+    }
+
+    /// Keeps an audit row of what was done to the node itself.
+    pub fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {
+        let changes = match action {
+            "reload" => std::mem::take(&mut *self.running.unaudited()),
+            _ => Vec::new(),
+        };
+        let [before, after] = gateway_config::difference::for_audit(&changes);
+        let change = Change {
+            at: self.running.parts.clock.now(),
+            actor: actor.name.clone(),
+            peer: actor.peer.clone(),
+            action: action.to_owned(),
+            kind: "node".to_owned(),
+            name: String::new(),
+            before,
+            after,
+        };
+        self.record(&change).map_err(|error| {
+            // The row of the next reload has them.
+            self.running.unaudited().splice(..0, changes);
+            EntityWriteError::Store(error.to_string())
+        })
+    }
+
+    /// Keeps an audit row of an access to the content log.
+    pub fn note_content(
+        &self,
+        action: &str,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<(), EntityWriteError> {
+        let change = Change {
+            kind: "content".to_owned(),
+            ..self.audit_row(actor, action, RecordKind::CachePurge, name)
+        };
+        self.record(&change)
+            .map_err(|error| EntityWriteError::Store(error.to_string()))
+    }
+
+    /// Keeps an audit row of something that changed no entity. May block.
+    ///
+    /// # Errors
+    /// The store did not accept it.
+    pub fn record(&self, change: &Change) -> Result<(), StoreError> {
+        match self.running.entity_store.get() {
+            Some(entity_store) => entity_store.record(change),
+            None => Err(StoreError::Unavailable {
+                reason: "it is not open yet".to_owned(),
+            }),
+        }
+    }
+
+    /// Resolves the configuration with `entries`, of which `affected` have
+    /// changed.
+    fn resolve_entities(
+        &self,
+        state: &ActiveConfigState,
+        live: &LiveConfig,
+        entries: EntityIndex,
+        mut affected: AffectedConfig,
+    ) -> Result<LiveConfig, Vec<Problem>> {
+        let into = self.running.resolve_with(state, Some(live));
+        let mut next = match affected.base {
+            true => {
+                let next = resolve::base_tolerating(
+                    Tolerate::All,
+                    &state.document,
+                    live,
+                    &entries,
+                    &state.ring,
+                    &into,
+                )?;
+                let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
+                affected.keys.extend(losing.map(|(name, _)| name));
+                next
+            }
+            false => LiveConfig {
+                entries,
+                ..live.clone()
+            },
+        };
+        self.take_keys(state, &mut next, affected);
+        Ok(next)
+    }
+
+    /// The same, but keeps the running base. Other changes wait until the
+    /// configuration accepts them.
+    pub(super) fn keys_only(
+        &self,
+        state: &ActiveConfigState,
+        live: &LiveConfig,
+        entries: EntityIndex,
+        affected: AffectedConfig,
+    ) -> LiveConfig {
+        let mut next = LiveConfig {
+            entries,
+            ..live.clone()
+        };
+        self.take_keys(state, &mut next, affected);
+        next
+    }
+
+    pub(super) fn take_keys(
+        &self,
+        state: &ActiveConfigState,
+        next: &mut LiveConfig,
+        affected: AffectedConfig,
+    ) {
+        let revision = state.revision + 1;
+        // A value may move from one of these keys to another, as when an apply renames a key.
+        if affected.keys.len() > 1 {
+            for name in &affected.keys {
+                resolve::withdraw_stored_key(next, name, revision);
+            }
+        }
+        for name in add_many_keys(&self.running, state, next, affected.keys) {
+            match self.plan_stored_key(state, next, &name) {
+                Ok(resolved) => *next = resolved,
+                Err(problems) => refuse_key(next, &name, revision, &problems),
+            }
+        }
+        for (hash, revoked) in affected.revoked {
+            next.policy = match revoked {
+                true => next.policy.with_revoked(revision, hash),
+                false => next.policy.without_revoked(revision, &hash),
+            };
+        }
+        if next.policy.revision() != revision {
+            // Readers compare revisions, so every change needs a new one.
+            next.policy = next.policy.without_key(revision, "");
+        }
+    }
+
+    /// A key that was written or deleted elsewhere, or whose limit was changed.
+    fn plan_stored_key(
+        &self,
+        state: &ActiveConfigState,
+        live: &LiveConfig,
+        name: &str,
+    ) -> Result<LiveConfig, Vec<Problem>> {
+        let entries = live.entries.clone();
+        let stored = entries.stored(EntityKind::VirtualKey, name).is_some();
+        match entries.file_entity(EntityKind::VirtualKey, name) {
+            Some(_) if entries.replaces_file(EntityKind::VirtualKey, name) => {
+                with_key_tolerating(Tolerate::All, &self.running, state, live, entries, name)
+            }
+            Some(file_entity) if stored => Err(vec![also_in_file(name, &file_entity.place)]),
+            Some(_) => limits::rebuild_key(&self.running, state, live, entries, name),
+            None => with_key_tolerating(Tolerate::All, &self.running, state, live, entries, name),
+        }
+    }
+}
+
+/// Virtual keys that the file has too.
+fn in_both(entries: &EntityIndex) -> Vec<Problem> {
+    let kind = EntityKind::VirtualKey;
+    entries
+        .file_entities(kind)
+        .filter(|(name, _)| {
+            entries.stored(kind, name).is_some() && !entries.replaces_file(kind, name)
+        })
+        .map(|(name, file_entity)| also_in_file(name, &file_entity.place))
+        .collect()
+}
+
+/// Returns the keys that an apply among these entities has changed.
+fn applied_keys(entities: &[Entity]) -> BTreeSet<Arc<str>> {
+    let of_kind = |class: RecordKind| {
+        entities
+            .iter()
+            .filter(move |entity| entity.kind == class.store_word())
+    };
+    let revisions: BTreeSet<u64> = of_kind(RecordKind::ApplyUndo)
+        .map(|undo| undo.revision)
+        .collect();
+    of_kind(EntityKind::VirtualKey.into())
+        .filter(|key| revisions.contains(&key.revision))
+        .map(|key| key.name.as_str().into())
+        .collect()
+}
+
+fn also_in_file(name: &str, place: &str) -> Problem {
+    let message = format!("virtual key '{name}' is already defined at {place}");
+    resolve::key_problem(name, "/name", &message)
+}
+
+/// Writes the entities into the index and returns what must be resolved again.
+/// Ignores changes that are known or outdated.
+pub(super) fn update_index(
+    tombstones: &mut EntityTombstones,
+    entries: &mut EntityIndex,
+    entities: Vec<Entity>,
+) -> AffectedConfig {
+    let mut affected = AffectedConfig::default();
+    for entity in entities {
+        let kind = entity.kind.as_str();
+        let name: Arc<str> = entity.name.into();
+        let Some(class) = RecordKind::from_store_word(kind) else {
+            tracing::warn!(kind, name = &*name, "ignored an entity of an unknown kind");
+            continue;
+        };
+        let newest = entries.stored(class, &name).map(|stored| stored.revision);
+        // A revocation that is not in the store yet has revision 0 and may
+        // repeat.
+        let known = entity.revision > 0 && newest >= Some(entity.revision);
+        if known || tombstones.is_after(class, &name, entity.revision) {
+            continue;
+        }
+        affected.note(class, &name, entity.body.is_some());
+        match entity.body {
+            Some(body) => {
+                let stored = StoredEntity {
+                    revision: entity.revision,
+                    body,
+                };
+                entries.put(class, name, stored);
+            }
+            None => {
+                tombstones.note(class, &name, entity.revision);
+                entries.remove(class, &name);
+            }
+        }
+    }
+    affected
+}
+
+impl AffectedConfig {
+    /// Adds the parts that a change of this entity affects.
+    pub(super) fn note(&mut self, class: RecordKind, name: &Arc<str>, there: bool) {
+        self.many += 1;
+        let storage = class.storage();
+        self.effects.extend(storage.effects);
+        match storage.rebuilds {
+            RebuildScope::Base => self.base = true,
+            RebuildScope::Key => {
+                self.keys.insert(Arc::clone(name));
+            }
+            RebuildScope::Limit => {
+                let id: Option<CounterId> = name.parse().ok();
+                match id.as_ref().and_then(CounterId::virtual_key) {
+                    Some(key) => {
+                        self.keys.insert(key.into());
+                    }
+                    None => self.base = true,
+                }
+            }
+            RebuildScope::Nothing => {}
+            RebuildScope::Refusal => {
+                let mut hash = [0; 32];
+                if hex::decode_to_slice(&**name, &mut hash).is_ok() {
+                    self.revoked.push((KeyHash(hash), there));
+                }
+            }
+        }
+    }
+}
+
+/// Adds a key that cannot be resolved as an inactive one, which is refused.
+fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &[Problem]) {
+    let why = problems
+        .first()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    tracing::error!(key = %name, problem = why, "a virtual key cannot be used on this node");
+    let stored = live.entries.stored(EntityKind::VirtualKey, name);
+    // The body may have a field of a later version. Its previous version must not stay in use then.
+    let hash = stored.and_then(|stored| {
+        let mut hash = [0; 32];
+        hex::decode_to_slice(stored.value()["sha256"].as_str()?, &mut hash).ok()?;
+        Some(KeyHash(hash))
+    });
+    live.dangling.set_key(name, &[]);
+    live.unresolved.insert_mut(Arc::clone(name), why.into());
+    let Some(hash) = hash else { return };
+    if live
+        .entries
+        .file_entity(EntityKind::VirtualKey, name)
+        .is_some()
+        || duplicate_key(live, name, std::iter::once(hash)).is_some()
+    {
+        // Keep the key of the file, or the key that has this value already.
+        return;
+    }
+    let key = VirtualKey {
+        name: Arc::clone(name),
+        hash,
+        retiring: Vec::new(),
+        team: None,
+        customer: None,
+        grants: Vec::new(),
+        tools: None,
+        scope: None,
+        tags: Tags::new(),
+        active: false,
+        not_before: None,
+        options: None,
+        expires_at: None,
+    };
+    live.policy.put_key(revision, key);
+}

@@ -1,0 +1,110 @@
+//! At the hub: rotation of the tokens of edge sites.
+//!
+//! The hash of the old token moves to `retiring`. It stays there after its grace period, because the
+//! site may still have that token: each new token must unlock what the site has stored with it. See
+//! `encryption::site_keys`.
+
+use std::time::Duration;
+
+use gateway_net::upstream::Secret;
+use policy::Timestamp;
+use serde_json::{Value, json};
+
+use super::body::{hash_of, invalid};
+use super::write::{PendingChange, writable};
+use super::{Actor, EntityKind, EntityService, EntityWriteError, WriteOutcome, value};
+use gateway_config::encryption::successor_token;
+use gateway_config::file::{Retiring, Site, TimestampText};
+
+const DEFAULT_GRACE_MIN: Duration = Duration::from_secs(7 * 86_400);
+/// Each former token makes a new one longer.
+const FORMER_TOKENS_MAX: usize = 4;
+
+/// A step in the rotation of a site's token.
+#[derive(Clone, Copy, Debug)]
+pub enum SiteRotation {
+    /// Makes a new token. A grace period of zero ends all former ones. The default one lasts until a
+    /// site that has just gone offline must be back.
+    Begin { grace: Option<Duration> },
+    /// Ends and forgets the former tokens.
+    Finish,
+}
+
+impl EntityService {
+    /// Gives a site of the API a new token, or ends its former ones.
+    pub fn rotate_site(
+        &self,
+        name: &str,
+        step: SiteRotation,
+        actor: &Actor,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        let mut state = self.running.lock();
+        let live = self.running.live.load_full();
+        let mut body = writable(&live, EntityKind::Site, name)?.value();
+        let (action, value) = match step {
+            SiteRotation::Begin { grace } => {
+                let token = replace_token(&mut body, grace, self.running.parts.clock.now())?;
+                self.refuse_for_outdated_nodes(EntityKind::Site, &body)?;
+                ("rotate", Some(token))
+            }
+            SiteRotation::Finish => {
+                if let Some(fields) = body.as_object_mut() {
+                    fields.remove("retiring");
+                }
+                ("replace", None)
+            }
+        };
+        let change = PendingChange {
+            class: EntityKind::Site.into(),
+            name,
+            owner: None,
+            body: Some(body.to_string()),
+            action,
+            actor,
+        };
+        self.write(&mut state, &live, change)?;
+        Ok(WriteOutcome {
+            shown: self
+                .show(EntityKind::Site, name)
+                .ok_or(EntityWriteError::NotFound)?,
+            created: false,
+            value,
+        })
+    }
+}
+
+fn replace_token(
+    body: &mut Value,
+    grace: Option<Duration>,
+    now: Timestamp,
+) -> Result<Secret, EntityWriteError> {
+    let site: Site =
+        serde_json::from_str(&body.to_string()).map_err(|error| invalid("", &error.to_string()))?;
+    let grace = grace.unwrap_or(site.offline_for.get().max(DEFAULT_GRACE_MIN));
+    let until = TimestampText::from_timestamp(now.plus(grace));
+    let has_ended =
+        |former: &Retiring| Timestamp::from_rfc3339(&former.until.0).is_none_or(|end| end <= now);
+    let mut retiring = site.retiring;
+    if grace.is_zero() {
+        for former in retiring.iter_mut().filter(|former| !has_ended(former)) {
+            former.until = until.clone();
+        }
+    }
+    if retiring.len() >= FORMER_TOKENS_MAX {
+        let oldest = retiring.iter().position(has_ended).ok_or_else(|| {
+            invalid(
+                "/retiring",
+                "too many former tokens are still valid: end them with `tyr sites rotate --finish`",
+            )
+        })?;
+        retiring.remove(oldest);
+    }
+    retiring.extend(site.sha256.map(|sha256| Retiring { sha256, until }));
+    let token = successor_token(
+        &value::site_token(),
+        retiring.iter().map(|former| former.sha256.as_str()),
+    );
+    body["sha256"] = hash_of(token.expose()).into();
+    body["retiring"] = json!(retiring);
+    Ok(token)
+}
