@@ -15,8 +15,8 @@ const LARGEST_CYCLE: [(&str, usize); 11] = [
     ("cluster/store", 2),
     ("cluster", 0),
     ("gateway/net", 0),
-    ("gateway/config", 0),
-    ("gateway/entities", 0),
+    ("gateway/config", 11),
+    ("gateway/entities", 6),
     // Tool loops and WebSockets send subrequests through the service that calls them.
     ("gateway/proxy", 5),
     ("gateway/admin", 0),

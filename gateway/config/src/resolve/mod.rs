@@ -308,6 +308,10 @@ pub fn check_part(
     let list = ListInUse::for_check(&document.file, Some(now));
     let base = base_plan(&mut checks, &document.file, None, &list);
     key::keys(&mut checks, &base.names, &document.file);
+    // A node never tolerates some unknown names, such as that of a key's team.
+    checks
+        .problems
+        .retain(|problem| !problem.message.starts_with(UNKNOWN));
     checks.finish()
 }
 
@@ -626,11 +630,13 @@ impl<'a> Checks<'a> {
     }
 }
 
+const UNKNOWN: &str = "there is no";
+
 /// The message for an unknown name, with the most similar known name.
 fn unknown(what: &str, name: &str, known: impl Iterator<Item = impl AsRef<str>>) -> String {
     let known: Vec<String> = known.map(|name| name.as_ref().to_owned()).collect();
     match crate::validate::nearest(name, &known) {
-        Some(close) => format!("there is no {what} '{name}', did you mean '{close}'?"),
-        None => format!("there is no {what} '{name}'"),
+        Some(close) => format!("{UNKNOWN} {what} '{name}', did you mean '{close}'?"),
+        None => format!("{UNKNOWN} {what} '{name}'"),
     }
 }

@@ -95,6 +95,14 @@ fn cases() -> Vec<Case> {
             r#"{"name":"v","virtual_key":"filed","tool":"files/x","until":"2030-01-01T00:00:00Z"}"#,
             r#"{"name":"v","virtual_key":"filed","tool":"files/y","until":"2030-01-01T00:00:00Z"}"#,
         ], |live| live.entries.stored(EntityKind::McpApproval, "v").is_some()),
+        of(RecordKind::Entity(EntityKind::GlobalLimits), "all", [
+            r#"{"name":"all","rate_limits":[{"requests":1,"every":"1m"}]}"#,
+            r#"{"name":"all","rate_limits":[{"requests":2,"every":"1m"}]}"#,
+        ], |live| live.policy.global().is_some()),
+        of(RecordKind::Entity(EntityKind::ModelLimits), "gpt", [
+            r#"{"name":"gpt","rate_limits":[{"requests":1,"every":"1m"}]}"#,
+            r#"{"name":"gpt","rate_limits":[{"requests":2,"every":"1m"}]}"#,
+        ], |live| live.policy.bare_model_scope("gpt").is_some()),
         of(RecordKind::LimitReset, LIMIT, [r#"{"generation":1}"#, r#"{"generation":2}"#],
             |live| limit_of_file(live).id.generation > 0),
         of(RecordKind::Revocation, HASH, ["{}", r#"{"by":"another"}"#], |live| {

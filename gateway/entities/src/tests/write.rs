@@ -220,7 +220,12 @@ fn the_example_of_every_kind_can_be_created_changed_and_deleted() {
         r#"{"name": "greeting", "version": 1, "messages": [{"role": "user", "content": "a"}]}"#;
     let made = catalogue.create(EntityKind::Prompt, json(prompt), &actor());
     made.expect("the example of a deployment names it");
+    let model = r#"{"name": "gpt-4o-mini", "provider": "openai", "price": "free"}"#;
     for kind in EntityKind::ALL {
+        if kind == EntityKind::ModelLimits {
+            let made = catalogue.create(EntityKind::Model, json(model), &actor());
+            made.expect("the example of model limits names it");
+        }
         let run = || {
             let made = catalogue.create(kind, json(kind.example()), &actor())?;
             let shown = catalogue.show(kind, &made.shown.name);

@@ -33,11 +33,10 @@ impl Company {
             conf.customers += &format!("  - {{name: {name}}}\n");
             conf.teams += &format!("  - {{name: {name}, customer: {name}}}\n");
         }
-        conf.more = format!(
-            "{ENCRYPTION}governance: {{global: {{rate_limits: [{{requests: 1000, every: 1h, fair: true}}]}}}}\n"
-        );
+        conf.more = ENCRYPTION.to_owned();
         let node = Node::start(&conf);
 
+        node.made("global-limits", &json!({"name": "all", "rate_limits": [{"requests": 1000, "every": "1h", "fair": true}]}));
         node.made("mcp-servers", &json!({"name": "files", "url": format!("http://{}", mock.address), "allow_private_addresses": true}));
         let may = |resource: &str, operation: &str| json!({"resource": resource, "operations": [operation]});
         for role in [

@@ -95,7 +95,7 @@ fn a_reload_and_an_apply_admit_the_same_requests() {
     base.more += &format!("governance: {}\n", json!({"issuers": issuers}));
     let [reloaded, applied] = [(); 2].map(|()| Node::start(&base));
     let keys = KEYS.map(|key| {
-        json!({"name": key, "value": value(key, 1), "providers": [{"name": "openai"}],
+        json!({"name": key, "value": value(key, 1), "providers": [{"name": "openai"}], "retiring": variants("retiring", key)[1],
             "identities": [{"issuer": "k8s", "claims": {"sub": key}}]})
     });
     let mut file = json!({
