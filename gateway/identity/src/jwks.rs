@@ -7,9 +7,11 @@
 //!
 //! The last valid set is also kept in `data_dir`, for a start while the issuer is unavailable.
 
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -30,6 +32,10 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Timeouts of a whole fetch and of its connection.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// The time until a fetch that is due has usually ended.
+const USUAL_FETCH: Duration = Duration::from_secs(2);
+/// Maximum number of unknown key ids that are remembered.
+const UNKNOWN_IDS_MAX: usize = 64;
 /// Maximum size of a set in bytes.
 const SET_MAX: usize = 1024 * 1024;
 
@@ -60,6 +66,8 @@ pub struct JwksCache {
     set: ArcSwapOption<KeySet>,
     /// A token named a key that the set does not have.
     wanted: AtomicBool,
+    /// The hashes of such key ids, each with true once a later fetch has not brought it.
+    unknown_ids: Mutex<BTreeMap<u64, bool>>,
     /// When the last fetch began, in Unix milliseconds; 0 = never.
     tried_at: AtomicU64,
 }
@@ -87,6 +95,7 @@ impl JwksCache {
             source: JwksSource::Text,
             set: ArcSwapOption::from_pointee(set),
             wanted: AtomicBool::new(false),
+            unknown_ids: Mutex::default(),
             tried_at: AtomicU64::new(0),
         })
     }
@@ -110,6 +119,7 @@ impl JwksCache {
             },
             set: ArcSwapOption::empty(),
             wanted: AtomicBool::new(false),
+            unknown_ids: Mutex::default(),
             tried_at: AtomicU64::new(0),
         })
     }
@@ -159,9 +169,28 @@ impl JwksCache {
         }
     }
 
-    /// Requests a fetch, because a token named an unknown key.
-    pub(crate) fn request_refresh(&self) {
+    /// Requests a fetch, because a token named an unknown key. Returns the time after which the key may
+    /// be known, or `None` if the issuer has been asked since the id first appeared.
+    pub(crate) fn request_key(&self, id: &str, now: Timestamp) -> Option<Duration> {
+        if matches!(self.source, JwksSource::Text) {
+            return None;
+        }
         self.wanted.store(true, Ordering::Relaxed);
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(id);
+        let mut ids = self.unknown_ids();
+        if ids.len() >= UNKNOWN_IDS_MAX && !ids.contains_key(&hash) {
+            // Forged ids must neither fill the memory nor keep a real one out for long.
+            let missing = *ids.iter().find(|(_, is_missing)| **is_missing)?.0;
+            ids.remove(&missing);
+        }
+        let waited = now.since(Timestamp(self.tried_at.load(Ordering::Relaxed)));
+        (!*ids.entry(hash).or_default()).then(|| PAUSE.saturating_sub(waited) + USUAL_FETCH)
+    }
+
+    fn unknown_ids(&self) -> MutexGuard<'_, BTreeMap<u64, bool>> {
+        self.unknown_ids
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns true if a fetch is due.
@@ -185,6 +214,7 @@ impl JwksCache {
         };
         self.tried_at.store(now.0.max(1), Ordering::Relaxed);
         self.wanted.store(false, Ordering::Relaxed);
+        let requested = Vec::from_iter(self.unknown_ids().keys().copied());
         let fetched = tokio::time::timeout(FETCH_TIME, fetch(endpoint, uri)).await;
         let text = fetched.map_err(|_| JwksFetchError::TimedOut)??;
         let set = KeySet::parse(&text).map_err(JwksFetchError::Set)?;
@@ -192,6 +222,9 @@ impl JwksCache {
             tracing::warn!(%error, "cannot save the keys that verify user tokens");
         }
         self.set.store(Some(Arc::new(set)));
+        for (hash, is_missing) in self.unknown_ids().iter_mut() {
+            *is_missing |= requested.contains(hash);
+        }
         Ok(())
     }
 }
@@ -263,7 +296,7 @@ mod tests {
         keys.set.store(Some(Arc::new(set)));
         assert!(!keys.is_due(at(299)));
         assert!(keys.is_due(at(300)), "old");
-        keys.request_refresh();
+        assert_eq!(keys.request_key("new", at(7)), Some(Duration::from_secs(5)));
         assert!(!keys.is_due(at(9)), "asked for too soon");
         assert!(keys.is_due(at(10)), "asked for");
         assert!(keys.is_from_url(&uri, false));

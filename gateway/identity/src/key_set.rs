@@ -86,8 +86,12 @@ impl PublicKey {
     fn read(value: &Value) -> Option<Self> {
         let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;
         let common = &jwk.common;
-        let signs =
-            !matches!(&common.public_key_use, Some(other) if *other != PublicKeyUse::Signature);
+        let signs = match &common.public_key_use {
+            None | Some(PublicKeyUse::Signature) => true,
+            // A SPIFFE bundle also has the keys of its X.509 authorities.
+            Some(PublicKeyUse::Other(name)) => name == "jwt-svid",
+            Some(PublicKeyUse::Encryption) => false,
+        };
         let verifies = common
             .key_operations
             .as_ref()

@@ -5,6 +5,7 @@
 //! [`TokenError`], which reveals nothing about the keys.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderName;
 use jsonwebtoken::{Validation, decode, decode_header};
@@ -46,6 +47,8 @@ pub enum TokenError {
     Malformed,
     /// No key has this id, type and algorithm.
     UnknownKey,
+    /// The issuer may have added the key since the last fetch. The next one is due after this time.
+    NewKey(Duration),
     /// Signed with another key, or modified.
     BadSignature,
     /// `exp` is in the past or missing.
@@ -67,6 +70,9 @@ impl TokenError {
             Self::KeysNotLoaded => format!("the keys that verify {noun}s are not loaded yet"),
             Self::Malformed => format!("the {noun} is malformed"),
             Self::UnknownKey => format!("the {noun} is signed with an unknown key or algorithm"),
+            Self::NewKey(_) => format!(
+                "the {noun} is signed with a key that is not known yet; retry after the issuer's keys are fetched"
+            ),
             Self::BadSignature => format!("the signature of the {noun} is invalid"),
             Self::Expired => format!("the {noun} has expired or has no `exp` claim"),
             Self::NotYetValid => format!("the {noun} is not valid yet"),
@@ -94,21 +100,21 @@ impl TokenVerifier {
     /// # Errors
     /// The token is refused.
     pub fn claims(&self, token: &[u8], now: Timestamp) -> Result<Map<String, Value>, TokenError> {
-        let claims = self.verified(token)?;
+        let claims = self.verified(token, now)?;
         Lifetime::of(&claims).check(now)?;
         if let Some(issuer) = &self.issuer
             && claims.get("iss").and_then(Value::as_str) != Some(issuer)
         {
             return Err(TokenError::WrongIssuer);
         }
-        if !self.is_for_us(claims.get("aud")) {
+        if !self.is_for_us(&claims) {
             return Err(TokenError::WrongAudience);
         }
         Ok(claims)
     }
 
     /// Verifies the signature of a token and returns its claims.
-    fn verified(&self, token: &[u8]) -> Result<Map<String, Value>, TokenError> {
+    fn verified(&self, token: &[u8], now: Timestamp) -> Result<Map<String, Value>, TokenError> {
         if token.len() > TOKEN_MAX {
             return Err(TokenError::Malformed);
         }
@@ -119,10 +125,9 @@ impl TokenVerifier {
         }
         let keys = self.keys.current().ok_or(TokenError::KeysNotLoaded)?;
         let Some(key) = keys.find(header.kid.as_deref(), header.alg) else {
-            if header.kid.as_deref().is_some_and(|id| !keys.knows(id)) {
-                self.keys.request_refresh();
-            }
-            return Err(TokenError::UnknownKey);
+            let unknown = header.kid.as_deref().filter(|id| !keys.knows(id));
+            let wait = unknown.and_then(|id| self.keys.request_key(id, now));
+            return Err(wait.map_or(TokenError::UnknownKey, TokenError::NewKey));
         };
         let mut validation = Validation::new(header.alg);
         // The claims are checked by the caller, against our own clock.
@@ -135,7 +140,12 @@ impl TokenVerifier {
             .map_err(|_| TokenError::BadSignature)
     }
 
-    pub(crate) fn is_for_us(&self, audience: Option<&Value>) -> bool {
+    pub(crate) fn is_for_us(&self, claims: &Map<String, Value>) -> bool {
+        // Cognito's access tokens have no `aud`. AWS's own services compare `client_id` instead.
+        let is_access = claims.get("token_use").is_some_and(|it| it == "access");
+        let audience = claims
+            .get("aud")
+            .or(claims.get("client_id").filter(|_| is_access));
         let ours = |value: &Value| {
             let value = value.as_str();
             value.is_some_and(|value| self.audience.iter().any(|ours| ours == value))

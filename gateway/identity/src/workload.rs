@@ -132,8 +132,11 @@ impl WorkloadResolver {
     /// Returns true if a token names a configured issuer and its audience. Nothing is verified.
     pub fn is_addressed_to_us(&self, credential: &[u8]) -> bool {
         unverified_payload(credential).is_some_and(|payload| {
-            self.issuers_of(&payload)
-                .any(|issuer| issuer.verifier.is_for_us(payload.get("aud")))
+            self.issuers_of(&payload).any(|issuer| {
+                payload
+                    .as_object()
+                    .is_some_and(|it| issuer.verifier.is_for_us(it))
+            })
         })
     }
 
@@ -230,7 +233,7 @@ fn relevance(error: TokenError) -> u8 {
     match error {
         TokenError::WrongIssuer | TokenError::UnknownKey => 0,
         TokenError::BadSignature => 1,
-        TokenError::KeysNotLoaded => 2,
+        TokenError::KeysNotLoaded | TokenError::NewKey(_) => 2,
         _ => 3,
     }
 }

@@ -219,6 +219,62 @@ fn issuers_with_the_same_iss_stay_apart_and_fetched_keys_outlast_a_restart() {
 }
 
 #[test]
+fn tokens_of_cognito_and_keys_of_spiffe_work_and_the_log_names_a_refusal() {
+    let issuer = FileIssuer::create();
+    let mut set = issuer.signer.set();
+    set["keys"][0]["use"] = "jwt-svid".into();
+    fs::write(&issuer.jwks, set.to_string()).unwrap();
+    let node = start(
+        Conf::for_upstream(Upstream::chat().address),
+        &[issuer.entry("east")],
+    );
+    let token = |usage: &str, client: &str| {
+        token_with(
+            &issuer,
+            &json!({"aud": null, "token_use": usage, "client_id": client}),
+        )
+    };
+    assert_key(&node, &token("access", "tyr"), "nightly");
+    assert_refused(&node, &token("access", "other"), "another audience");
+    assert_refused(&node, &token("id", "tyr"), "another audience");
+    assert_refused(
+        &node,
+        &token_with(
+            &issuer,
+            &json!({"aud": "other", "token_use": "access", "client_id": "tyr"}),
+        ),
+        "another audience",
+    );
+    node.await_log(&["tyr::access", "\"detail\"", "another audience"]);
+}
+
+#[test]
+fn a_new_signing_key_gets_a_retry_and_a_forged_one_a_final_refusal() {
+    let [old, new, forged] = ["old", "new", "forged"].map(Issuer::new);
+    let sets = [old.set(), new.set()];
+    let web = Upstream::start(move |exchange| exchange.json(200, &sets[exchange.number.min(1)]));
+    let issuer = json!({"name": "east", "issuer": "https://issuer", "audience": "tyr",
+        "jwks": format!("http://{}/keys", web.address), "allow_private_addresses": true});
+    let upstream = Upstream::chat();
+    let node = start(Conf::for_upstream(upstream.address), &[issuer]);
+    let final_status = |issuer: &Issuer| {
+        let response = node.ask(&request().bearer(&issuer.token("nightly", FAR)));
+        assert_eq!(
+            response.status() == 503,
+            response.header("retry-after").is_some()
+        );
+        Some(response.status()).filter(|status| *status != 503)
+    };
+    assert_eq!(eventually("the first fetch", || final_status(&old)), 200);
+    assert_eq!([final_status(&forged), final_status(&new)][0], None);
+    assert_eq!(eventually("the second fetch", || final_status(&new)), 200);
+    assert_eq!(
+        eventually("a fetch without the key", || final_status(&forged)),
+        401
+    );
+}
+
+#[test]
 fn a_revocation_ends_sessions_and_outlasts_a_restart_and_an_apply() {
     let mock = Mock::start();
     let issuer = FileIssuer::create();
