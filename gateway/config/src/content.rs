@@ -75,7 +75,7 @@ pub enum CheckerAddress {
 pub struct RequestChanges {
     /// The rules of the model and its provider.
     pub(crate) all: ParameterRules,
-    /// Those of the model alone.
+    /// Those of the model, and the provider's removals of fields that Tyr does not know.
     pub(crate) own: ParameterRules,
     pub drops_refused: bool,
     /// Besides those of its provider.

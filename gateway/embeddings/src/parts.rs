@@ -46,6 +46,10 @@ pub fn split(
         .map_err(|error| TranslationError::invalid("body", error.to_string()))?;
     request.take("model");
     let texts = take_texts(&mut request)?;
+    let api = match api {
+        EmbeddingApi::VertexContent if texts.len() > 1 => EmbeddingApi::VertexBatch,
+        api => api,
+    };
     let encoding = take_option(&mut request, "encoding_format", "`float` or `base64`")?;
     let mut options = json!({"dimensions": take_dimensions(&mut request, profile)?});
     for name in vendor_options(api) {
@@ -104,7 +108,7 @@ fn vendor_options(api: EmbeddingApi) -> &'static [&'static str] {
         EmbeddingApi::TitanMultimodal => &[],
         EmbeddingApi::Cohere => &["input_type", "truncate"],
         EmbeddingApi::Gemini => &["task_type", "title"],
-        EmbeddingApi::VertexPredict | EmbeddingApi::VertexContent => {
+        EmbeddingApi::VertexPredict | EmbeddingApi::VertexContent | EmbeddingApi::VertexBatch => {
             &["task_type", "title", "auto_truncate"]
         }
     }
@@ -128,7 +132,9 @@ fn path(api: EmbeddingApi, model: &str) -> String {
         EmbeddingApi::Titan | EmbeddingApi::TitanMultimodal | EmbeddingApi::Cohere => {
             format!("/model/{}/invoke", percent_encoded(model))
         }
-        EmbeddingApi::Gemini => gemini::model_path(model, "batchEmbedContents"),
+        EmbeddingApi::Gemini | EmbeddingApi::VertexBatch => {
+            gemini::model_path(model, "batchEmbedContents")
+        }
         EmbeddingApi::VertexPredict => gemini::model_path(model, "predict"),
         EmbeddingApi::VertexContent => gemini::model_path(model, "embedContent"),
     }
@@ -182,6 +188,12 @@ fn write_part(api: EmbeddingApi, model: &str, texts: &[String], options: &Value)
                     "autoTruncate": options["auto_truncate"],
                 },
             })
+        }
+        EmbeddingApi::VertexBatch => {
+            let requests = texts
+                .chunks(1)
+                .map(|text| write_part(EmbeddingApi::VertexContent, model, text, options));
+            json!({"requests": Value::from_iter(requests)})
         }
         EmbeddingApi::VertexContent => json!({
             "content": {"parts": [{"text": texts.first()}]},

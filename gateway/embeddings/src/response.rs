@@ -54,9 +54,11 @@ impl PartReader {
                     value_at(body, "embeddings.float").or_else(|| value_at(body, "embeddings"))?;
                 Some(json_view::items(list).collect())
             }
-            EmbeddingApi::Gemini => json_view::items(value_at(body, "embeddings")?)
-                .map(|item| value_at(item, "values"))
-                .collect(),
+            EmbeddingApi::Gemini | EmbeddingApi::VertexBatch => {
+                json_view::items(value_at(body, "embeddings")?)
+                    .map(|item| value_at(item, "values"))
+                    .collect()
+            }
             EmbeddingApi::VertexPredict => json_view::items(value_at(body, "predictions")?)
                 .map(|item| value_at(item, "embeddings.values"))
                 .collect(),
@@ -69,7 +71,7 @@ impl PartReader {
                 count(value_at(body, "inputTextTokenCount")?)
             }
             EmbeddingApi::Cohere => None,
-            EmbeddingApi::Gemini | EmbeddingApi::VertexContent => {
+            EmbeddingApi::Gemini | EmbeddingApi::VertexContent | EmbeddingApi::VertexBatch => {
                 count(value_at(body, "usageMetadata.promptTokenCount")?)
             }
             EmbeddingApi::VertexPredict => json_view::items(value_at(body, "predictions")?)

@@ -123,6 +123,11 @@ impl<'a> JsonObject<'a> {
         }
     }
 
+    /// Adds a field of an object that is being read, which is no change.
+    pub(crate) fn push(&mut self, name: &'a str, value: &'a str) {
+        self.fields.push((name.into(), value.into()));
+    }
+
     /// Sets a field that is absent or null.
     pub(crate) fn set_default(&mut self, name: &'a str, value: Option<impl fmt::Display>) {
         if let (None, Some(value)) = (self.value(name), value) {

@@ -27,6 +27,7 @@ pub mod json_view;
 pub mod meter;
 pub mod openai;
 mod output_bound;
+pub mod parameter_rules;
 mod price_terms;
 mod prompt;
 pub mod provider_error;

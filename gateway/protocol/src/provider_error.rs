@@ -274,6 +274,15 @@ impl ProviderErrorBody {
         })
     }
 
+    /// Returns true if the error refuses this flag of the header `anthropic-beta`. Bedrock names none.
+    pub fn is_about_beta_flag(&self, flag: &str) -> bool {
+        let mut words = self
+            .message
+            .split(|it: char| !it.is_ascii_alphanumeric() && it != '-');
+        self.mentions(&["invalid beta flag"])
+            || self.mentions(&["anthropic-beta", "anthropic_beta"]) && words.any(|it| it == flag)
+    }
+
     /// Returns true if the account does not have an object that the request refers to.
     pub fn is_about_unknown_object(&self) -> bool {
         let objects = ["item with id", "container", "vector store", "cachedcontent"];

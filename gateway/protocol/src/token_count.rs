@@ -8,7 +8,9 @@ use policy::Model;
 use serde_json::{Value, json};
 
 use crate::conversation::TranslationError;
-use crate::{ApiOperation, JsonObject, bedrock, gemini, json_text, lossy_text, percent_encoded};
+use crate::{
+    ApiOperation, JsonObject, bedrock, gemini, json_text, json_view, lossy_text, percent_encoded,
+};
 
 /// A provider's API that counts the tokens of a prompt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +45,14 @@ impl CountApi {
                 "thinking",
                 "output_config",
             ],
-            Self::Gemini | Self::Vertex => {
-                &["contents", "systemInstruction", "tools", "generationConfig"]
-            }
+            Self::Gemini | Self::Vertex => &[
+                "contents",
+                "systemInstruction",
+                "system_instruction",
+                "tools",
+                "generationConfig",
+                "generation_config",
+            ],
             Self::Bedrock => &[
                 "messages",
                 "system",
@@ -110,6 +117,19 @@ impl CountApi {
         };
         serde_json::from_slice::<Value>(body).ok()?[field].as_u64()
     }
+}
+
+/// Returns the body of Google's `countTokens` without the wrapper that only the Gemini API knows.
+pub fn unwrapped_for_vertex(
+    model: &Model,
+    body: &[u8],
+) -> Result<Option<String>, TranslationError> {
+    let inner = gemini::COUNTED
+        .iter()
+        .find_map(|name| json_view::field(body, name.as_bytes()));
+    inner
+        .map(|inner| CountApi::Vertex.write_request(model, inner))
+        .transpose()
 }
 
 /// Writes the response for a client of `endpoint`.

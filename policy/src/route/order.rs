@@ -21,6 +21,14 @@ pub(super) struct ResolvedModel<'a> {
     ordered: bool,
 }
 
+impl Snapshot {
+    /// Returns the models that a client's name stands for, whatever its key and the rules.
+    #[must_use]
+    pub fn models_named<'a>(&'a self, name: &'a str) -> &'a [ModelId] {
+        resolve(self, name).map_or(&[], |resolved| resolved.choices)
+    }
+}
+
 /// Looks a name up: an alias, a bare name, or `provider/name`.
 pub(super) fn resolve<'a>(snapshot: &'a Snapshot, name: &'a str) -> Option<ResolvedModel<'a>> {
     if let Some(choices) = snapshot.aliases().get(name) {

@@ -140,7 +140,7 @@ pub struct Provider {
 impl Provider {
     /// The operator's own model server, by its profile or its name. A paid service may have the same
     /// profile, so it must be allowed a private address.
-    pub(crate) fn server(&self) -> Option<&'static gateway_protocol::vendor::Vendor> {
+    pub fn server(&self) -> Option<&'static gateway_protocol::vendor::Vendor> {
         let name = self
             .allow_private_addresses
             .then(|| self.profile.as_ref().unwrap_or(&self.name))?;

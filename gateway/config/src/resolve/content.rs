@@ -173,6 +173,7 @@ fn changes(
             parameters,
         );
         Some(Arc::new(RequestChanges {
+            own: all.general_removals(),
             all,
             drops_refused: parameters.drop_refused == Some(true),
             ..RequestChanges::default()
@@ -198,7 +199,7 @@ fn changes(
         let own = rules(checks, &at, &parameters);
         *changes = Some(Arc::new(RequestChanges {
             all: own.over(&provider.all),
-            own,
+            own: own.over(&provider.own),
             drops_refused: parameters.drop_refused.unwrap_or(provider.drops_refused),
             headers: headers(checks, &at, "model", &entry.full_name(), &entry.headers),
         }));

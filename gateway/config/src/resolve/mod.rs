@@ -87,7 +87,7 @@ pub use whole::{
     DryRun, base, base_tolerating, build_key, dry_run, key_problem, plan_file_key, plan_stored_key,
     withdraw_stored_key,
 };
-pub use whole::{Resolved, resolve};
+pub use whole::{Resolved, policy_of, resolve};
 
 use crate::encryption::{KeyRing, SecretContext, is_sealed};
 use crate::file::ConfigFile;

@@ -256,7 +256,17 @@ pub(super) fn served(
             in_use.models_of(provider, vendor)
         };
         let mut add = |names: &mut EntityNames, name: &str| {
-            let listed = listed.get(name).map(|(full, _)| (*full).to_owned());
+            let at_vertex = || {
+                listed.get(
+                    &*name
+                        .rsplit_once('-')
+                        .map(|(model, date)| format!("{model}@{date}"))?,
+                )
+            };
+            let listed = listed
+                .get(name)
+                .or_else(at_vertex)
+                .map(|(full, _)| (*full).to_owned());
             if let Some(name) = names.add(&provider.name, name, listed.is_some()) {
                 let is_free = is_server && listed.is_none();
                 let mut plan = plan(id, name, listed);
@@ -283,6 +293,12 @@ pub(super) fn served(
                 .filter(|name| policy::name_matches(pattern, name))
             {
                 add(names, name);
+                // Anthropic's clients have `-` before the date of a release, where Vertex AI has `@`.
+                if let Some((model, date)) = name.split_once('@')
+                    && date.bytes().all(|it| it.is_ascii_digit())
+                {
+                    add(names, &format!("{model}-{date}"));
+                }
             }
         }
         // What is named is served, whatever the list says about it.

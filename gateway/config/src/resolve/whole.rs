@@ -213,6 +213,29 @@ pub fn dry_run(
     })
 }
 
+/// Returns the policy of a file alone, with the built-in price list and without reading references.
+pub fn policy_of(document: &Document) -> Result<Snapshot, Vec<Problem>> {
+    let (plan, _) = plan(
+        document,
+        References::Skip,
+        &ListInUse::for_check(&document.file, None),
+    )?;
+    let into = ResolveContext {
+        counters: &Arc::new(policy::CounterTable::new()),
+        clients: &gateway_net::upstream::ClientPool::new(),
+        revision: 0,
+        environment: &crate::Environment::of(Default::default(), Default::default()),
+        previous: None,
+        now: policy::Timestamp(0),
+    };
+    let entries = EntityIndex::default().with_file(document);
+    Ok(Snapshot::new(
+        0,
+        build::policy_base(document, plan.base, &into, &entries).0,
+        [],
+    ))
+}
+
 fn profiles(policy: &Snapshot, upstreams: &[Arc<Upstream>]) -> Arc<[Profile]> {
     let profiles = policy.models().iter().map(|model| {
         let provider = &upstreams[usize::from(model.provider.0)].config;

@@ -148,6 +148,12 @@ impl ParameterRules {
         Self(rules)
     }
 
+    /// Returns the removals of fields that are no parameters of text generation.
+    pub fn general_removals(&self) -> Self {
+        let is_general = |rule: &&Rule| rule.change == Change::Remove && rule.common.is_none();
+        Self(self.0.iter().filter(is_general).cloned().collect())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -7,6 +7,7 @@ pub(crate) struct Model {
     is_claude: bool,
     /// Haiku models keep what larger ones have lost.
     is_haiku: bool,
+    is_opus: bool,
     /// Fable and Mythos models have never been without thinking.
     is_fable: bool,
     /// Bedrock serves it without the means to hold it to a JSON schema.
@@ -42,6 +43,7 @@ impl Model {
         Model {
             is_claude: own.is_some(),
             is_haiku: name.contains("haiku"),
+            is_opus: name.contains("opus"),
             is_fable: name.contains("fable") || name.contains("mythos"),
             lacks_schemas_at_bedrock: version >= (4, 7) && !name.contains("mythos"),
             is_at_bedrock: name.contains("anthropic.claude"),
@@ -62,18 +64,33 @@ impl Model {
         self.version
     }
 
+    /// Its name is that of Claude, with a version.
+    pub(crate) fn is_known_claude(self) -> bool {
+        self.is_claude && self.version.0 != u8::MAX
+    }
+
+    /// It takes `thinking` with a number of tokens.
+    pub(crate) fn takes_budget(self) -> bool {
+        self.version < (4, 7)
+    }
+
+    /// It takes `output_config.effort`.
+    pub(crate) fn takes_effort(self) -> bool {
+        self.is_adaptive() || self.is_opus && self.version == (4, 5)
+    }
+
     /// It can think before it answers.
-    pub(super) fn thinks(self) -> bool {
+    pub(crate) fn thinks(self) -> bool {
         self.version >= (3, 7)
     }
 
     /// It takes `adaptive` thinking with an effort. Others take a budget.
-    pub(super) fn is_adaptive(self) -> bool {
+    pub(crate) fn is_adaptive(self) -> bool {
         self.version >= (4, 6)
     }
 
     /// Its thinking cannot be turned off.
-    pub(super) fn thinks_always(self) -> bool {
+    pub(crate) fn thinks_always(self) -> bool {
         self.is_adaptive() && (self.is_fable || !self.takes_forced_tools())
     }
 

@@ -22,7 +22,7 @@ const METHODS: [(&str, (ApiOperation, bool)); 5] = [
 ];
 
 /// Both spellings of the field with the request whose tokens are counted.
-const COUNTED: [&str; 2] = ["generateContentRequest", "generate_content_request"];
+pub(crate) const COUNTED: [&str; 2] = ["generateContentRequest", "generate_content_request"];
 
 /// Returns the endpoint of a method, and true if it streams.
 pub fn endpoint_of_method(method: &str) -> Option<(ApiOperation, bool)> {

@@ -31,6 +31,7 @@ pub(crate) use adapt::{
 };
 pub(crate) use binary::is_marked;
 use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
+pub(crate) use method::COUNTED;
 pub(crate) use method::{counted_request, path};
 pub use method::{endpoint_of_method, model_path, resource_name, with_model};
 use policy::VisibleModel;

@@ -8,7 +8,7 @@ mod events;
 mod images;
 mod media;
 mod media_source;
-mod model;
+pub(crate) mod model;
 pub mod realtime;
 pub mod responses;
 mod schema;

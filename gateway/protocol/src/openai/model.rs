@@ -8,7 +8,7 @@ use crate::json_view as view;
 
 /// How a model reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReasoningModel {
+pub(crate) enum ReasoningModel {
     /// Not at all.
     Never,
     /// With an effort from the first to the second.
@@ -18,7 +18,7 @@ pub(super) enum ReasoningModel {
 }
 
 impl ReasoningModel {
-    pub(super) fn of(model: &str) -> Self {
+    pub(crate) fn of(model: &str) -> Self {
         let name = base_name(model);
         let is_old = ["o1", "o3", "o4", "codex-mini"];
         if is_old.iter().any(|prefix| name.starts_with(prefix)) {
@@ -52,8 +52,12 @@ impl ReasoningModel {
         ReasoningModel::Between(lowest, highest)
     }
 
+    pub(crate) fn reasons(self) -> bool {
+        matches!(self, ReasoningModel::Between(..))
+    }
+
     /// The nearest effort that the model knows. `None`: it does not reason.
-    pub(super) fn effort(self, asked: Effort) -> Option<Effort> {
+    pub(crate) fn effort(self, asked: Effort) -> Option<Effort> {
         match self {
             ReasoningModel::Never => None,
             ReasoningModel::Unknown => Some(asked),
@@ -68,14 +72,29 @@ impl ReasoningModel {
 
 /// Returns false for reasoning models, which refuse chat completions with stop sequences.
 pub(crate) fn takes_stop_sequences(model: &str) -> bool {
-    !matches!(ReasoningModel::of(model), ReasoningModel::Between(..))
+    !ReasoningModel::of(model).reasons()
+}
+
+/// Returns false for the reasoning models whose default effort is `none`.
+pub(crate) fn reasons_by_default(model: &str) -> bool {
+    let can_stop = matches!(
+        ReasoningModel::of(model),
+        ReasoningModel::Between(Effort::None, _)
+    );
+    !can_stop || gpt_version(model) >= Some((5, 5))
+}
+
+/// Returns true if a chat completion with functions is refused because the model would reason.
+/// `is_asked` is `None` for a request without an effort.
+pub(crate) fn reasons_beside_tools(model: &str, is_asked: Option<bool>) -> bool {
+    let version = gpt_version(model);
+    version >= Some((5, 4)) && is_asked.unwrap_or(version >= Some((5, 6)))
 }
 
 /// Returns true if OpenAI refuses this chat completion, because its model cannot both reason and call
 /// functions in that protocol.
 pub fn needs_responses_api(model: &str, body: &[u8]) -> bool {
-    let version = gpt_version(model);
-    if version < Some((5, 4)) || matches!(ReasoningModel::of(model), ReasoningModel::Never) {
+    if !reasons_beside_tools(model, Some(true)) || !ReasoningModel::of(model).reasons() {
         return false;
     }
     let (mut has_functions, mut effort) = (false, None);
@@ -89,7 +108,7 @@ pub fn needs_responses_api(model: &str, body: &[u8]) -> bool {
             _ => {}
         }
     }
-    has_functions && effort.map_or(version >= Some((5, 6)), |effort| effort != b"none")
+    has_functions && reasons_beside_tools(model, effort.map(|effort| effort != b"none"))
 }
 
 /// Removes the vendor and the mark of a fine-tuned model.
@@ -100,7 +119,7 @@ fn base_name(model: &str) -> &str {
 }
 
 /// Reads 5 and 6 in `gpt-5.6-sol`. `None` if the name has no version, as deployments at Azure.
-pub(super) fn gpt_version(model: &str) -> Option<(u32, u32)> {
+pub(crate) fn gpt_version(model: &str) -> Option<(u32, u32)> {
     let text = base_name(model).strip_prefix("gpt-")?.split('-').next()?;
     let digits = |text: &str| {
         let end = text.find(|letter: char| !letter.is_ascii_digit());

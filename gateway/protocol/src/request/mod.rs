@@ -13,6 +13,7 @@ use bytes::Bytes;
 use policy::{BillingUnit, Dialect, Usage};
 
 use crate::json_index::{JsonIndex, RawJson};
+use crate::parameter_rules::Splices;
 use crate::{ApiOperation, PriceTerms, json_view};
 
 mod audio;
@@ -392,16 +393,31 @@ pub fn upstream_body(
     upstream_model: &str,
     ask_usage: bool,
 ) -> Bytes {
+    upstream_body_with(body, facts, upstream_model, ask_usage, Splices::default())
+}
+
+/// The same, with the changes that fit the body to its model.
+pub fn upstream_body_with(
+    body: &Bytes,
+    facts: &RequestFacts,
+    upstream_model: &str,
+    ask_usage: bool,
+    splices: Splices,
+) -> Bytes {
     let model = (facts.model != upstream_model).then(|| facts.model_edit(body, upstream_model));
     let model = model.flatten();
     let usage = ask_usage.then(|| facts.usage_splice.as_edit()).flatten();
     let usage = usage.map(|(span, text)| (span, Cow::Borrowed(text)));
-    let mut edits: Vec<Edit> = model.into_iter().chain(usage).collect();
+    let mut edits: Vec<Edit> = model
+        .into_iter()
+        .chain(usage)
+        .chain(splices.edits)
+        .collect();
     if edits.is_empty() {
         return body.clone();
     }
     // Two insertions at one place keep their order.
-    edits.sort_by_key(|(span, _)| span.start);
+    edits.sort_by_key(|(span, _)| (span.start, span.end));
     let added: usize = edits.iter().map(|edit| edit.1.len()).sum();
     let mut out = Vec::with_capacity(body.len() + added);
     let mut copied = 0;

@@ -34,7 +34,10 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
         session.req_header_mut().set_uri(uri);
     }
     if !ctx.is_child {
-        ctx.origin = Arc::new(Origin::from_session(session, &ctx.services, ctx.started_at));
+        ctx.origin = Arc::new(Origin {
+            pinned: ctx.origin.pinned.clone(),
+            ..Origin::from_session(session, &ctx.services, ctx.started_at)
+        });
     }
     let head = session.req_header();
     ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);

@@ -29,6 +29,9 @@ pub(super) async fn authenticate(
         }
     }
     crate::intake::site::check_target(&ctx.services, &ctx.live, &request.target)?;
+    if ctx.origin.pinned.is_some() {
+        return Ok(Flow::Continue);
+    }
     // Whether to trust headers that name a user depends on the peer, not on a forwarded address.
     let peer = origin::peer_address(session);
     let headers = &session.req_header().headers;

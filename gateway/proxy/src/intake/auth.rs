@@ -274,25 +274,39 @@ pub(crate) fn key_error_reply(refusal: KeyRefusal, unresolved: Option<&str>) -> 
 pub(crate) fn user_error_reply(problem: UserError) -> ErrorReply {
     let message = problem.to_string();
     match problem {
-        UserError::Token(TokenError::KeysNotLoaded) => keys_not_loaded(message),
+        UserError::Token(cause) => token_error_reply(Some(cause), ErrorReason::NoUser, message),
         UserError::BadHeader(_) | UserError::BadField(_) | UserError::Ambiguous => {
             ErrorReply::invalid(message)
         }
-        UserError::Missing | UserError::Token(_) => ErrorReply::new(ErrorReason::NoUser, message),
+        UserError::Missing => ErrorReply::new(ErrorReason::NoUser, message),
     }
 }
 
 fn workload_error_reply(error: WorkloadError) -> ErrorReply {
-    match error {
-        WorkloadError::Token(TokenError::KeysNotLoaded) => keys_not_loaded(error.to_string()),
-        _ => refuse(&error.to_string()),
-    }
+    let cause = match error {
+        WorkloadError::Token(cause) => Some(cause),
+        _ => None,
+    };
+    token_error_reply(cause, ErrorReason::Unauthenticated, error.to_string())
 }
 
-fn keys_not_loaded(message: String) -> ErrorReply {
+/// A token that keys may still verify gets a status that clients retry.
+fn token_error_reply(
+    cause: Option<TokenError>,
+    reason: ErrorReason,
+    message: String,
+) -> ErrorReply {
+    let retry_after = match cause {
+        Some(TokenError::KeysNotLoaded) => Some(KEYS_RETRY),
+        Some(TokenError::NewKey(wait)) => Some(wait),
+        _ => None,
+    };
     ErrorReply {
-        retry_after: Some(KEYS_RETRY),
-        ..ErrorReply::new(ErrorReason::NotReady, message)
+        retry_after,
+        ..ErrorReply::new(
+            retry_after.map_or(reason, |_| ErrorReason::NotReady),
+            message,
+        )
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -29,6 +30,15 @@ pub(crate) struct Origin {
     /// Its trace, if traces are exported.
     pub trace: Option<TraceContext>,
     pub queue_time: QueueTime,
+    pub pinned: Option<Arc<PinnedRequest>>,
+}
+
+/// A request of a model test. It keeps its caller and its configuration, and has only one choice.
+#[derive(Debug)]
+pub(crate) struct PinnedRequest {
+    pub model: policy::ModelId,
+    /// Gets its usage record, and its cost with that of earlier attempts.
+    pub settlements: tokio::sync::mpsc::Sender<(cluster_store::UsageRecord, policy::NanoUsd)>,
 }
 
 /// The time that a request has waited in queues.
@@ -79,6 +89,7 @@ impl Origin {
                 .as_ref()
                 .map(|exporter| exporter.trace(headers)),
             queue_time: QueueTime::default(),
+            pinned: None,
         }
     }
 

@@ -48,7 +48,7 @@ pub(crate) fn for_request(
     Some(OutputBound {
         tokens,
         needs_max_tokens: is_self_hosted
-            || has_chat && chat::needs_max_tokens(destination.profile, &model.base_model, true),
+            || has_chat && chat::needs_max_tokens(destination.profile, &model.base_model),
     })
 }
 

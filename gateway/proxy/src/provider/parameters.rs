@@ -9,8 +9,9 @@ use gateway_config::live::{Destination, LiveConfig};
 use gateway_content::parameters::{self, Changed, Stage};
 use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::{Parameter, TranslationError};
-use gateway_protocol::openai::chat::with_newer_bound;
+use gateway_protocol::openai::chat::{prefers_newer_bound, with_newer_bound};
 use gateway_protocol::request::{BodyReader, PathModel, RequestFacts};
+use http::{HeaderMap, HeaderValue};
 use moka::sync::Cache;
 use policy::ModelId;
 
@@ -20,9 +21,87 @@ use crate::state::offload::Offload;
 
 static EDITORS: Offload = Offload::new();
 
-/// The parameters without which a model has accepted a request.
+const BETA_HEADER: &str = "anthropic-beta";
+/// The most beta flags that are left out for one model.
+const BETA_FLAGS_MAX: usize = 32;
+
+/// What a request goes without, because its provider has refused it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Omissions {
+    pub(crate) parameters: Vec<Parameter>,
+    beta_flags: Vec<String>,
+}
+
+impl Omissions {
+    /// Adds those of the client's beta flags that `is_refused`. Returns true if one is new.
+    pub(crate) fn add_beta_flags(
+        &mut self,
+        client: &HeaderMap,
+        is_refused: impl Fn(&str) -> bool,
+    ) -> bool {
+        // The error quotes a flag, so an odd one could make it name a flag that other clients need.
+        if !beta_flags(client).all(|flag| {
+            flag.bytes()
+                .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        }) {
+            return false;
+        }
+        let mut has_added = false;
+        for flag in beta_flags(client)
+            .filter(|flag| is_refused(flag))
+            .take(BETA_FLAGS_MAX)
+        {
+            if !self.omits(flag) {
+                self.beta_flags.insert(0, flag.to_owned());
+                has_added = true;
+            }
+        }
+        self.beta_flags.truncate(BETA_FLAGS_MAX);
+        has_added
+    }
+
+    fn omits(&self, flag: &str) -> bool {
+        self.beta_flags.iter().any(|it| it == flag)
+    }
+
+    /// Returns the client's flags that are left out, as `x-tyr-ignored` names them.
+    pub(crate) fn beta_flags_in(&self, client: &HeaderMap) -> Vec<String> {
+        let sent = self
+            .beta_flags
+            .iter()
+            .filter(|flag| beta_flags(client).any(|it| it == *flag));
+        sent.map(|flag| format!("{BETA_HEADER}.{flag}")).collect()
+    }
+
+    pub(crate) fn remove_beta_flags(&self, headers: &mut HeaderMap) {
+        if self.beta_flags.is_empty() {
+            return;
+        }
+        let kept = Vec::from_iter(beta_flags(headers).filter(|flag| !self.omits(flag))).join(",");
+        headers.remove(BETA_HEADER);
+        if let Some(value) = HeaderValue::from_str(&kept)
+            .ok()
+            .filter(|it| !it.is_empty())
+        {
+            headers.insert(BETA_HEADER, value);
+        }
+    }
+}
+
+fn beta_flags(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let values = headers
+        .get_all(BETA_HEADER)
+        .into_iter()
+        .filter_map(|it| it.to_str().ok());
+    values
+        .flat_map(|it| it.split(','))
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+}
+
+/// What a model has accepted a request without.
 #[derive(Debug)]
-pub struct RefusedParameters(pub(crate) Cache<Digest, Vec<Parameter>>);
+pub struct RefusedParameters(pub(crate) Cache<Digest, Omissions>);
 
 impl Default for RefusedParameters {
     fn default() -> Self {
@@ -104,7 +183,8 @@ pub(crate) fn change_body(
     let mut changed = rules.apply(stage, endpoint, body, to.model.max_output_tokens)?;
     if endpoint == ApiOperation::ChatCompletions
         && !crate::limits::output_bound::serves_open_model(to)
-        && let Some(body) = with_newer_bound(to.profile, &changed.body)
+        && prefers_newer_bound(to.profile)
+        && let Some(body) = with_newer_bound(&changed.body)
     {
         changed.body = body;
     }
@@ -146,9 +226,9 @@ impl ProviderRequest {
             );
             self.adopt(changed.map_err(invalid)?);
         }
-        if !self.omitted.is_empty() {
+        if !self.omitted.parameters.is_empty() {
             let changed = parameters::without(
-                &self.omitted,
+                &self.omitted.parameters,
                 self.endpoint,
                 &String::from_utf8_lossy(&self.body),
             );

@@ -164,6 +164,10 @@ impl ProviderError {
                 || self.needs_other_account())
     }
 
+    pub(crate) fn refuses_beta_flag(&self, flag: &str) -> bool {
+        self.is_invalid_request() && self.said.is_about_beta_flag(flag)
+    }
+
     /// Returns true if the model cannot generate as much as the output bound allows.
     pub(crate) fn refuses_large_bound(&self) -> bool {
         self.is_invalid_request() && self.said.is_about_large_bound()

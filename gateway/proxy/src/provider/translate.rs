@@ -13,13 +13,13 @@ use bytes::Bytes;
 use gateway_config::live::{Destination, RequestBounds};
 use gateway_net::upstream::Upstream;
 use gateway_protocol::conversation::{
-    Caller, MediaKind, Notes, OutputFormat, Parameter, Request, Target, TranslationError, call_ids,
-    limits, replace_tool_names,
+    Caller, MediaKind, MediaSource, Notes, OutputFormat, Request, Target, TranslationError,
+    call_ids, limits, replace_tool_names,
 };
-use gateway_protocol::openai::chat::{self, needs_max_tokens, with_known_bound};
-use gateway_protocol::openai::{realtime, responses};
+use gateway_protocol::openai::{chat, realtime, responses};
+use gateway_protocol::parameter_rules::{self, Author, Splices};
 use gateway_protocol::request::RequestFacts;
-use gateway_protocol::token_count::CountApi;
+use gateway_protocol::token_count::{self, CountApi};
 use gateway_protocol::translation::{self, ResponseTranslation};
 use gateway_protocol::vendor::Profile;
 use gateway_protocol::{ApiOperation, anthropic, gemini, request};
@@ -29,6 +29,7 @@ use policy::{Capability, Choice, Dialect, Model};
 use crate::limits::clamp::Clamp;
 use crate::limits::output_bound::UnboundedBody;
 use crate::provider::embedding_parts::EmbeddingParts;
+use crate::provider::parameters::Omissions;
 use crate::routing::provider_api::{count_api, provider_dialect, provider_endpoint};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
@@ -100,9 +101,9 @@ pub(crate) struct ProviderRequest {
     pub(crate) body: Bytes,
     /// Set if a strict limit has changed the output bound in `body`.
     pub(crate) unbounded: Option<Box<UnboundedBody>>,
-    /// The parameters that the provider has refused.
-    pub(crate) omitted: Vec<Parameter>,
-    /// The fields that `parameters` have removed or replaced.
+    /// What the provider has refused.
+    pub(crate) omitted: Omissions,
+    /// The fields that `parameters` or the profile have removed or replaced.
     pub(crate) ignored: Vec<String>,
     /// The provider sends a usage chunk that the client did not ask for.
     pub(crate) hides_usage: bool,
@@ -137,8 +138,8 @@ pub(crate) fn is_prompt_too_long(model: &Model, endpoint: ApiOperation, prompt_b
 }
 
 /// Refuses media and tools that the model is known not to take.
-fn check_capabilities(request: &Request, model: &Model) -> Result<(), TranslationError> {
-    let lacks = |capability| model.capabilities.lacks(capability);
+fn check_capabilities(request: &Request, to: Destination<'_>) -> Result<(), TranslationError> {
+    let lacks = |capability| to.model.capabilities.lacks(capability);
     if !request.tools.is_empty() && lacks(Capability::Tools) {
         return Err(TranslationError::unsupported("tools", "it calls no tools"));
     }
@@ -146,6 +147,9 @@ fn check_capabilities(request: &Request, model: &Model) -> Result<(), Translatio
         let reason = match media.kind {
             MediaKind::Image if lacks(Capability::Vision) => "it reads no images",
             MediaKind::Audio if lacks(Capability::AudioInput) => "it takes no audio",
+            _ if matches!(media.source, MediaSource::Url(_)) && !to.profile.takes_media_urls => {
+                "it fetches no URLs; send the data itself"
+            }
             _ => continue,
         };
         return Err(TranslationError::unsupported("messages", reason));
@@ -177,7 +181,7 @@ impl ProviderRequest {
             vertex_tier: None,
             body,
             unbounded: None,
-            omitted: Vec::new(),
+            omitted: Omissions::default(),
             ignored: Vec::new(),
             hides_usage: false,
             translation: None,
@@ -291,7 +295,7 @@ impl OutgoingRequest<'_> {
         ctx: &RequestContext,
         account: &RequestAccount,
         destination: Destination<'_>,
-        omitted: Vec<Parameter>,
+        omitted: Omissions,
     ) -> Result<ProviderRequest, TranslationError> {
         let Destination {
             model,
@@ -310,16 +314,23 @@ impl OutgoingRequest<'_> {
                 && translation::has_foreign_signature(self.endpoint, self.body));
         let mut request = if is_native {
             let path = self.endpoint.upstream_path(name, self.facts.stream);
+            let mut splices = self.splices_for(ctx, destination);
             ProviderRequest {
                 query: self.query.map(str::to_owned),
                 omitted,
+                ignored: std::mem::take(&mut splices.fields),
                 hides_usage: self.facts.hides_usage(asks_for_usage(destination)),
-                ..ProviderRequest::new(self.endpoint, path, self.body_for(ctx, destination)?)
+                ..ProviderRequest::new(self.endpoint, path, self.body_for(destination, splices)?)
             }
         } else {
             // Boxed, so that the futures of other requests stay small.
             Box::pin(self.translate(ctx, endpoint, destination, omitted)).await?
         };
+        if is_native {
+            request
+                .ignored
+                .extend(request.omitted.beta_flags_in(self.client_headers));
+        }
         if let Some(changes) = destination.changes {
             request.apply(changes, self.endpoint)?;
         }
@@ -354,7 +365,7 @@ impl OutgoingRequest<'_> {
         ctx: &RequestContext,
         to: ApiOperation,
         destination: Destination<'_>,
-        omitted: Vec<Parameter>,
+        omitted: Omissions,
     ) -> Result<ProviderRequest, TranslationError> {
         let Destination {
             model,
@@ -364,7 +375,7 @@ impl OutgoingRequest<'_> {
         } = destination;
         let parsed = self.parsed().await?;
         let request = &parsed.request;
-        check_capabilities(request, model)?;
+        check_capabilities(request, destination)?;
         // The owners of files are checked only in OpenAI's protocols.
         if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
             let reason = "it has no access to files stored elsewhere";
@@ -404,7 +415,8 @@ impl OutgoingRequest<'_> {
     }
 
     /// Refuses a request that the model is known not to serve, even if it needs no translation.
-    pub(crate) async fn check_model(&self, model: &Model) -> Result<(), TranslationError> {
+    pub(crate) async fn check_model(&self, to: Destination<'_>) -> Result<(), TranslationError> {
+        let model = to.model;
         if is_prompt_too_long(model, self.endpoint, self.facts.prompt_bytes) {
             return Err(TranslationError::Unsupported {
                 field: "messages".to_owned(),
@@ -412,14 +424,14 @@ impl OutgoingRequest<'_> {
             });
         }
         // Most bodies need not be parsed: these words are in the names of such fields and types.
-        let may_lack = |(capability, word): (Capability, &str)| {
-            model.capabilities.lacks(capability)
-                && memchr::memmem::find(self.body, word.as_bytes()).is_some()
+        let may_lack = |(is_lacking, word): (bool, &str)| {
+            is_lacking && memchr::memmem::find(self.body, word.as_bytes()).is_some()
         };
         let words = [
-            (Capability::Tools, "tools"),
-            (Capability::Vision, "image"),
-            (Capability::AudioInput, "audio"),
+            (model.capabilities.lacks(Capability::Tools), "tools"),
+            (model.capabilities.lacks(Capability::Vision), "image"),
+            (model.capabilities.lacks(Capability::AudioInput), "audio"),
+            (!to.profile.takes_media_urls, "\"url\""),
         ];
         if !self.endpoint.is_translated() || !words.into_iter().any(may_lack) {
             return Ok(());
@@ -428,14 +440,29 @@ impl OutgoingRequest<'_> {
         let Ok(parsed) = Box::pin(self.parsed()).await else {
             return Ok(());
         };
-        check_capabilities(&parsed.request, model)
+        check_capabilities(&parsed.request, to)
+    }
+
+    /// The changes of the parameters that a provider with the caller's protocol is known to refuse.
+    fn splices_for(&self, ctx: &RequestContext, to: Destination<'_>) -> Splices {
+        let target = Target {
+            model: &to.model.upstream_name,
+            base_model: &to.model.base_model,
+            profile: *to.profile,
+            max_output_tokens: to.model.max_output_tokens,
+        };
+        let author = ctx
+            .prompt
+            .as_ref()
+            .map_or(Author::Client, |_| Author::ClientWithPrompt);
+        parameter_rules::splices(self.endpoint, self.body, &self.facts.index, target, author)
     }
 
     /// The body for a provider with the caller's protocol.
     fn body_for(
         &self,
-        ctx: &RequestContext,
         destination: Destination<'_>,
+        splices: Splices,
     ) -> Result<Bytes, TranslationError> {
         let Destination {
             model,
@@ -447,10 +474,14 @@ impl OutgoingRequest<'_> {
         let base = &*model.base_model;
         if self.endpoint.dialect() == Dialect::Gemini && self.endpoint.is_input_only() {
             let renamed = gemini::with_model(self.body, name)?;
-            return Ok(renamed.map_or_else(|| self.body.clone(), Bytes::from));
+            let body = renamed.map_or_else(|| self.body.clone(), Bytes::from);
+            if !self.endpoint.counts_tokens() || !upstream.is_vertex() {
+                return Ok(body);
+            }
+            return Ok(token_count::unwrapped_for_vertex(model, &body)?.map_or(body, Bytes::from));
         }
         let ask_usage = asks_for_usage(destination);
-        let body = request::upstream_body(self.body, self.facts, name, ask_usage);
+        let body = request::upstream_body_with(self.body, self.facts, name, ask_usage, splices);
         if self.endpoint != ApiOperation::ChatCompletions {
             if !self.facts.may_have_marks {
                 return Ok(body);
@@ -461,13 +492,7 @@ impl OutgoingRequest<'_> {
             return Ok(cleaned.map_or(body, Bytes::from));
         }
         let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.max_values);
-        let body = adapted.map_or(body, Bytes::from);
-        // A prompt adds a bound before the provider is known.
-        let renames = ctx.prompt.is_some() || needs_max_tokens(profile, base, false);
-        Ok(match renames {
-            true => with_known_bound(profile, body)?,
-            false => body,
-        })
+        Ok(adapted.map_or(body, Bytes::from))
     }
 
     async fn parsed(&self) -> Result<Arc<NeutralRequest>, TranslationError> {
@@ -503,7 +528,7 @@ struct RequestWriter {
     max_output_tokens: Option<u64>,
     profile: Profile,
     clamp: Option<u64>,
-    omitted: Vec<Parameter>,
+    omitted: Omissions,
     caller: Caller,
 }
 
@@ -513,7 +538,7 @@ impl RequestWriter {
             mut request,
             mut notes,
         } = parsed.clone();
-        for parameter in &self.omitted {
+        for parameter in &self.omitted.parameters {
             parameter.remove_from(&mut request);
             notes.ignore(parameter.name());
         }

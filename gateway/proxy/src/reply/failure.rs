@@ -134,6 +134,12 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
     };
     guard.outcome.guardrails.clone_from(&request.ctx.guardrails);
     guard.refuse(reply.reason, reply.limit.as_deref());
+    if matches!(
+        reply.reason,
+        ErrorReason::Unauthenticated | ErrorReason::NoUser | ErrorReason::NotReady
+    ) {
+        guard.outcome.detail = Some(reply.message.to_string());
+    }
     guard
         .outcome
         .refusing_limit

@@ -1,13 +1,14 @@
 //! Decides which API of a provider serves a request.
 //!
 //! A request keeps the client's protocol if the provider has it, as its `kind` or as the second API
-//! of its vendor. Otherwise it is translated into the protocol of the `kind`. That works for every
+//! of its vendor. Otherwise it is translated, for the second API if there is one. That works for every
 //! conversation and token count, and for embeddings if the model's profile names their format.
 
 use gateway_config::live::{Destination, LiveConfig};
 use gateway_protocol::ApiOperation;
 use gateway_protocol::openai::needs_responses_api;
 use gateway_protocol::token_count::CountApi;
+use gateway_protocol::translation::has_foreign_signature;
 use gateway_protocol::vendor::{Profile, ResponsesApi, SecondApi};
 use policy::{Choice, Dialect, RouteRefusal};
 
@@ -51,17 +52,28 @@ pub(crate) fn provider_dialect(
     destination: Destination<'_>,
 ) -> Dialect {
     let profile = destination.profile;
-    // A compatible API has the batch size of the vendor's own, and only translation splits requests.
-    let needs_parts = || {
-        caller == ApiOperation::Embeddings
-            && profile.embedding_api.is_some()
-            && gateway_embeddings::has_more_texts(body, profile.embedding_batch)
+    let first = destination.upstream.config.dialect;
+    let Some(second) = profile.second_api else {
+        return first;
     };
-    profile
-        .second_api
-        .map(SecondApi::dialect)
-        .filter(|second| *second == caller.dialect() || needs_parts())
-        .unwrap_or(destination.upstream.config.dialect)
+    let needs_second = match caller.counted() {
+        ApiOperation::ChatCompletions => {
+            second.is_needed_for(body) || has_foreign_signature(caller, body)
+        }
+        // A compatible API has the batch size of the vendor's own, and only translation splits requests.
+        ApiOperation::Embeddings => {
+            profile.embedding_api.is_some()
+                && gateway_embeddings::has_more_texts(body, profile.embedding_batch)
+        }
+        // An operator may state that the first API serves it.
+        ApiOperation::Responses => profile.responses_api == ResponsesApi::Missing,
+        other => other.is_translated() || caller.dialect() == second.dialect(),
+    };
+    if needs_second {
+        second.dialect()
+    } else {
+        first
+    }
 }
 
 /// The endpoint at which a provider serves a request that was sent to `caller`.

@@ -57,6 +57,16 @@ fn route(
     is_translated: bool,
     seed: u64,
 ) -> Result<RouteDecision, RouteRefusal> {
+    if let Some(pinned) = &call.origin.pinned {
+        return Ok(RouteDecision {
+            choices: vec![Choice {
+                model: pinned.model,
+                credential: None,
+            }],
+            trace: Vec::new(),
+            skipped: Vec::new(),
+        });
+    }
     let rule_fields = input.rule_fields(&call.live.policy);
     let request = policy::RouteRequest {
         model,

@@ -47,6 +47,8 @@ pub(crate) struct Outcome {
     pub upstream_request_id: Option<String>,
     /// Why the client gets an error.
     pub reason: Option<&'static str>,
+    /// Why the caller was not identified. The text quotes no credential.
+    pub detail: Option<String>,
     /// The limit that refused the request.
     pub limit: Option<String>,
     pub refusing_limit: Option<Box<RefusingLimit>>,
@@ -258,6 +260,12 @@ impl RequestGuard {
             charges
         });
         self.count();
+        if let Some(pinned) = &self.origin.pinned {
+            // The test may have stopped waiting.
+            let _ = pinned
+                .settlements
+                .try_send((self.record(), self.total_cost()));
+        }
         // Stored objects reach the store inside a usage record.
         if self.is_admitted || !self.outcome.objects.is_empty() {
             if let (EndReason::Refused, Some(cause)) = (self.end, self.outcome.reason) {
@@ -454,6 +462,7 @@ impl RequestGuard {
             method = outcome.mcp_method.as_deref(),
             status = self.status,
             reason = outcome.reason,
+            detail = outcome.detail.as_deref(),
             limit = outcome.limit.as_deref(),
             end = is_served.then_some(self.end.as_str()),
             stream = self.is_admitted.then_some(outcome.stream),

@@ -164,6 +164,9 @@ pub(crate) struct CallContext {
 impl CallContext {
     /// Switches to the current configuration. Fails if the virtual key is no longer valid.
     pub(crate) fn reauthenticate(&mut self) -> Result<(), ErrorReply> {
+        if self.origin.pinned.is_some() {
+            return Ok(());
+        }
         let live = self.services.live.load_full();
         self.caller = auth::renew(&live, &self.caller, self.services.clock.now())?;
         self.live = live;

@@ -8,12 +8,14 @@ use serde_json::value::RawValue;
 
 use super::output_schema;
 use super::write_content::{Block, BlockKind, CacheControl, Turn, write_turns};
+use crate::ApiOperation;
 use crate::anthropic::call_instruction;
 use crate::anthropic::model::Model;
 use crate::conversation::{
     self, Content, Effort, Message, Notes, OutputFormat, Reasoning, Request, Role, Target, Text,
     Tool, ToolChoice, ToolKind, TranslationError, schema, write_body,
 };
+use crate::parameter_rules::Parameters;
 
 /// The longest id of an end user.
 const USER_MAX: usize = 256;
@@ -35,12 +37,8 @@ struct Body<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<ToolBody<'a>>,
     tool_choice: Option<ToolChoiceBody<'a>>,
-    thinking: Option<Thinking>,
     #[serde(skip_serializing_if = "OutputConfig::is_empty")]
     output_config: OutputConfig,
-    temperature: Option<f64>,
-    top_p: Option<f64>,
-    top_k: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stop_sequences: Vec<&'a str>,
     metadata: Option<Metadata<'a>>,
@@ -135,19 +133,27 @@ pub(crate) fn write_request(
         messages,
         tools,
         tool_choice,
-        thinking,
         output_config: OutputConfig { effort, format },
-        temperature: None,
-        top_p: None,
-        top_k: None,
         stop_sequences: Vec::new(),
         metadata: None,
         stream: request.stream,
     };
-    write_sampling(request, model, &mut body, notes);
     write_rest(request, &mut body, notes);
     place_breakpoints(&mut body, notes);
-    write_body(&body, request.size_hint())
+    // Default values have no effect.
+    let parameters = Parameters::of_translation(target, !body.tools.is_empty())
+        .with("thinking", thinking)
+        .with(
+            "temperature",
+            request.temperature.filter(|value| *value != 1.0),
+        )
+        .with("top_p", request.top_p.filter(|value| *value < 1.0))
+        .with("top_k", request.top_k);
+    Ok(parameters.write(
+        ApiOperation::Messages,
+        write_body(&body, request.size_hint())?,
+        notes,
+    ))
 }
 
 fn write_system(messages: &[Message]) -> Result<Vec<Block<'_>>, TranslationError> {
@@ -397,30 +403,6 @@ fn may_begin_to_think(messages: &[Turn<'_>]) -> bool {
     let mut steps = steps.take_while(|step| has_results(&step[1])).peekable();
     let ends_with_user = messages.last().is_none_or(|last| last.role == Turn::USER);
     ends_with_user && (steps.peek().is_none() || steps.any(|step| thought(&step[0])))
-}
-
-/// Writes the sampling parameters that the model takes. Default values have no effect.
-fn write_sampling(request: &Request, model: Model, body: &mut Body<'_>, notes: &mut Notes) {
-    let thinks = matches!(
-        body.thinking,
-        Some(Thinking::Adaptive { .. } | Thinking::Enabled { .. })
-    );
-    let is_free = model.takes_sampling() && !thinks;
-    let temperature = request.temperature.filter(|value| *value != 1.0);
-    let top_p = request.top_p.filter(|value| *value < 1.0);
-    body.temperature = temperature.filter(|_| is_free).map(|value| value.min(1.0));
-    // The models take one of both.
-    body.top_p = top_p.filter(|_| is_free && temperature.is_none());
-    body.top_k = request.top_k.filter(|_| is_free);
-    for (name, is_kept) in [
-        ("temperature", body.temperature == temperature),
-        ("top_p", body.top_p == top_p),
-        ("top_k", body.top_k == request.top_k),
-    ] {
-        if !is_kept {
-            notes.ignore(name);
-        }
-    }
 }
 
 /// Returns true if Claude takes a stop sequence. It refuses white space.

@@ -11,7 +11,7 @@ mod write_response;
 
 pub use history::with_accepted_history;
 pub(crate) use merge::Merger;
-pub use provider::{needs_max_tokens, serves_open_model, with_known_bound, with_newer_bound};
+pub use provider::{needs_max_tokens, prefers_newer_bound, serves_open_model, with_newer_bound};
 pub use read_request::read_request;
 pub(crate) use read_response::Reader;
 pub use read_response::read_response;

@@ -2,10 +2,7 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-
 use crate::JsonObject;
-use crate::conversation::TranslationError;
 use crate::conversation::identifier::fingerprint;
 use crate::openai::model::ReasoningModel;
 use crate::vendor::{CallIds, MaxTokensField, Profile, Serves};
@@ -37,14 +34,12 @@ impl CallIds {
     }
 }
 
-/// Returns true if the output bound has to be in `max_tokens`. Servers of open models may ignore
-/// `max_completion_tokens`, which matters if a strict limit relies on it.
-pub fn needs_max_tokens(profile: &Profile, model: &str, is_strict: bool) -> bool {
+/// Returns true if a bound that a strict limit relies on has to be in `max_tokens`. Servers of open
+/// models may ignore `max_completion_tokens`.
+pub fn needs_max_tokens(profile: &Profile, model: &str) -> bool {
     match profile.max_tokens_field {
         MaxTokensField::MaxTokens => true,
-        MaxTokensField::Unknown => {
-            is_strict && ReasoningModel::of(model) == ReasoningModel::Unknown
-        }
+        MaxTokensField::Unknown => ReasoningModel::of(model) == ReasoningModel::Unknown,
         MaxTokensField::MaxCompletionTokens | MaxTokensField::Both => false,
     }
 }
@@ -61,31 +56,13 @@ pub fn serves_open_model(profile: &Profile, model: &str) -> bool {
     }
 }
 
-/// Returns the body of a chat for a provider. All but OpenAI know the output bound by its older name.
-pub fn with_known_bound(profile: &Profile, body: Bytes) -> Result<Bytes, TranslationError> {
-    let has_newer = memchr::memmem::find(&body, b"max_completion_tokens").is_some();
-    if !has_newer || profile.max_tokens_field == MaxTokensField::MaxCompletionTokens {
-        return Ok(body);
-    }
-    let text = std::str::from_utf8(&body).unwrap_or_default();
-    // Sent as it is, the body would have no bound there.
-    let object = JsonObject::parse(text);
-    let mut object =
-        object.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
-    Ok(match object.take("max_completion_tokens") {
-        Some(bound) => {
-            object.set_default("max_tokens", Some(bound));
-            object.to_string().into()
-        }
-        None => body,
-    })
+/// Returns true for a provider whose reasoning models refuse `max_tokens`.
+pub fn prefers_newer_bound(profile: &Profile) -> bool {
+    profile.max_tokens_field == MaxTokensField::MaxCompletionTokens
 }
 
-/// Renames `max_tokens` for a provider whose reasoning models refuse it; `None` if nothing changes.
-pub fn with_newer_bound(profile: &Profile, body: &str) -> Option<String> {
-    if profile.max_tokens_field != MaxTokensField::MaxCompletionTokens {
-        return None;
-    }
+/// Renames `max_tokens`; `None` if nothing changes.
+pub fn with_newer_bound(body: &str) -> Option<String> {
     JsonObject::edited(body, |object| {
         let bound = object.take("max_tokens");
         object.set_default("max_completion_tokens", bound);
@@ -98,34 +75,15 @@ mod tests {
     use crate::vendor::test_profile;
 
     #[test]
-    fn the_output_bound_has_the_name_that_the_provider_knows() {
-        let body = Bytes::from_static(br#"{"max_completion_tokens":5,"n":1}"#);
-        assert_eq!(
-            with_known_bound(&test_profile("azure-eu", "m"), body.clone()).unwrap(),
-            body
-        );
-        let older = with_known_bound(&test_profile("mistral", "m"), body).unwrap();
-        assert_eq!(older, br#"{"n":1,"max_tokens":5}"#[..]);
-        assert_eq!(
-            with_known_bound(&test_profile("mistral", "m"), older.clone()).unwrap(),
-            older
-        );
-        let twice = Bytes::from_static(br#"{"max_completion_tokens":5,"x":1,"x":1}"#);
-        assert!(with_known_bound(&test_profile("mistral", "m"), twice).is_err());
-    }
-
-    #[test]
     fn a_bound_is_renamed_where_it_could_be_ignored() {
         for (provider, model, expected) in [
-            ("deepseek", "deepseek-v4-flash", [true, true]),
-            ("zai", "glm-5.3", [true, true]),
-            ("gpu", "llama", [false, true]),
-            ("relay", "gpt-5.6-luna", [false, false]),
-            ("azure", "my-deployment", [false, false]),
+            ("deepseek", "deepseek-v4-flash", true),
+            ("zai", "glm-5.3", true),
+            ("gpu", "llama", true),
+            ("relay", "gpt-5.6-luna", false),
+            ("azure", "my-deployment", false),
         ] {
-            let found = [false, true].map(|is_strict| {
-                needs_max_tokens(&test_profile(provider, model), model, is_strict)
-            });
+            let found = needs_max_tokens(&test_profile(provider, model), model);
             assert_eq!(found, expected, "{provider}");
         }
     }

@@ -10,8 +10,9 @@ use crate::conversation::{
     Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Text, Tool,
     ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema, write_body,
 };
-use crate::json_view;
 use crate::openai::model::ReasoningModel;
+use crate::parameter_rules::Parameters;
+use crate::{ApiOperation, json_view};
 
 /// The least that the API takes as a maximum.
 const OUTPUT_TOKENS_MIN: u64 = 16;
@@ -30,9 +31,6 @@ struct Body<'a> {
     tool_choice: Option<ChoiceBody<'a>>,
     parallel_tool_calls: Option<bool>,
     max_output_tokens: Option<u64>,
-    temperature: Option<f64>,
-    top_p: Option<f64>,
-    reasoning: Option<ReasoningBody>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     include: Vec<&'static str>,
     text: Option<TextBody<'a>>,
@@ -114,7 +112,7 @@ pub fn write_request(
     }
     let model = ReasoningModel::of(target.base_model);
     let (reasoning, include) = write_reasoning(request, model, notes);
-    let (temperature, top_p) = write_sampling(request, model, reasoning.as_ref(), notes);
+    note_missing_parameters(request, notes);
     let (instructions, rest) = split_instructions(&request.messages);
     let mut input = write_input(rest)?;
     if matches!(request.format, OutputFormat::JsonObject)
@@ -144,9 +142,6 @@ pub fn write_request(
             let most = target.max_output_tokens.unwrap_or(u64::MAX);
             asked.min(most).max(OUTPUT_TOKENS_MIN)
         }),
-        temperature,
-        top_p,
-        reasoning,
         include,
         text: write_format(&request.format),
         user: request.user.as_deref().map(short_id),
@@ -154,7 +149,15 @@ pub fn write_request(
         store: false,
         stream: request.stream,
     };
-    write_body(&body, request.size_hint())
+    let parameters = Parameters::of_translation(target, has_tools)
+        .with("temperature", request.temperature)
+        .with("top_p", request.top_p)
+        .with("reasoning", reasoning);
+    Ok(parameters.write(
+        ApiOperation::Responses,
+        write_body(&body, request.size_hint())?,
+        notes,
+    ))
 }
 
 /// Writes a request that was read from the chat completion `chat`, with the options that only these
@@ -226,20 +229,10 @@ fn write_reasoning(
     ((!is_empty).then_some(body), include)
 }
 
-/// Returns the temperature and `top_p`, and lists what the API does not have. Models that reason
-/// refuse any sampling.
-fn write_sampling(
-    request: &Request,
-    model: ReasoningModel,
-    reasoning: Option<&ReasoningBody>,
-    notes: &mut Notes,
-) -> (Option<f64>, Option<f64>) {
-    let is_off = reasoning.and_then(|it| it.effort) == Some(Effort::None.as_str());
-    let accepts = is_off || !matches!(model, ReasoningModel::Between(..));
+/// Lists what the API does not have.
+fn note_missing_parameters(request: &Request, notes: &mut Notes) {
     let is_set = |value: Option<f64>, default: f64| value.is_some_and(|value| value != default);
     for (name, is_lost) in [
-        ("temperature", !accepts && is_set(request.temperature, 1.0)),
-        ("top_p", !accepts && is_set(request.top_p, 1.0)),
         ("top_k", request.top_k.is_some()),
         ("seed", request.seed.is_some()),
         ("presence_penalty", is_set(request.presence_penalty, 0.0)),
@@ -248,10 +241,6 @@ fn write_sampling(
         if is_lost {
             notes.ignore(name);
         }
-    }
-    match accepts {
-        true => (request.temperature, request.top_p),
-        false => (None, None),
     }
 }
 

@@ -47,7 +47,7 @@ const IDENTITY_PREFIXES: &[&str] = &[
     "x-id-token",
     "x-jwt",
     "x-librechat-",
-    "x-litellm-customer-",
+    "x-litellm-",
     "x-lobe-",
     "x-ms-client-principal",
     "x-ms-token-",

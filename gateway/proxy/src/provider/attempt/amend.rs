@@ -2,7 +2,8 @@
 
 use gateway_config::live::Destination;
 use gateway_protocol::conversation::Parameter;
-use gateway_protocol::{json_size, translation};
+use gateway_protocol::openai::chat::with_newer_bound;
+use gateway_protocol::{ApiOperation, json_size, translation};
 
 use crate::provider::provider_error::ProviderError;
 use crate::provider::translate::{OutgoingRequest, ProviderRequest};
@@ -25,7 +26,7 @@ impl OutgoingRequest<'_> {
         if error.is_about_reasoning() {
             return remove_signed_reasoning(ctx, written);
         }
-        if written.amend_bound(error) {
+        if written.amend_bound(error) || error.refuses_max_tokens() && rename_bound(written) {
             return true;
         }
         // A client with the provider's protocol has chosen these parameters for this model.
@@ -34,11 +35,20 @@ impl OutgoingRequest<'_> {
         {
             return false;
         }
+        let mut omitted = written.omitted.clone();
+        if written.translation.is_none()
+            && omitted.add_beta_flags(self.client_headers, |flag| error.refuses_beta_flag(flag))
+            && let Ok(amended) = self.write_for(ctx, account, destination, omitted).await
+        {
+            *written = amended;
+            return true;
+        }
         for parameter in Parameter::ALL {
-            if !error.refuses(parameter) || written.omitted.contains(&parameter) {
+            if !error.refuses(parameter) || written.omitted.parameters.contains(&parameter) {
                 continue;
             }
-            let omitted = [&written.omitted[..], &[parameter]].concat();
+            let mut omitted = written.omitted.clone();
+            omitted.parameters.push(parameter);
             if let Ok(amended) = self.write_for(ctx, account, destination, omitted).await
                 && amended.body != written.body
             {
@@ -48,6 +58,23 @@ impl OutgoingRequest<'_> {
         }
         false
     }
+}
+
+/// The name of a deployment may not show that it is a reasoning model. Returns true if the body has changed.
+fn rename_bound(written: &mut ProviderRequest) -> bool {
+    let is_chat = written.endpoint == ApiOperation::ChatCompletions;
+    let text = std::str::from_utf8(&written.body).ok().filter(|_| is_chat);
+    let Some(body) = text.and_then(with_newer_bound) else {
+        return false;
+    };
+    written.body = body.into();
+    written.ignored.extend(
+        written
+            .translation
+            .is_none()
+            .then(|| "max_tokens".to_owned()),
+    );
+    true
 }
 
 /// Removes earlier reasoning, which another account may have signed. Returns true if there was any.

@@ -32,7 +32,6 @@ use gateway_net::upstream::{
     ActiveRequest, ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
 };
 use gateway_protocol::ApiOperation;
-use gateway_protocol::conversation::Parameter;
 use gateway_telemetry::otlp::TRACEPARENT;
 use http::header::CONTENT_LENGTH;
 use http::response::Parts;
@@ -53,6 +52,7 @@ use self::target::{NextTarget, PlannedAttempt, Target, TargetSelector};
 use self::target_query::TargetQuery;
 use self::time_limits::TimeLimits;
 use crate::intake::headers::{self, UpstreamHeaderOptions};
+use crate::provider::parameters::Omissions;
 use crate::provider::provider_error::{self, ProviderError};
 use crate::provider::translate::{Exchange, OutgoingRequest, ProviderRequest};
 use crate::provider::upstream_response::{Body, UpstreamResponse};
@@ -148,7 +148,10 @@ pub(crate) async fn send_with_failover(
             _ if ctx.guardrails.is_some() => {
                 Box::pin(guarded::try_choice(session, ctx, account, outgoing, target)).await
             }
-            None => try_choice(session, ctx, account, outgoing, target, &mut Vec::new()).await,
+            None => {
+                let omitted = &mut Omissions::default();
+                try_choice(session, ctx, account, outgoing, target, omitted).await
+            }
             Some(_) => Box::pin(changed::try_choice(session, ctx, account, outgoing, target)).await,
         };
         let failure = match result? {
@@ -198,7 +201,7 @@ async fn try_choice(
     account: &mut RequestAccount,
     outgoing: &OutgoingRequest<'_>,
     target: ChoiceTarget<'_>,
-    omitted: &mut Vec<Parameter>,
+    omitted: &mut Omissions,
 ) -> Result<AttemptResult, RequestError> {
     let ChoiceTarget {
         choice,
@@ -211,7 +214,7 @@ async fn try_choice(
     let destination = live.destination(choice.model);
     let preparing_since = clock::monotonic();
     // The price list may be wrong, so the provider of the last choice decides itself.
-    if has_alternative && let Err(error) = outgoing.check_model(destination.model).await {
+    if has_alternative && let Err(error) = outgoing.check_model(destination).await {
         return Ok(Err(AttemptError::Untranslatable(error)));
     }
     let mut written = match outgoing
@@ -626,7 +629,8 @@ fn prepare(
             || written.dialect != outgoing.endpoint.dialect(),
         ..UpstreamHeaderOptions::new(&upstream.config, &ctx.origin.request_id, &ctx.live.users)
     };
-    let forwarded = headers::towards_provider(outgoing.client_headers, sender).ok()?;
+    let mut forwarded = headers::towards_provider(outgoing.client_headers, sender).ok()?;
+    written.omitted.remove_beta_flags(&mut forwarded.headers);
     let secret = (!forwarded.has_client_credential).then_some(secret);
     // Vertex AI takes a bearer token, as OpenAI does, and none of Anthropic's headers.
     let profile = ctx.live.destination(choice.choice.model).profile;

@@ -1,0 +1,238 @@
+//! Fits the top-level parameters of a request to what a model accepts.
+//!
+//! Translated and untranslated requests pass the same rules. A translator hands over the few fields
+//! that it is about to write. Of a client's own body, they are picked with its index and spliced back,
+//! so the prompt is not read again.
+//!
+//! A translation also leaves out what most servers refuse. A client's field changes only where the
+//! vendor is known to refuse it.
+
+mod chat;
+mod messages;
+mod responses;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::conversation::{Notes, Target};
+use crate::json_index::JsonIndex;
+use crate::{ApiOperation, JsonObject, json_view};
+
+/// The fields that the rules read or change.
+const FIELDS: [&str; 22] = [
+    "frequency_penalty",
+    "max_completion_tokens",
+    "max_tokens",
+    "metadata",
+    "output_config",
+    "parallel_tool_calls",
+    "presence_penalty",
+    "random_seed",
+    "reasoning",
+    "reasoning_effort",
+    "seed",
+    "service_tier",
+    "stop",
+    "store",
+    "stream_options",
+    "temperature",
+    "thinking",
+    "tool_choice",
+    "tools",
+    "top_k",
+    "top_p",
+    "user",
+];
+
+/// Who has written a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    Translator,
+    Client,
+    /// A client, to whose request a stored prompt may have added an output bound.
+    ClientWithPrompt,
+}
+
+/// The top-level parameters of one request.
+pub(crate) struct Parameters<'a> {
+    fields: JsonObject<'a>,
+    has_tools: bool,
+    author: Author,
+    target: Target<'a>,
+    /// Those that were removed although they had an effect.
+    lost: Vec<&'static str>,
+}
+
+/// Changes to a client's body.
+#[derive(Debug, Default)]
+pub struct Splices {
+    /// The bytes to replace, and their new text.
+    pub(crate) edits: Vec<(Range<usize>, Cow<'static, str>)>,
+    /// The fields that are removed, renamed or replaced.
+    pub fields: Vec<String>,
+}
+
+impl<'a> Parameters<'a> {
+    pub(crate) fn of_translation(target: Target<'a>, has_tools: bool) -> Self {
+        Parameters {
+            fields: JsonObject::default(),
+            has_tools,
+            author: Author::Translator,
+            target,
+            lost: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with(mut self, name: &'static str, value: Option<impl Serialize>) -> Self {
+        if let Some(value) = value {
+            self.fields.set(name, json!(value).to_string());
+        }
+        self
+    }
+
+    /// Fits the parameters, and adds them to the JSON object `body`.
+    pub(crate) fn write(
+        mut self,
+        endpoint: ApiOperation,
+        mut body: String,
+        notes: &mut Notes,
+    ) -> String {
+        self.fit(endpoint);
+        self.lost.iter().for_each(|name| notes.ignore(name));
+        body.pop();
+        for (name, value) in self.fields.iter() {
+            body.extend([",\"", name, "\":", value]);
+        }
+        body + "}"
+    }
+
+    fn fit(&mut self, endpoint: ApiOperation) {
+        let profile = self.target.profile;
+        if endpoint == ApiOperation::ChatCompletions {
+            chat::name_output_bound(self);
+        }
+        if !self.is_translated() && profile.name.is_none() && !profile.uses_raw_predict {
+            return;
+        }
+        match endpoint {
+            ApiOperation::ChatCompletions => chat::fit(self),
+            ApiOperation::Responses => responses::fit(self),
+            _ => messages::fit(self),
+        }
+    }
+
+    fn is_translated(&self) -> bool {
+        self.author == Author::Translator
+    }
+
+    fn number(&self, name: &str) -> Option<f64> {
+        self.fields.value(name)?.parse().ok()
+    }
+
+    /// Returns a text within an object, such as the `type` of `thinking`.
+    fn inner_text(&self, name: &str, inner: &str) -> Option<String> {
+        let object = self.fields.value(name)?.as_bytes();
+        json_view::owned_text(json_view::field(object, inner.as_bytes())?)
+    }
+
+    fn remove(&mut self, name: &'static str) {
+        if self.fields.take(name).is_some() {
+            self.lost.push(name);
+        }
+    }
+
+    /// Removes a number that the model refuses unless it is the default.
+    fn reset(&mut self, name: &'static str, default: f64) {
+        if self.number(name).is_some_and(|value| value != default) {
+            self.remove(name);
+        } else if self.is_translated() {
+            self.fields.take(name);
+        }
+    }
+
+    /// If the request has both names, the value of `to` stays.
+    fn rename(&mut self, from: &str, to: &'static str) {
+        let value = self.fields.take(from);
+        self.fields.set_default(to, value);
+    }
+}
+
+/// Returns the changes that fit a client's body, which `index` was made of.
+pub fn splices(
+    endpoint: ApiOperation,
+    body: &[u8],
+    index: &JsonIndex,
+    target: Target<'_>,
+    author: Author,
+) -> Splices {
+    use ApiOperation::{ChatCompletions, Messages, Responses};
+    let has_rules = matches!(endpoint, ChatCompletions | Responses | Messages);
+    let Some(root) = has_rules.then(|| index.root(body)).flatten() else {
+        return Splices::default();
+    };
+    let known = |name: Cow<'_, str>| Some(FIELDS[FIELDS.binary_search(&&*name).ok()?]);
+    let all = || {
+        root.fields().map(|(name, value)| {
+            (
+                name.string().ok().and_then(known),
+                name.range().start,
+                value,
+            )
+        })
+    };
+    let mut parameters = Parameters {
+        author,
+        ..Parameters::of_translation(target, false)
+    };
+    for (name, _, value) in all() {
+        let Some(name) = name else { continue };
+        parameters.has_tools |= name == "tools" && value.items().next().is_some();
+        parameters.fields.push(name, value.get());
+    }
+    parameters.fit(endpoint);
+    let mut splices = Splices::default();
+    if !parameters.fields.is_changed() {
+        return splices;
+    }
+
+    let mut fitted = parameters.fields;
+    // A field goes with the comma before it, and the first ones with the comma after them.
+    let (mut end, mut leading) = (None, None);
+    for (name, start, value) in all() {
+        let new = name.map_or(Some(value.get().into()), |name| fitted.take(name));
+        match (&new, end) {
+            (None, Some(end)) => splices.edits.push((end..value.range().end, "".into())),
+            (None, None) => leading = leading.or(Some(start)),
+            (Some(new), _) => {
+                splices
+                    .edits
+                    .extend(leading.take().map(|first| (first..start, "".into())));
+                if new != value.get() {
+                    splices.edits.push((value.range(), new.to_string().into()));
+                }
+            }
+        }
+        if new.as_deref() != Some(value.get()) {
+            splices.fields.extend(name.map(str::to_owned));
+        }
+        end = (new.is_some() || end.is_some()).then(|| value.range().end);
+    }
+    // Without a field that stays, the body has no prompt, and the provider refuses it anyway.
+    let Some(end) = end else {
+        return Splices::default();
+    };
+    for (name, value) in fitted.iter() {
+        splices
+            .edits
+            .push((end..end, format!(r#","{name}":{value}"#).into()));
+        if name == "thinking" {
+            splices.fields.push(name.to_owned());
+        }
+    }
+    splices
+}

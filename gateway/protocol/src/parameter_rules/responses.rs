@@ -1,0 +1,40 @@
+//! The rules for the Responses API.
+
+use super::Parameters;
+use crate::conversation::Effort;
+use crate::json_text;
+use crate::openai::model::{ReasoningModel, reasons_by_default};
+
+pub(super) fn fit(request: &mut Parameters<'_>) {
+    let model = ReasoningModel::of(request.target.base_model);
+    if model == ReasoningModel::Unknown {
+        return;
+    }
+    let wanted = request.inner_text("reasoning", "effort");
+    let wanted = wanted.as_deref().and_then(Effort::parse);
+    let sent = wanted.and_then(|effort| model.effort(effort));
+    match sent {
+        _ if sent == wanted => {}
+        Some(sent) => request
+            .fields
+            .edit_object("reasoning", |it| it.set("effort", json_text(sent.as_str()))),
+        None => request.remove("reasoning"),
+    }
+    fit_sampling(request, model, sent);
+}
+
+/// OpenAI's models refuse sampling parameters while they reason. Returns true if this one will.
+pub(super) fn fit_sampling(
+    request: &mut Parameters<'_>,
+    model: ReasoningModel,
+    effort: Option<Effort>,
+) -> bool {
+    let by_default = model.reasons()
+        && (request.is_translated() || reasons_by_default(request.target.base_model));
+    let is_reasoning = effort.map_or(by_default, |it| it != Effort::None);
+    if is_reasoning {
+        request.reset("temperature", 1.0);
+        request.reset("top_p", 1.0);
+    }
+    is_reasoning
+}

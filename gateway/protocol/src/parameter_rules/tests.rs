@@ -1,0 +1,103 @@
+//! What changes in a client's own body. The translators' tests cover the other path.
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use serde_json::Value;
+
+use super::*;
+use crate::ApiOperation::{ChatCompletions, Messages, Responses};
+use crate::request::{BodyReader, upstream_body_with};
+use crate::vendor::target;
+
+/// Returns the body that the provider gets, and the fields that the client is told of.
+fn sent(endpoint: ApiOperation, provider: &str, model: &str, body: &str) -> (String, String) {
+    let reader = BodyReader {
+        endpoint,
+        named: None,
+        form: None,
+        max_depth: 64,
+    };
+    let facts = reader.facts(body.as_bytes()).unwrap();
+    let splices = splices(
+        endpoint,
+        body.as_bytes(),
+        &facts.index,
+        target(provider, model),
+        Author::Client,
+    );
+    let fields = splices.fields.join(" ");
+    let sent = upstream_body_with(&Bytes::from(body.to_owned()), &facts, "m", true, splices);
+    (String::from_utf8(sent.to_vec()).unwrap(), fields)
+}
+
+fn body(fields: &str) -> String {
+    let comma = if fields.is_empty() { "" } else { "," };
+    format!(r#"{{"model":"m", "messages":[]{comma}{fields}}}"#)
+}
+
+#[test]
+fn the_names_are_sorted_for_the_search() {
+    assert!(FIELDS.is_sorted());
+}
+
+#[test]
+fn what_a_vendor_refuses_is_changed() {
+    #[rustfmt::skip]
+    let cases = [
+        (ChatCompletions, "openai", "gpt-5.4", r#""max_tokens":5"#, r#""max_completion_tokens":5"#, "max_tokens"),
+        (ChatCompletions, "azure", "o3", r#""temperature":0,"stop":["x"],"n":1"#, r#""n":1"#, "temperature stop"),
+        (ChatCompletions, "openai", "gpt-5.2", r#""reasoning_effort":"minimal","top_p":0.5"#, r#""reasoning_effort":"low""#, "reasoning_effort top_p"),
+        (ChatCompletions, "openai", "gpt-4o", r#""reasoning_effort":"low","metadata":{},"tools":[]"#, "", "reasoning_effort metadata tools"),
+        (ChatCompletions, "mistral", "small", r#""seed":1,"user":"u","store":false,"max_completion_tokens":5"#, r#""max_tokens":5,"random_seed":1"#, "seed user store max_completion_tokens"),
+        (ChatCompletions, "gemini", "gemini-3.8-flash", r#""seed":1,"frequency_penalty":0,"store":false"#, "", "seed frequency_penalty store"),
+        (ChatCompletions, "deepseek", "deepseek-v4-pro", r#""tool_choice":"required""#, r#""tool_choice":"required","thinking":{"type":"disabled"}"#, "thinking"),
+        (Responses, "openai", "gpt-5", r#""temperature":0,"reasoning":{"effort":"none"}"#, r#""reasoning":{"effort":"minimal"}"#, "temperature reasoning"),
+        (Messages, "anthropic", "claude-sonnet-4-5", r#""temperature":0.5,"top_p":1"#, r#""temperature":0.5"#, "top_p"),
+        (Messages, "anthropic", "claude-opus-4-7", r#""top_k":5,"thinking":{"type":"enabled","budget_tokens":2000}"#, r#""thinking":{"type":"adaptive"}"#, "top_k thinking"),
+        (Messages, "anthropic", "claude-haiku-4-5", r#""max_tokens":32000,"thinking":{"type":"adaptive"},"output_config":{"effort":"high"}"#,
+            r#""max_tokens":32000,"thinking":{"type":"enabled","budget_tokens":8192},"output_config":{}"#, "thinking output_config"),
+    ];
+    for (endpoint, provider, model, given, expected, fields) in cases {
+        let found = sent(endpoint, provider, model, &body(given));
+        assert_eq!(found, (body(expected), fields.to_owned()), "{model}");
+    }
+}
+
+#[test]
+fn everything_else_keeps_its_bytes() {
+    let all = r#""max_tokens":5, "temperature":0.50,"seed":1,"stop":"x","store":true,"metadata":{},"service_tier":"flex""#;
+    #[rustfmt::skip]
+    let cases = [
+        (ChatCompletions, "gpu", "gpt-5.4", all),
+        (ChatCompletions, "openai", "llama", all),
+        (ChatCompletions, "openai", "gpt-4o", all),
+        (ChatCompletions, "vllm", "qwen", r#""reasoning_effort":"high","max_completion_tokens":5"#),
+        (ChatCompletions, "openai", "gpt-5.2", r#""temperature":0"#),
+        (ChatCompletions, "openai", "gpt-5", r#""temperature":1,"presence_penalty":0"#),
+        (Responses, "openai", "gpt-4.1", r#""temperature":0"#),
+        (Messages, "anthropic", "claude-sonnet-4-6", r#""temperature":0,"top_k":5"#),
+        (Messages, "anthropic", "claude", r#""temperature":0,"top_p":0.5"#),
+        (Messages, "gpu", "claude-opus-4-7", r#""temperature":0"#),
+    ];
+    for (endpoint, provider, model, given) in cases {
+        let found = sent(endpoint, provider, model, &body(given));
+        assert_eq!(found, (body(given), String::new()), "{provider}/{model}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn splices_keep_the_body_valid_in_any_order(
+        fields in Just(vec![
+            r#""model":"other""#, r#""messages":[]"#, r#""stream":true"#, r#""max_tokens":5"#,
+            r#""temperature":0"#, r#""st\u006fp":"x""#, r#""top_p":0.1"#, r#""reasoning_effort":"max""#,
+        ]).prop_shuffle(),
+        gap in "[ \n]{0,2}",
+    ) {
+        let given = format!("{{{gap}{}{gap}}}", fields.join(&format!("{gap},{gap}")));
+        let (sent, _) = sent(ChatCompletions, "openai", "gpt-5", &given);
+        let expected = json!({"model": "m", "messages": [], "stream": true, "max_completion_tokens": 5,
+            "reasoning_effort": "high", "stream_options": {"include_usage": true}});
+        prop_assert_eq!(serde_json::from_str::<Value>(&sent).unwrap(), expected);
+    }
+}
