@@ -36,6 +36,7 @@ mod limits;
 mod lockouts;
 mod login;
 mod mcp_health;
+pub mod model_test;
 mod oidc;
 mod opening_balance;
 mod path_prefix;

@@ -8,8 +8,6 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{HeaderMap, Request, header};
-use hyper::client::conn::http1::handshake;
-use hyper_util::rt::TokioIo;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -19,7 +17,6 @@ use crate::input::{named, parse, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
-const BUFFER: usize = 64 * 1024;
 /// The only headers of the caller that the request gets.
 const CORRELATION_HEADERS: [&str; 3] = ["x-request-id", "traceparent", "tracestate"];
 
@@ -58,10 +55,9 @@ pub(crate) async fn chat(
         .collect();
     let body = json!({"model": model, "messages": messages, "max_completion_tokens": max_tokens, "stream": true});
     let mut request = Request::post("/v1/chat/completions")
-        .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
         .header(gateway_telemetry::tags::HEADER, "source=playground")
-        .body(Body::from(body.to_string()))
+        .body(body.to_string())
         .map_err(|_| ApiError::internal())?;
     for name in CORRELATION_HEADERS {
         if let Some(value) = headers.get(name) {
@@ -74,16 +70,7 @@ pub(crate) async fn chat(
         .services
         .clone()
         .ok_or_else(|| ApiError::unavailable("this node has no data plane"))?;
-    let (client, server) = tokio::io::duplex(BUFFER);
-    tokio::spawn(gateway_proxy::serve_on_behalf_of(
-        services, key.hash, server,
-    ));
-    let (mut sender, connection) = handshake(TokioIo::new(client))
-        .await
-        .map_err(|_| ApiError::internal())?;
-    tokio::spawn(connection);
-    let response = sender
-        .send_request(request)
+    let response = gateway_proxy::send_on_behalf_of(&services, key.hash, request)
         .await
         .map_err(|_| ApiError::internal())?;
     Ok(response.map(Body::new))

@@ -30,11 +30,11 @@ pub use limits::tokenizer::TokenCounter;
 pub use limits::wait_queue::WaitQueues;
 pub use operator::explain::{explain, key_state};
 pub use operator::{
-    connection_test, explanation, limit_status, model_list, share_status, simulation,
+    connection_test, explanation, limit_status, model_list, model_test, share_status, simulation,
 };
 pub use provider::parameters::RefusedParameters;
 pub use routing::affinity::ConversationRates;
-pub use service::{Proxy, proxy_service, serve_on_behalf_of};
+pub use service::{Proxy, proxy_service, send_on_behalf_of};
 pub use settlement::jobs::watch_jobs;
 pub use settlement::opening_balance::book_opening_balance;
 pub use settlement::pending_jobs::PendingJobs;

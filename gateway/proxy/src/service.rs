@@ -18,6 +18,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use gateway_net::edge::EdgeBounds;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
 use pingora_core::modules::http::HttpModules;
 use pingora_core::protocols::http::ServerSession;
 use pingora_core::server::configuration::ServerConf;
@@ -25,7 +29,6 @@ use pingora_core::upstreams::peer::HttpPeer;
 use pingora_core::{Error, ErrorType, Result};
 use pingora_proxy::{FailToProxy, HttpProxy, ProxyHttp, Session};
 use policy::KeyHash;
-use tokio::io::DuplexStream;
 
 use crate::hooks;
 use crate::provider::forward::forward;
@@ -153,12 +156,34 @@ pub(crate) fn run_subrequest(mut session: ServerSession, ctx: RequestContext) ->
     })
 }
 
-/// Serves one HTTP/1.1 request from within the process, as if it had the key with this hash.
-pub async fn serve_on_behalf_of(services: Arc<Services>, key: KeyHash, connection: DuplexStream) {
-    let mut session = ServerSession::new_http1(Box::new(connection));
-    if let Ok(true) = session.read_request().await {
-        let mut ctx = RequestContext::new(&services);
-        ctx.on_behalf_of = Some(Box::new(key));
-        run_subrequest(session, ctx).await;
-    }
+/// Sends a request from within the process, as if it had the key with this hash.
+pub async fn send_on_behalf_of(
+    services: &Arc<Services>,
+    key: KeyHash,
+    request: Request<String>,
+) -> hyper::Result<Response<Incoming>> {
+    let mut ctx = RequestContext::new(services);
+    ctx.on_behalf_of = Some(Box::new(key));
+    send_in_process(ctx, request).await
+}
+
+/// Serves a request over an HTTP/1.1 connection in memory.
+pub(crate) async fn send_in_process(
+    ctx: RequestContext,
+    mut request: Request<String>,
+) -> hyper::Result<Response<Incoming>> {
+    let (client, server) = tokio::io::duplex(64 * 1024);
+    tokio::spawn(async move {
+        let mut session = ServerSession::new_http1(Box::new(server));
+        if let Ok(true) = session.read_request().await {
+            run_subrequest(session, ctx).await;
+        }
+    });
+    request.headers_mut().insert(
+        http::header::HOST,
+        http::HeaderValue::from_static("localhost"),
+    );
+    let (mut sender, connection) = handshake(TokioIo::new(client)).await?;
+    tokio::spawn(connection);
+    sender.send_request(request).await
 }

@@ -4,30 +4,119 @@ use std::collections::BTreeMap;
 
 use gateway_admin::client::AdminClient;
 use gateway_admin::display;
+use gateway_admin::model_test::{DEFAULT_MAX_COST, ModelTestEvent};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::connection_test::{ConnectionResult, ConnectionTest};
+use gateway_proxy::model_test::CheckResult;
 use serde_json::json;
 
-use super::node::{NodeArgs, list, table};
-use super::{CommandError, print};
+use super::node::{NodeArgs, list, printable, table};
+use super::{CommandError, print, print_error};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ProvidersCommand {
-    /// Test endpoints and credentials from the node, at no cost. Fails if a test fails.
+    /// Test endpoints and credentials at no cost, or a model with real requests. Fails if a test fails.
     Test {
         /// The providers [default: all]
         names: Vec<String>,
+        /// Send a request, a stream and a tool round trip in each client protocol to every choice of this model.
+        #[arg(long, conflicts_with = "names")]
+        model: Option<String>,
+        /// The most dollars that the test of a model may cost.
+        #[arg(long, value_name = "USD", default_value = DEFAULT_MAX_COST, requires = "model")]
+        max_cost: String,
     },
 }
 
 type Results = BTreeMap<String, Vec<ConnectionTest>>;
 
 pub(super) fn run(
-    ProvidersCommand::Test { names }: &ProvidersCommand,
+    ProvidersCommand::Test {
+        names,
+        model,
+        max_cost,
+    }: &ProvidersCommand,
     node: &NodeArgs,
     client: &AdminClient<'_>,
 ) -> Result<String, CommandError> {
-    let mut names = names.clone();
+    match model {
+        Some(model) => test_model(model, max_cost, node, client),
+        None => test_connections(names, node, client),
+    }
+}
+
+fn test_model(
+    model: &str,
+    max_cost: &str,
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let (mut report, mut checks, mut is_complete) = (json!({"model": model}), Vec::new(), false);
+    let request = json!({"model": model, "max_cost_usd": max_cost});
+    client.send_and_stream("/api/model-tests", Some(&request), |line| {
+        match serde_json::from_value(line) {
+            Ok(ModelTestEvent::Plan {
+                version,
+                models,
+                max_cost_nano_usd,
+            }) => {
+                let cost = display::money(max_cost_nano_usd);
+                print_error(&printable(&format!(
+                    "Testing {}. This costs at most {cost}.",
+                    models.join(", ")
+                )));
+                (report["version"], report["max_cost_nano_usd"]) =
+                    (version.into(), max_cost_nano_usd.into());
+            }
+            Ok(ModelTestEvent::Check(check)) => checks.push(check),
+            Ok(ModelTestEvent::End) => is_complete = true,
+            Ok(ModelTestEvent::Waiting) | Err(_) => {}
+        }
+        true
+    })?;
+    let cost: u64 = checks.iter().map(|it| it.cost_nano_usd).sum();
+    (report["checks"], report["cost_nano_usd"]) = (json!(checks), cost.into());
+    let count = |result| checks.iter().filter(|it| it.result == result).count();
+    let text = node.format(report, |_: serde_json::Value| {
+        let rows = checks.iter().map(|it| {
+            [
+                it.model.clone(),
+                it.protocol.as_str().to_owned(),
+                it.check.as_str().to_owned(),
+                it.result.as_str().to_owned(),
+                it.tokens.to_string(),
+                it.usage_basis().to_owned(),
+                display::money(it.cost_nano_usd),
+                it.ignored.join(","),
+                it.detail.clone(),
+            ]
+        });
+        let heads = [
+            "MODEL", "PROTOCOL", "CHECK", "RESULT", "TOKENS", "USAGE", "COST", "IGNORED", "DETAIL",
+        ];
+        let passed = count(CheckResult::Passed);
+        format!(
+            "{}{passed} of {} checks passed, for {}.\n",
+            table(heads, rows),
+            checks.len(),
+            display::money(cost)
+        )
+    })?;
+    let failure = match (count(CheckResult::Failed), count(CheckResult::Skipped)) {
+        (0, 0) if is_complete => return Ok(text),
+        (0, _) => "not all checks have run",
+        _ => "a check has failed",
+    };
+    print(&text);
+    Err(CommandError::CheckFailed(failure.to_owned()))
+}
+
+fn test_connections(
+    names: &[String],
+    node: &NodeArgs,
+    client: &AdminClient<'_>,
+) -> Result<String, CommandError> {
+    let mut names = names.to_vec();
     if names.is_empty() {
         let all = list(client, "/api/providers", &[], usize::MAX)?;
         names.extend(
@@ -61,6 +150,7 @@ pub(super) fn run(
             rows,
         )
     })?;
+    print_error("No model was tested. To send real requests, add --model MODEL.");
     if results
         .values()
         .flatten()

@@ -200,6 +200,20 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Response<bytes::Bytes>, ApiRefusal> {
+        let (head, body) = self.open(method, path, body).await?.into_parts();
+        let bytes = to_bytes(body, MOST_BYTES)
+            .await
+            .map_err(|_| self.failed())?;
+        Ok(Response::from_parts(head, bytes))
+    }
+
+    /// The same, without waiting for its body.
+    pub(super) async fn open(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Response<Body>, ApiRefusal> {
         let body = body.map_or_else(Body::empty, |body| Body::from(body.to_string()));
         let mut request = Request::new(body);
         *request.method_mut() = method;
@@ -212,19 +226,17 @@ impl Api {
             Ok(response) => response,
             Err(never) => match never {},
         };
-        let (head, body) = response.into_parts();
-        let status = head.status;
-        let bytes = to_bytes(body, MOST_BYTES).await;
-        let bytes = bytes.map_err(|_| self.failed())?;
+        let status = response.status();
         match status {
-            _ if status.is_success() => Ok(Response::from_parts(head, bytes)),
+            _ if status.is_success() => Ok(response),
             StatusCode::PRECONDITION_FAILED => {
                 let message =
                     "It was changed after you opened it. Open it again, and repeat your change.";
                 Err(self.refusal(status, vec![message.to_owned()]))
             }
             _ => {
-                let problems = problems_in(&bytes);
+                let bytes = to_bytes(response.into_body(), MOST_BYTES).await;
+                let problems = problems_in(&bytes.map_err(|_| self.failed())?);
                 let messages = problems
                     .iter()
                     .map(|problem| match problem.pointer.as_str() {

@@ -70,9 +70,8 @@ pub(super) fn badge(state: &str) -> Markup {
         "" => return html! {},
         "active" | "healthy" | "succeeded" | "passed" | "answered" | "up" | "connected"
         | "fits" | "matched" => "good",
-        "degraded" | "recovering" | "refused" | "unverified" | "suspect" | "offline" | "paced" => {
-            "warn"
-        }
+        "degraded" | "recovering" | "refused" | "unverified" | "not shown" | "skipped"
+        | "suspect" | "offline" | "paced" => "warn",
         "inactive" | "pending" | "cancelled" | "left" | "draining" | "shadow" | "strict"
         | "overridden" | "not_matched" | "unknown" | "updating" | "fair" => "plain",
         _ => "bad",

@@ -521,6 +521,16 @@ fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
                 schema_of::<Vec<gateway_proxy::connection_test::ConnectionTest>>,
             )
             .with_errors(&[400, 404]),
+        // Whoever may create a key for any provider can spend as much already.
+        ApiRoute::new(Method::POST, "/model-tests", crate::model_test::run)
+            .needs(AdminResource::VirtualKeys, Create)
+            .with_summary(
+                "Tests every choice of a model with real requests, which the provider bills.",
+            )
+            .with_body(schema_of::<crate::model_test::ModelTestRequest>)
+            .with_response(200, schema_of::<crate::model_test::ModelTestEvent>)
+            .with_response_type("application/x-ndjson")
+            .with_errors(&[400, 422, 503]),
         ApiRoute::new(Method::POST, "/virtual-keys/{name}/chat", playground::chat)
             .scoped(AdminResource::VirtualKeys, Update)
             .with_summary(

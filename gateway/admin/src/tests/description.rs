@@ -22,6 +22,7 @@ const NEED_A_DATA_PLANE: &[&str] = &[
     "/limits/opening-balance",
     "/content/erase",
     "/requests/{request_id}/content",
+    "/model-tests",
     "/providers/{name}/test",
     "/virtual-keys/{name}/chat",
 ];
@@ -111,6 +112,7 @@ fn body_for(method: &Method, path: &str) -> Value {
         ("POST", "/limits/reset") => json!({"limit": "virtual_key/demo/requests/1m/sliding"}),
         ("POST", "/lockouts") => json!({"owner": "board"}),
         ("POST", "/cache/purge" | "/content/erase") => json!({"key": "demo"}),
+        ("POST", "/model-tests") => json!({"model": "fast"}),
         ("POST", "/explain") => json!({"key": "demo", "model": "fast"}),
         ("POST", "/virtual-keys/{name}/rotate" | "/sites/{name}/rotate") => json!({"grace": "1h"}),
         ("POST", "/virtual-keys/{name}/chat") => {

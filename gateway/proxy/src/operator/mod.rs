@@ -5,5 +5,6 @@ pub(crate) mod explain;
 pub mod explanation;
 pub mod limit_status;
 pub mod model_list;
+pub mod model_test;
 pub mod share_status;
 pub mod simulation;

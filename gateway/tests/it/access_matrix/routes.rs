@@ -179,6 +179,7 @@ impl<'a> Call<'a> {
             "limits/opening-balance" => json!({"limit": budget_of(&self.key), "amount_usd": 1}),
             "limits/reset" => json!({"limit": budget_of(&self.key)}),
             "lockouts" => json!({"owner": LEAVER}),
+            "model-tests" => json!({"model": MODEL}),
             "plan" => json!({"files": {"tyr.yaml": "version: 1"}}),
             "virtual-keys/{name}/chat" => json!({"model": MODEL, "message": "hi", "max_tokens": 5}),
             _ => json!({}),

@@ -101,6 +101,9 @@ pub(in crate::console) async fn change(
                 .await?;
             Ok(written(&api, editor.kind, &rotated).await)
         }
+        "test_model" => Ok(super::model_test::show(&api, editor.name, field("model"))
+            .await?
+            .into_response()),
         "test" => Ok(provider_models::show(&api, editor.name, html! {})
             .await?
             .into_response()),

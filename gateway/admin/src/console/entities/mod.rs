@@ -9,6 +9,7 @@ mod field_errors;
 mod fields;
 mod form;
 mod list_text;
+mod model_test;
 mod provider_models;
 mod provider_quota;
 mod vendors;

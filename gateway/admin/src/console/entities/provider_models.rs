@@ -45,7 +45,10 @@ pub(super) async fn summary(api: &Api, provider: &str) -> Markup {
     html! {
         @match served_by(api, provider).await.as_deref() {
             Ok([]) => { p.notice { "This provider serves no model yet. Press “Test connection” to see the models that it lists." } }
-            Ok(served) => { p { "It serves " a href=(url("/config/models", [("search", &*format!("{provider}/"))])) { (display::counted(served.len() as u64, "model")) } "." } }
+            Ok(served) => {
+                p { "It serves " a href=(url("/config/models", [("search", &*format!("{provider}/"))])) { (display::counted(served.len() as u64, "model")) } "." }
+                (super::model_test::form(api, provider, &Vec::from_iter(served.iter().map(|it| &*it.name))))
+            }
             Err(_) => {}
         }
     }

@@ -1,0 +1,202 @@
+//! `tyr providers test --model`, against a provider that is broken in one way at a time.
+
+use serde_json::{Value, json};
+
+use crate::harness::command::assert_contains;
+use crate::harness::conf::{OPENAI_SECRET, model, provider};
+use crate::harness::upstream::{Exchange, chat_chunk, chat_completion, chat_end};
+use crate::harness::{Conf, Node, Upstream};
+
+const FAULTS: [&str; 9] = [
+    "none",
+    "refuses",
+    "echoes-key",
+    "cuts-streams",
+    "no-usage",
+    "no-text",
+    "declines-tools",
+    "refuses-tools",
+    "refuses-results",
+];
+
+/// The name of the model is its fault.
+fn respond(exchange: &mut Exchange) {
+    let body = exchange.seen.json();
+    let fault = body["model"].as_str().unwrap();
+    let has_result = body["messages"].to_string().contains("Sunny");
+    let has_tools = body["tools"].is_array();
+    let refusal = match fault {
+        "refuses" => Some("no conversations here".to_owned()),
+        "echoes-key" => Some(format!("bad request of {OPENAI_SECRET}")),
+        "refuses-tools" if has_tools => Some("this server has no template for calls".to_owned()),
+        "refuses-results" if has_result => Some("unknown role".to_owned()),
+        _ => None,
+    };
+    if let Some(message) = refusal {
+        return exchange.json(
+            400,
+            &json!({"error": {"message": message, "type": "invalid_request_error"}}),
+        );
+    }
+    let text = if fault == "no-text" { "" } else { "Hello" };
+    if body["stream"] == true {
+        exchange.stream();
+        exchange.event(&chat_chunk(text));
+        if fault == "cuts-streams" {
+            return exchange.hang_up();
+        }
+        for event in chat_end(10, 5)
+            .iter()
+            .take(if fault == "no-usage" { 1 } else { 2 })
+        {
+            exchange.event(event);
+        }
+        exchange.event("[DONE]");
+        return exchange.end();
+    }
+    let mut response = chat_completion(text, 10, 5);
+    if has_tools && !has_result && fault != "declines-tools" {
+        let call = json!({"id": "call_1", "type": "function", "function": {"name": "get_weather", "arguments": r#"{"city":"Oslo"}"#}});
+        response["choices"][0] = json!({"index": 0, "finish_reason": "tool_calls", "message": {"role": "assistant", "tool_calls": [call]}});
+    }
+    if fault == "no-usage" {
+        response.as_object_mut().unwrap().remove("usage");
+    }
+    exchange.json(200, &response);
+}
+
+/// No key may use the provider, and a rule would send everything to the model that works.
+fn start() -> (Upstream, Node) {
+    let upstream = Upstream::start(respond);
+    let models = FAULTS.map(|fault| model(fault, "gpu", "{input: 1, output: 2}", 4_096));
+    let node = Node::start(&Conf {
+        providers: provider(
+            "gpu",
+            "openai",
+            upstream.address,
+            OPENAI_SECRET,
+            "responses_api: false\nretries: {max: 0}",
+        ),
+        models: models.concat() + "  - {name: smart, choices: [gpu/none, gpu/refuses]}\n",
+        more:
+            "routing_rules: [{name: all, when: 'true', targets: [{provider: gpu, model: none}]}]\n"
+                .to_owned(),
+        ..Conf::empty()
+    });
+    (upstream, node)
+}
+
+#[test]
+fn each_fault_shows_in_its_check_in_every_protocol() {
+    let (_upstream, node) = start();
+    for (fault, code, results, detail) in [
+        ("none", 0, ["passed", "passed", "passed"], ""),
+        (
+            "refuses",
+            1,
+            ["failed", "failed", "failed"],
+            "400: no conversations here",
+        ),
+        (
+            "echoes-key",
+            1,
+            ["failed", "failed", "failed"],
+            "bad request of",
+        ),
+        ("cuts-streams", 1, ["passed", "failed", "passed"], ""),
+        ("no-usage", 0, ["passed", "passed", "passed"], ""),
+        ("no-text", 1, ["failed", "failed", "passed"], ""),
+        (
+            "declines-tools",
+            0,
+            ["passed", "passed", "not_shown"],
+            "called no tool",
+        ),
+        (
+            "refuses-tools",
+            1,
+            ["passed", "passed", "failed"],
+            "no template",
+        ),
+        (
+            "refuses-results",
+            1,
+            ["passed", "passed", "failed"],
+            "unknown role",
+        ),
+    ] {
+        let finished = node.command(&format!("providers test --model {fault} --json"));
+        assert!(
+            finished.code == code && !finished.stdout.contains(OPENAI_SECRET),
+            "{finished:?}"
+        );
+        let report: Value = finished.stdout.parse().unwrap();
+        let checks = report["checks"].as_array().unwrap();
+        let found = Vec::from_iter(checks.iter().map(|it| it["result"].as_str().unwrap()));
+        assert_eq!(found, results.repeat(4), "{report:#}");
+        for check in checks {
+            if check["result"] == "passed" {
+                assert_eq!(check["is_usage_estimated"], fault == "no-usage", "{check}");
+            } else {
+                assert_contains(check["detail"].as_str().unwrap(), &[detail]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_broken_fallback_shows_and_the_cost_is_recorded() {
+    let (upstream, node) = start();
+    let finished = node.command("providers test --model smart");
+    assert_eq!(finished.code, 1, "{finished:?}");
+    assert_contains(&finished.stderr, &["gpu/none, gpu/refuses", "at most $"]);
+    assert_contains(
+        &finished.stdout,
+        &[
+            "reported",
+            "no conversations here",
+            "12 of 24 checks passed",
+        ],
+    );
+    assert_eq!(upstream.count(), 16 + 12);
+    node.records_exactly(16 + 12);
+    let usage = node.shown("/api/usage?limit=100");
+    let records = usage["data"].as_array().unwrap();
+    assert!(records.iter().all(|it| it["key"] == "(model test)"));
+    let cost: u64 = records
+        .iter()
+        .map(|it| it["cost_nano_usd"].as_u64().unwrap())
+        .sum();
+    assert_eq!(cost, 16 * (10 * 1_000 + 5 * 2_000));
+}
+
+#[test]
+fn nothing_is_sent_above_the_cap_or_without_a_model() {
+    let (upstream, node) = start();
+    for (arguments, cause) in [
+        ("--model none --max-cost 0.001", "more than the cap"),
+        ("--model none --max-cost much", "max_cost_usd"),
+        ("--model nobody", "no model or alias"),
+    ] {
+        let finished = node.command(&format!("providers test {arguments}"));
+        assert!(
+            finished.code == 1 && finished.stderr.contains(cause),
+            "{finished:?}"
+        );
+    }
+    assert_eq!(upstream.count(), 0);
+}
+
+#[test]
+fn a_provider_that_bills_more_than_expected_stops_at_the_cap() {
+    let upstream =
+        Upstream::start(|exchange| exchange.json(200, &chat_completion("Hello", 600_000, 5)));
+    let node = Node::start(&Conf {
+        providers: provider("gpu", "openai", upstream.address, OPENAI_SECRET, ""),
+        models: model("dear", "gpu", "{input: 1, output: 2}", 4_096),
+        ..Conf::empty()
+    });
+    let finished = node.command("providers test --model dear --max-cost 0.5");
+    assert_contains(&finished.stdout, &["the cap on the cost is reached"]);
+    assert_eq!((finished.code, upstream.count()), (1, 1));
+}
