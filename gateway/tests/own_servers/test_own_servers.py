@@ -19,6 +19,7 @@ HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parent / "sdk"))
 
 from processes import (
+    ADMIN,
     KEY,
     NARROW_KEY,
     ROOT,
@@ -90,6 +91,7 @@ class Gateway:
         (folder / "tyr.yaml").write_text(f"""version: 1
 server: {{listen: "127.0.0.1:{port}", admin_listen: "127.0.0.1:{admin}", data_dir: {folder}/data, shutdown_delay: 0s}}
 store: {{path: {folder}/data/tyr.db}}
+admin: {{tokens: [{{name: ops, role: admin, value: {ADMIN}}}]}}
 providers:
   - {{name: local, profile: {server.profile}, base_url: "http://127.0.0.1:{server.port}", allow_private_addresses: true,
      models: ["*"], capacity: 1}}
@@ -108,6 +110,7 @@ virtual_keys:
         )
         self.process.await_ready(f"http://127.0.0.1:{admin}/readyz")
         self.url = f"http://127.0.0.1:{port}"
+        self.admin_url = f"http://127.0.0.1:{admin}"
         self.app, self.private = (
             openai.OpenAI(base_url=f"{self.url}/v1", api_key=key, max_retries=0)
             for key in (KEY, NARROW_KEY)
@@ -219,3 +222,20 @@ def test_init_finds_both_servers(servers, tmp_path):
     subprocess.run(
         [tyr, "check", "--resolve", "--strict"], cwd=tmp_path, env=env, check=True
     )
+
+
+def test_the_test_of_a_model_passes_although_it_declines_the_tool(gateway):
+    command = "providers test --model local/smol --json --admin"
+    finished = subprocess.run(
+        [binary("TYR_BIN", "tyr"), *command.split(), gateway.admin_url],
+        env={"TYR_ADMIN_TOKEN": ADMIN},
+        capture_output=True,
+        check=False,
+    )
+    checks = json.loads(finished.stdout)["checks"]
+    texts = [check for check in checks if check["check"] != "tools"]
+    assert [check["result"] for check in texts] == ["passed"] * 8, checks
+    assert not any(check["is_usage_estimated"] for check in texts), checks
+    # This model has no template for tools. Ollama refuses them, and llama.cpp lets the model go on.
+    expected = "failed" if gateway.server.profile == "ollama" else "not_shown"
+    assert {check["result"] for check in checks if check not in texts} == {expected}

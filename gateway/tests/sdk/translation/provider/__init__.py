@@ -6,10 +6,10 @@ import re
 import threading
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
 
-from provider import chat, clouds, converse, gemini, messages, responses
+from provider import chat, clouds, converse, gemini, messages, published, responses
 from provider.http import PATIENCE, Reply, Request, Server
 from provider.refusal import Refusal
 from provider.story import Answer, Json, Question, answer
@@ -75,6 +75,10 @@ class Provider:
 
     async def reply(self, request: Request) -> Reply:
         self.last_request = request
+        # Below /vendors/NAME, only the published errors of that vendor apply.
+        vendor = re.fullmatch(r"/vendors/(\w+)(/.*)", request.path)
+        if vendor:
+            request = replace(request, path=vendor[2])
         try:
             request = clouds.from_raw_predict(request)
             if reply := clouds.reply(request):
@@ -87,7 +91,10 @@ class Provider:
         if dialect is None:
             return Reply(404, b"{}")
         try:
-            dialect.check(request.path, request.headers, request.body)
+            if vendor:
+                published.check(vendor[1], request.body)
+            else:
+                dialect.check(request.path, request.headers, request.body)
         except Refusal as refusal:
             self.refused.append(
                 f"{request.path}: {refusal}\n{json.dumps(request.body)[:4000]}"

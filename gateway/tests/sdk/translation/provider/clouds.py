@@ -133,6 +133,9 @@ def embed(method: str, body: Json) -> Json | None:
                 len(body["requests"]) <= 100, "at most 100 requests can be in one batch"
             )
             return {
-                "embeddings": [content_embedding(one, one) for one in body["requests"]]
+                "embeddings": [
+                    content_embedding(one, one.get("embedContentConfig", one))
+                    for one in body["requests"]
+                ]
             }
     return None
