@@ -25,6 +25,7 @@ mod price;
 mod reasons;
 mod report;
 mod secret;
+mod served;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -164,6 +165,7 @@ pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, Impo
     if leave_out_rules(&mut plan, &problems, &mut notes) {
         problems = judge(&plan);
     }
+    served::note_missing(&plan, &mut notes);
     Ok(Imported {
         yaml: plan.to_yaml(),
         notes: notes.in_order(),

@@ -30,6 +30,20 @@ impl Vendor {
         }
     }
 
+    /// Returns the vendor as it is reached at an address of the source. At any but its public one, Google's
+    /// own protocol is the only one.
+    pub(crate) fn at(self, url: Option<&str>) -> Self {
+        let is_gemini = self.base_url.and_then(vendor_at) == Some("gemini");
+        if is_gemini && url.and_then(vendor_at).is_none() {
+            Vendor {
+                layout: Layout::Gemini,
+                ..self
+            }
+        } else {
+            self
+        }
+    }
+
     /// A cloud, whose address and credentials the source describes in fields of their own.
     pub(crate) fn of_cloud(cloud: Cloud, layout: Layout) -> Self {
         Vendor {

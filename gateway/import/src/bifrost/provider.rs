@@ -29,7 +29,7 @@ impl<'a> BifrostImport<'a> {
         let protocol = base.unwrap_or(name);
         let cloud = Cloud::named(protocol);
         let vendor = match cloud.map(Cloud::vendor).or_else(|| vendor(protocol)) {
-            Some(vendor) => vendor,
+            Some(vendor) => own.map_or(vendor, |own| vendor.at(own.peek_text())),
             None if own.is_some() && !speaks_another_protocol(protocol) => {
                 let why =
                     format!("unknown provider `{protocol}`: Tyr assumes an OpenAI-compatible API");

@@ -36,6 +36,32 @@ const PARAMETERS: [&str; 19] = [
 ];
 const DEFAULT_CACHE_SECONDS: u64 = 600;
 
+/// Body fields that LiteLLM's clients send for the gateway itself, and that providers refuse.
+const CLIENT_FIELDS: [&str; 22] = [
+    "allowed_openai_params",
+    "api_base",
+    "api_key",
+    "cache",
+    "caching",
+    "content_policy_fallbacks",
+    "context_window_fallbacks",
+    "disable_fallbacks",
+    "drop_params",
+    "fallbacks",
+    "guardrails",
+    "litellm_call_id",
+    "litellm_metadata",
+    "litellm_session_id",
+    "litellm_trace_id",
+    "metadata",
+    "mock_response",
+    "no-log",
+    "num_retries",
+    "stream_timeout",
+    "tags",
+    "timeout",
+];
+
 impl<'a> LiteLlmImport<'a> {
     /// Adds what belongs to the provider. The models of a pattern have no entry of their own.
     pub(super) fn add_request_changes(
@@ -56,14 +82,8 @@ impl<'a> LiteLlmImport<'a> {
             .settings
             .and_then(|it| it.flag("drop_params"))
             .filter(|it| *it);
-        match has_pattern(entry.name) {
-            true => network.parameters = parameters(entry, drops),
-            false => {
-                _ = network
-                    .parameters
-                    .put_some("drop_refused", drops.map(plain))
-            }
-        }
+        let own = has_pattern(entry.name).then_some(entry);
+        network.parameters = parameters_with(own, &CLIENT_FIELDS, drops);
     }
 
     pub(super) fn content(&mut self, root: &'a SourceNode) {
@@ -209,28 +229,34 @@ impl<'a> LiteLlmImport<'a> {
 }
 
 /// Returns `parameters` for an entry. `drops` applies unless it has `drop_params` itself.
-pub(super) fn parameters(entry: &ModelListEntry<'_>, drops: Option<bool>) -> Block {
+pub(super) fn parameters(entry: &ModelListEntry<'_>) -> Block {
+    parameters_with(Some(entry), &[], None)
+}
+
+fn parameters_with(
+    entry: Option<&ModelListEntry<'_>>,
+    removed: &[&str],
+    drops: Option<bool>,
+) -> Block {
+    let field = |name: &str| entry?.field(name);
     let named = PARAMETERS
         .into_iter()
-        .filter_map(|name| Some((name, entry.field(name)?)));
-    let extra = entry
-        .field("extra_body")
+        .filter_map(|name| Some((name, field(name)?)));
+    let extra = field("extra_body")
         .map_or(&[][..], SourceNode::as_entries)
         .iter()
         .map(|(name, node)| (&**name, node));
     let is_allowed = |defaults: &Map<_, _>, remove: &[String]| {
         ParameterRules::new(defaults, &Map::new(), remove).is_ok()
     };
-    let remove = entry
-        .field("additional_drop_params")
+    let remove = field("additional_drop_params")
         .map_or(&[][..], SourceNode::as_items)
         .iter();
     let remove = remove.filter(|it| {
         it.peek_text()
             .is_some_and(|it| !it.contains('[') && is_allowed(&Map::new(), &[it.to_owned()]))
     });
-    let own = entry
-        .field("drop_params")
+    let own = field("drop_params")
         .and_then(|node| node.peek_json().as_bool().inspect(|_| node.mark_all_read()));
     let mut block = Block::default();
     block
@@ -240,7 +266,11 @@ pub(super) fn parameters(entry: &ModelListEntry<'_>, drops: Option<bool>) -> Blo
         )
         .put_line(
             "remove",
-            &Vec::from_iter(remove.filter_map(SourceNode::as_text)),
+            &Vec::from_iter(
+                remove
+                    .filter_map(SourceNode::as_text)
+                    .chain(removed.iter().copied()),
+            ),
         )
         .put_some("drop_refused", own.or(drops).map(plain));
     block

@@ -83,7 +83,7 @@ impl<'a> LiteLlmImport<'a> {
     ) -> usize {
         let mut network = self.network_of(entry);
         self.add_request_changes(entry, &target.source, &mut network);
-        let parameters = super::content::parameters(entry, None);
+        let parameters = super::content::parameters(entry);
         let name = entry.name;
         let clash = |place: usize| {
             let provider = &self.plan.providers[place].name;
@@ -274,7 +274,7 @@ impl<'a> LiteLlmImport<'a> {
                 name: name.to_owned(),
                 provider,
                 upstream: (target.upstream != name).then(|| target.upstream.clone()),
-                parameters: super::content::parameters(entry, None),
+                parameters: super::content::parameters(entry),
                 ..Model::default()
             });
             self.plan.models.len() - 1

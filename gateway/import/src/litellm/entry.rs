@@ -259,6 +259,9 @@ impl<'a> LiteLlmImport<'a> {
         }
         match (vendor(source), given) {
             (Some(mut vendor), _) => {
+                if given.is_some() {
+                    vendor = vendor.at(url);
+                }
                 // Azure serves Claude with Anthropic's protocol below `/anthropic`.
                 let is_claude = source == "azure_ai" && model.to_lowercase().contains("claude");
                 if is_claude || url.is_some_and(|url| is_azure(url) && url.contains("/anthropic")) {

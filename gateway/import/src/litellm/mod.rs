@@ -182,6 +182,7 @@ impl<'a> LiteLlmImport<'a> {
                 && self.names.insert(name)
             {
                 self.order.push(name);
+                self.plan.requested.push((node.at.clone(), name.to_owned()));
             }
         }
         let names = settings::alias_lists(root).map(|(name, _)| name.as_str());

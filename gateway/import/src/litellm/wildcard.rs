@@ -2,13 +2,9 @@
 //!
 //! They become patterns in `models` of a provider, which serves what the price list has.
 
-use gateway_config::prices::builtin;
-
 use super::LiteLlmImport;
 use super::entry::{LeftOut, ModelListEntry, Target};
-use crate::address::is_private;
 use crate::names::{INVALID_MODEL, is_model};
-use crate::plan::vendor_of;
 
 /// A pattern that clients use, and the provider that serves it.
 #[derive(Clone, Copy, Debug)]
@@ -44,12 +40,17 @@ impl<'a> LiteLlmImport<'a> {
             }
             _ => pattern,
         };
-        let vendor = vendor_of(&target.source, &target.url);
-        let is_listed = vendor.is_some_and(|vendor| builtin().has_vendor(vendor));
-        if !is_listed || is_private(&target.url) {
-            let why = "the price list does not have the models of this server; add an entry for \
-                       each";
-            return Err((entry.node, why.to_owned()));
+        let is_elsewhere = target
+            .vendor
+            .base_url
+            .is_some_and(|url| url.starts_with("https://") && url != target.url);
+        if is_elsewhere {
+            let why = format!(
+                "at this address, the pattern serves at most the models that the price list has for `{}`, at \
+                 their prices; add an entry for each other one",
+                target.source
+            );
+            self.notes.at(&entry.node.at, why);
         }
         let provider = self.place(entry, target, source);
         let key = self.credential(entry, target, provider);

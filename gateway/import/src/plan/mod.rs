@@ -8,7 +8,7 @@ mod price_lookup;
 mod write;
 
 pub(crate) use limits::{BudgetNode, Limits};
-pub(crate) use price_lookup::{find_listed, listed_mode, listed_models, listed_part, vendor_of};
+pub(crate) use price_lookup::{find_listed, listed_mode, listed_models, listed_part};
 
 use crate::cloud::CloudAuth;
 use crate::mcp::McpServer;
@@ -52,6 +52,8 @@ pub(crate) struct ImportPlan {
     /// By model name without provider.
     pub(crate) model_limits: Vec<(String, Limits)>,
     pub(crate) cluster: Option<Block>,
+    /// The names and patterns of models that the source's clients request. They are not written.
+    pub(crate) requested: Vec<(SourcePosition, String)>,
 }
 
 impl ImportPlan {

@@ -119,17 +119,19 @@ fn patterns_become_models_of_a_provider() {
     for (name, params, why) in [
         ("gpt-*", "model: 'openai/*'", "Tyr cannot give other names"),
         ("*", "model: '*'", "`*` stands for every provider"),
-        (
-            "*",
-            "model: 'openai/*', api_base: 'http://10.0.0.1/v1'",
-            "the price list does not have the models of this server",
-        ),
     ] {
         let source =
             format!("model_list: [{{model_name: '{name}', litellm_params: {{{params}}}}}]\n");
         let note = format!("model_list[0] (line 1): the entry is not imported: {why}");
         check(&source, &["!providers:", &note]);
     }
+    check(
+        "model_list: [{model_name: '*', litellm_params: {model: 'openai/*', api_base: 'http://10.0.0.1/v1'}}]\n",
+        &[
+            "base_url: http://10.0.0.1/v1",
+            "model_list[0] (line 1): at this address, the pattern serves at most the models that the price list has for `openai`",
+        ],
+    );
 }
 
 /// An unknown address must not be replaced by a public one.
@@ -147,10 +149,6 @@ fn entries_without_a_known_address_are_left_out() {
         (
             "model: openai/m, api_base: '10.0.0.1'",
             "model_list[0].litellm_params.api_base (line 3): the entry is not imported: expected a URL",
-        ),
-        (
-            "model: gemini/m, api_base: 'http://10.0.0.1'",
-            "model_list[0].litellm_params.api_base (line 3): the entry is not imported: Tyr supports `gemini` only",
         ),
         (
             "model: sagemaker/m",
@@ -487,4 +485,26 @@ fn a_router_of_azure_has_the_name_of_its_deployment() {
         "",
         &["upstream_name: mine", "catalogue_name: azure/model-router"],
     );
+}
+
+#[test]
+fn each_model_that_is_not_served_is_named() {
+    let source = "model_list:
+  - {model_name: flash, litellm_params: {model: gemini/gemini-2.5-flash, api_base: 'https://proxy.example/v1beta'}}
+  - {model_name: granite, litellm_params: {model: watsonx/granite}}
+  - {model_name: 'ollama/*', litellm_params: {model: 'ollama/*', api_base: 'http://10.0.0.1:11434'}}
+  - {model_name: 'mine/*', litellm_params: {model: 'openai_like/*', api_base: 'http://10.0.0.2/v1'}}
+  - {model_name: 'openai/*', litellm_params: {model: 'openai/*', api_base: 'https://reseller.example/v1'}}
+";
+    let result = super::imported(Format::LiteLlm, source);
+    let notes = super::notes(&result);
+    let missing = notes
+        .lines()
+        .filter_map(|line| line.strip_suffix("` is not served")?.rsplit('`').next());
+    assert_eq!(Vec::from_iter(missing), ["granite", "mine/*"], "{notes}");
+    assert!(
+        notes.contains("at most the models that the price list has for `openai`"),
+        "{notes}"
+    );
+    assert!(result.yaml.contains("kind: gemini") && result.yaml.contains("litellm_session_id"));
 }

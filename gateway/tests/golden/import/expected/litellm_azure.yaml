@@ -10,6 +10,8 @@ providers:
         value: env.AZURE_API_KEY_SE
     timeouts: {first_byte: 120s}
     retries: {max: 3}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: azure-2
     kind: openai
     base_url: https://contoso-france.openai.azure.com/openai/v1
@@ -18,6 +20,8 @@ providers:
         value: env.AZURE_API_KEY_FR
     timeouts: {first_byte: 120s}
     retries: {max: 3}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: azure-3
     kind: openai
     base_url: env.AZURE_API_BASE
@@ -26,12 +30,16 @@ providers:
         value: env.AZURE_API_KEY
     timeouts: {first_byte: 120s}
     retries: {max: 3}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: openai
     keys:
       - name: main
         value: env.OPENAI_API_KEY
     timeouts: {first_byte: 120s}
     retries: {max: 3}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
 models:
   - name: gpt-6-luna
     provider: azure

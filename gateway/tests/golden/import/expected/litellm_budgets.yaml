@@ -7,6 +7,8 @@ providers:
     keys:
       - name: main
         value: env.MISTRAL_API_KEY
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
     budgets:
       - {limit_usd: 0.5, every: 1d}
   # the OpenAI-compatible endpoint of deepseek
@@ -14,6 +16,8 @@ providers:
     keys:
       - name: main
         value: env.DEEPSEEK_API_KEY
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
     budgets:
       - {limit_usd: 100, every: 1M}
   # the OpenAI-compatible endpoint of openrouter
@@ -22,12 +26,16 @@ providers:
       - name: main
         value: env.OPENROUTER_API_KEY
     headers: {x-title: reports}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: openai
     kind: openai
     base_url: https://models.contoso.example/v1
     keys:
       - name: main
         value: env.HOUSE_KEY
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
 models:
   - name: fast
     provider: mistral

@@ -5,43 +5,65 @@ providers:
   - name: bedrock
     auth: {type: aws, region: us-east-1}
     models: ["*"]
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock-2
     kind: bedrock
     auth: {type: aws, region: us-east-1, access_key_id: env.AWS_ACCESS_KEY_ID, secret_access_key: env.AWS_SECRET_ACCESS_KEY}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock-3
     kind: bedrock
     auth: {type: aws, region: eu-west-3, role_arn: arn:aws:iam::123456789012:role/gateway, external_id: ticket-1, role_session_name: gateway}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock-4
     kind: bedrock
     auth: {type: aws, region: us-west-2, profile: work}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock-5
     kind: bedrock
     base_url: https://bedrock-runtime.eu-central-1.amazonaws.com
     keys:
       - name: main
         value: env.TYR_BEDROCK_5_KEY
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock-6
     kind: bedrock
     auth: {type: aws, region: env.AWS_REGION}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: bedrock_mantle
     kind: openai
     auth: {type: aws, region: us-west-2}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: vertex_ai
     kind: gemini
     base_url: https://europe-west4-aiplatform.googleapis.com/v1/projects/acme-ai/locations/europe-west4/publishers/google
     auth: {type: google, credentials: file./secrets/vertex.json}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: vertex_ai-2
     kind: gemini
     base_url: env.TYR_VERTEX_AI_URL
     auth: {type: google}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: vertex_ai-openai
     kind: openai
     base_url: https://us-south1-aiplatform.googleapis.com/v1/projects/acme-ai/locations/us-south1/endpoints/openapi
     auth: {type: google, credentials: env.TYR_VERTEX_AI_OPENAI_CREDENTIALS}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: vertex_ai-anthropic
     kind: anthropic
     base_url: https://aiplatform.googleapis.com/v1/projects/acme-ai/locations/global/publishers/anthropic
     auth: {type: google}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
 models:
   - name: claude
     provider: bedrock-2

@@ -14,6 +14,7 @@ providers:
         value: env.OPENAI_API_KEY
     headers: {x-auth-token: env.TYR_OPENAI_X_AUTH_TOKEN, x-title: search}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
 models:
   - name: gpt-4o-mini

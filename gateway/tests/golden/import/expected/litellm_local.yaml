@@ -5,6 +5,17 @@ admin:
   tokens:
     - {name: master, role: admin, value: env.TYR_ADMIN_TOKEN}
 providers:
+  - name: local
+    kind: openai
+    base_url: http://host.docker.internal:1234/v1
+    allow_private_addresses: true
+    keys:
+      - name: main
+        value: env.TYR_LOCAL_KEY
+    models: ["*"]
+    retries: {max: 1}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: ollama_chat
     kind: openai
     base_url: http://ollama:11434/v1
@@ -13,6 +24,8 @@ providers:
       - name: main
         value: none  # the server asks for no key
     retries: {max: 1}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: hosted_vllm
     kind: openai
     base_url: env.VLLM_API_BASE
@@ -21,6 +34,8 @@ providers:
       - name: main
         value: none  # the server asks for no key
     retries: {max: 1}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   - name: lm_studio
     kind: openai
     base_url: http://host.docker.internal:1234/v1
@@ -29,12 +44,16 @@ providers:
       - name: main
         value: env.TYR_LM_STUDIO_KEY
     retries: {max: 1}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
   # the OpenAI-compatible endpoint of groq
   - name: groq
     keys:
       - name: main
         value: env.GROQ_API_KEY
     retries: {max: 1}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
 models:
   - name: llama
     provider: ollama_chat
@@ -57,6 +76,8 @@ virtual_keys:
   - name: default
     value: env.TYR_DEFAULT_KEY
     providers:
+      - name: local
+        models: ["*"]
       - name: ollama_chat
         models: ["*"]
       - name: hosted_vllm

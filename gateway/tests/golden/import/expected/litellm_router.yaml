@@ -20,6 +20,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: openai
     keys:
@@ -33,6 +34,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: azure
     kind: openai
@@ -46,6 +48,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: openai-2
     kind: openai
@@ -59,6 +62,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: openai-3
     kind: openai
@@ -72,6 +76,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: hosted_vllm
     kind: openai
@@ -86,6 +91,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: openai-4
     kind: openai
@@ -100,6 +106,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: hosted_vllm-2
     kind: openai
@@ -114,6 +121,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   # the OpenAI-compatible endpoint of groq
   - name: groq
@@ -126,6 +134,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   # the OpenAI-compatible endpoint of cohere
   - name: cohere
@@ -138,6 +147,7 @@ providers:
       rules:
         - {code: context_length_exceeded, action: next_choice}
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
 models:
   - name: gpt-4o

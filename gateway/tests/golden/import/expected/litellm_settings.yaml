@@ -26,6 +26,8 @@ providers:
         - {fault: rate_limit, action: next_choice}
         - {fault: timeout, action: retry}
     tls: {ca: file./etc/ssl/company.pem}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
     on_disconnect: cancel
     forward_identity_headers: true
     client_credential: pass
@@ -44,6 +46,8 @@ providers:
         - {fault: rate_limit, action: next_choice}
         - {fault: timeout, action: retry}
     tls: {ca: file./etc/ssl/company.pem}
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
     on_disconnect: cancel
     forward_identity_headers: true
     client_credential: pass

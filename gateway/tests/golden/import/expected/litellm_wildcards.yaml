@@ -11,6 +11,7 @@ providers:
         value: env.OPENAI_API_KEY
     models: ["*"]
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
   - name: anthropic
     keys:
@@ -18,6 +19,7 @@ providers:
         value: env.ANTHROPIC_API_KEY
     models: ["*"]
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
     budgets:
       - {limit_usd: 50, every: 1w}
@@ -28,6 +30,18 @@ providers:
         value: env.GEMINI_API_KEY
     models: ["gemini-*"]
     parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
+      drop_refused: true
+  - name: company
+    kind: openai
+    base_url: http://llm.internal:8000/v1
+    allow_private_addresses: true
+    keys:
+      - name: main
+        value: env.TYR_COMPANY_KEY
+    models: ["*"]
+    parameters:
+      remove: [allowed_openai_params, api_base, api_key, cache, caching, content_policy_fallbacks, context_window_fallbacks, disable_fallbacks, drop_params, fallbacks, guardrails, litellm_call_id, litellm_metadata, litellm_session_id, litellm_trace_id, metadata, mock_response, no-log, num_retries, stream_timeout, tags, timeout]
       drop_refused: true
 models:
   - name: gpt-4o
@@ -45,6 +59,8 @@ virtual_keys:
       - name: anthropic
         models: ["*"]
       - name: gemini
+        models: ["*"]
+      - name: company
         models: ["*"]
 routing_rules:
   - name: "routes of openai/gpt-6-sol"
