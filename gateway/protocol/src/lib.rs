@@ -33,6 +33,7 @@ mod prompt;
 pub mod provider_error;
 pub mod request;
 pub mod surrogates;
+pub mod text_file;
 pub mod token_count;
 pub mod translation;
 mod usage_accumulator;

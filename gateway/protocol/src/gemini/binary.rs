@@ -3,16 +3,8 @@
 //! In JSON they are base64. Google's SDKs decode them, and encode them in the URL-safe alphabet
 //! when they send them back.
 
-use base64::engine::DecodePaddingMode;
-use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
-use base64::{Engine as _, alphabet};
-
 use crate::conversation::{FOREIGN_SIGNATURE, Signature, SignatureOrigin};
-
-const LENIENT: GeneralPurpose = GeneralPurpose::new(
-    &alphabet::STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
+use crate::text_file::{self, encode};
 
 /// Returns base64 in the standard alphabet, which other providers require.
 pub(super) fn standard_base64(data: String) -> String {
@@ -26,15 +18,8 @@ pub(super) fn standard_base64(data: String) -> String {
     standard
 }
 
-/// Decodes base64 in either alphabet.
-pub(super) fn decode(data: &str) -> Option<Vec<u8>> {
-    let standard = data.replace('-', "+").replace('_', "/");
-    LENIENT.decode(standard).ok()
-}
-
-/// Encodes text.
-pub(super) fn encode(text: &str) -> String {
-    STANDARD.encode(text)
+fn decode(data: &str) -> Option<Vec<u8>> {
+    text_file::bytes_of(data, usize::MAX)
 }
 
 /// The `thoughtSignature` for a signature. One from another protocol is marked text in base64.
@@ -62,6 +47,9 @@ pub(super) fn from_field(field: String) -> Signature {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     #[test]

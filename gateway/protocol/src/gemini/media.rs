@@ -3,6 +3,7 @@
 use super::binary;
 use super::content::{FileData, InlineData, Part};
 use crate::conversation::{Media, MediaKind, MediaSource, TranslationError};
+use crate::text_file;
 
 /// Types by the ending of a file's name.
 const TYPES: [(&str, &str); 18] = [
@@ -29,10 +30,7 @@ const TYPES: [(&str, &str); 18] = [
 /// Reads `inlineData`.
 pub(super) fn inline(media_type: String, data: String, name: Option<String>) -> Media {
     let is_text = media_type.starts_with("text/") || media_type == "application/json";
-    let text = is_text.then(|| binary::decode(&data));
-    let text = text
-        .flatten()
-        .and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = is_text.then(|| text_file::decode(&data)).flatten();
     let kind = kind_of(&media_type);
     let source = match text {
         Some(text) => MediaSource::Text(text),
@@ -93,7 +91,7 @@ pub(super) fn write(media: &Media) -> Result<Part, TranslationError> {
             },
             data.clone(),
         )),
-        MediaSource::Text(text) => Ok(inline("text/plain", binary::encode(text))),
+        MediaSource::Text(text) => Ok(inline("text/plain", text_file::encode(text))),
         MediaSource::Url(url) => Ok(Part {
             file_data: Some(FileData {
                 mime_type: (!is_youtube(url)).then(|| type_of(url).unwrap_or(usual(media.kind))),

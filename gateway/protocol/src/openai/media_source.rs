@@ -1,9 +1,7 @@
 //! Reads where a medium is, as chat completions and responses write it.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use crate::conversation::MediaSource;
+use crate::text_file;
 
 /// An address, or the data that a `data:` URL has.
 pub(super) fn from_url(url: String) -> Result<MediaSource, &'static str> {
@@ -30,8 +28,7 @@ pub(super) fn from_url(url: String) -> Result<MediaSource, &'static str> {
 pub(super) fn with_text(source: MediaSource) -> MediaSource {
     if let MediaSource::Inline { media_type, data } = &source
         && (media_type.starts_with("text/") || media_type == "application/json")
-        && let Ok(bytes) = STANDARD.decode(data)
-        && let Ok(text) = String::from_utf8(bytes)
+        && let Some(text) = text_file::decode(data)
     {
         return MediaSource::Text(text);
     }

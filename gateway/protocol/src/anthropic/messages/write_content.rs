@@ -6,8 +6,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -300,7 +298,7 @@ fn write_media<'a>(media: &'a Media, notes: &mut Notes) -> Result<BlockKind<'a>,
                 MediaSource::Inline { media_type, data } if media_type == "application/pdf" => {
                     Source::Base64 { media_type, data }
                 }
-                MediaSource::Inline { data, .. } => match decode(data) {
+                MediaSource::Inline { data, .. } => match crate::text_file::decode(data) {
                     Some(text) => plain_text(text),
                     None => return refuse("it takes PDF and text documents only"),
                 },
@@ -322,10 +320,6 @@ fn plain_text<'a>(text: impl Into<Cow<'a, str>>) -> Source<'a> {
         media_type: "text/plain",
         data: text.into(),
     }
-}
-
-fn decode(data: &str) -> Option<String> {
-    String::from_utf8(STANDARD.decode(data).ok()?).ok()
 }
 
 /// Puts the results of calls first in the message after the calls.

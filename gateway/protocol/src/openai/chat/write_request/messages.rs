@@ -138,7 +138,7 @@ fn arranged(mut drafts: Vec<Draft<'_>>, profile: Profile) -> Vec<Draft<'_>> {
             Some(last) if is_merged && last.role == draft.role => {
                 last.parts.append(&mut draft.parts);
                 last.calls.append(&mut draft.calls);
-                last.reasoning.push_str(&draft.reasoning);
+                last.add_reasoning(&draft.reasoning);
             }
             Some(last) if needs_response && last.role == "tool" => {
                 arranged.extend([Draft::new("assistant", vec![Part::text(RESPONSE)]), draft]);
@@ -238,7 +238,7 @@ impl<'a> Conversation<'a> {
             let before = signature.take();
             match &part.content {
                 model::Content::Reasoning(thought) => {
-                    draft.reasoning.push_str(&thought.text);
+                    draft.add_reasoning(&thought.text);
                     signature = thought.signature.as_ref();
                 }
                 model::Content::ToolCall(call) => {
@@ -274,6 +274,14 @@ impl<'a> Conversation<'a> {
 }
 
 impl<'a> Draft<'a> {
+    /// Separate thoughts stay apart, as guardrails have read them.
+    fn add_reasoning(&mut self, text: &str) {
+        if !self.reasoning.is_empty() && !text.is_empty() {
+            self.reasoning.push_str("\n\n");
+        }
+        self.reasoning.push_str(text);
+    }
+
     fn new(role: &'static str, parts: Vec<Part<'a>>) -> Self {
         Draft {
             role,

@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
 use crate::conversation::{
@@ -155,8 +153,7 @@ fn media_content(media: &Media, profile: Profile) -> Result<Content<'_>, Transla
         }
         (MediaKind::Document, MediaSource::Inline { media_type, data }) => {
             if media_type.starts_with("text/")
-                && let Some(text) = STANDARD.decode(data).ok()
-                && let Ok(text) = String::from_utf8(text)
+                && let Some(text) = crate::text_file::decode(data)
             {
                 return Ok(document(media, Cow::Owned(text)));
             }

@@ -1,0 +1,95 @@
+//! Decides whether a file within a request is text.
+//!
+//! Translation and guardrails must agree on that, or a provider would read what no guardrail has. The
+//! content decides, because clients label any file as `application/octet-stream`.
+
+use base64::engine::DecodePaddingMode;
+use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use base64::{Engine as _, alphabet};
+
+const LENIENT: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
+/// This much base64 shows most binary files, so that a photo is not decoded.
+const HEAD_LENGTH: usize = 256;
+
+/// Returns the text of a file in base64: UTF-8, UTF-16 with a byte order mark, or Latin-1.
+pub fn decode(base64: &str) -> Option<String> {
+    if is_binary(&bytes_of(base64, HEAD_LENGTH)?) {
+        return None;
+    }
+    let bytes = bytes_of(base64, usize::MAX)?;
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = rest.as_chunks().0.iter().copied().map(unit);
+        char::decode_utf16(units).map(Result::ok).collect()
+    };
+    match &bytes[..] {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ if is_binary(&bytes) => None,
+        _ => String::from_utf8(bytes).map_or_else(|error| latin1(error.as_bytes()), Some),
+    }
+}
+
+/// Returns a text as UTF-8 in base64.
+pub fn encode(text: &str) -> String {
+    STANDARD.encode(text)
+}
+
+/// Decodes up to `length` characters of base64 in either alphabet, which may have line breaks.
+pub(crate) fn bytes_of(base64: &str, length: usize) -> Option<Vec<u8>> {
+    let letters = base64.bytes().filter(|byte| !byte.is_ascii_whitespace());
+    let standard = letters.take(length).map(|byte| match byte {
+        b'-' => b'+',
+        b'_' => b'/',
+        byte => byte,
+    });
+    LENIENT.decode(Vec::from_iter(standard)).ok()
+}
+
+fn is_binary(bytes: &[u8]) -> bool {
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    bytes.starts_with(b"%PDF") || !is_utf16 && bytes.contains(&0)
+}
+
+/// Spreadsheets export such files. Any bytes are valid Latin-1, so they must also look like text.
+fn latin1(bytes: &[u8]) -> Option<String> {
+    let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    let ascii = bytes.iter().filter(|byte| byte.is_ascii()).count();
+    (2 * ascii > bytes.len() && !bytes.iter().any(is_control))
+        .then(|| bytes.iter().copied().map(char::from).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_content_of_a_file_decides() {
+        let long = "a,b\r\n".repeat(100);
+        let late_zero = format!("{long}\0");
+        for (bytes, expected) in [
+            ("Zoë?>".as_bytes(), Some("Zoë?>")),
+            (b"Zo\xeb,1", Some("Zoë,1")),
+            (b"\xff\xfeZ\0\xeb\0", Some("Zë")),
+            (b"\xfe\xff\0Z\0\xeb", Some("Zë")),
+            (long.as_bytes(), Some(&*long)),
+            (late_zero.as_bytes(), None),
+            (b"%PDF-1.7", None),
+            (b"\x89PNG\r\n\x1a\n", None),
+            (b"\xff\xd8\xff", None),
+        ] {
+            let standard = STANDARD.encode(bytes);
+            let url_safe = standard.replace('+', "-").replace('/', "_");
+            let (first, rest) = standard.split_at(2);
+            let broken = format!("{first}\r\n{rest}");
+            for spelling in [&standard, url_safe.trim_end_matches('='), &broken] {
+                assert_eq!(decode(spelling).as_deref(), expected, "{spelling}");
+            }
+        }
+        assert_eq!(decode("https://example.com/a.txt"), None);
+    }
+}
