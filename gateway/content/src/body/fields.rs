@@ -10,7 +10,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use gateway_protocol::json_index::RawJson;
 
-use super::Unchecked;
+use super::{Author, Unchecked};
 
 /// Deeper values are checked as one text.
 const DEPTH_MAX: usize = 128;
@@ -29,6 +29,17 @@ pub(super) enum Vocabulary {
     Data,
 }
 
+/// Neighbouring texts of a request that the provider reads as one. Clients return a streamed response in
+/// its pieces, and translation puts these together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Run {
+    /// The pieces of the reasoning in one message.
+    Reasoning,
+    /// The parts of Google's `contents`, also of several in a row.
+    Answer,
+    Thought,
+}
+
 /// Where a value is.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Place<'a> {
@@ -38,6 +49,10 @@ pub(super) struct Place<'a> {
     pub(super) is_signed: bool,
     /// Within the definition of a tool, or a schema.
     pub(super) is_definition: bool,
+    pub(super) author: Author,
+    /// The tool that the model has called with it, in a request.
+    pub(super) tool: Option<&'a str>,
+    pub(super) run: Option<Run>,
     is_in_stream: bool,
     /// In a stream: hashes of the outermost indexes, which name a choice or block, and of all indexes.
     pub(super) choice: u64,
@@ -49,6 +64,8 @@ pub(super) trait Visitor {
     /// Gets each top-level field that may have text, and walks what it needs of it.
     fn top_level(&mut self, value: RawJson<'_>, place: Place<'_>);
     fn text(&mut self, value: RawJson<'_>, place: Place<'_>);
+    /// Gets a string that has a file: a `data:` URL, or else base64 if `is_base64`.
+    fn file(&mut self, value: RawJson<'_>, is_base64: bool, place: Place<'_>);
     fn unchecked(&mut self, kind: Unchecked);
 }
 
@@ -201,8 +218,15 @@ pub(super) fn walk(value: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl 
     }
 }
 
-fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Visitor) {
+fn walk_object(object: RawJson<'_>, place: Place<'_>, visitor: &mut impl Visitor) {
+    let tool;
+    let mut place = place;
     if place.vocabulary == Vocabulary::Protocol {
+        place = in_history(object, place);
+        if place.author == Author::Model {
+            tool = called_tool(object, place.field);
+            place.tool = tool.as_deref().or(place.tool);
+        }
         place.vocabulary = match place.field {
             "args" | "arguments" | "documents" | "functionResponse" | "function_response"
             | "input_examples" | "structuredContent" | "variables" => Vocabulary::Data,
@@ -245,15 +269,21 @@ fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Vis
             Vocabulary::Protocol if is_opaque(&name, object) => continue,
             Vocabulary::Protocol => {
                 if let Some(kind) = unchecked(&name, value, object) {
-                    visitor.unchecked(kind);
+                    walk_unchecked(value, kind, inner, visitor);
                     continue;
                 }
                 // As a list, it has the messages of a request.
                 if name == "input" && value.get().starts_with('{') {
                     inner.vocabulary = Vocabulary::Data;
                 }
-                inner.is_signed |= name == "reasoning_details"
-                    || name == "thinking" && type_of(object).starts_with("thinking");
+                if name == "reasoning_details"
+                    || name == "thinking" && type_of(object).starts_with("thinking")
+                {
+                    inner.is_signed = true;
+                    let is_in_pieces =
+                        place.author == Author::Model && value.get().starts_with('[');
+                    inner.run = is_in_pieces.then_some(Run::Reasoning);
+                }
             }
         }
         if place.depth == 1 {
@@ -261,6 +291,79 @@ fn walk_object(object: RawJson<'_>, mut place: Place<'_>, visitor: &mut impl Vis
         } else {
             walk(value, inner, visitor);
         }
+    }
+}
+
+/// Adds to a place what a message of a request, or one of its parts, says of its texts.
+fn in_history<'a>(object: RawJson<'_>, mut place: Place<'a>) -> Place<'a> {
+    let field = |name| object.field(name).map_or("", RawJson::get);
+    match (place.author, place.field) {
+        (Author::Instructions, "messages" | "input" | "contents") => {
+            let kind = type_of(object);
+            let is_model = matches!(field("role"), "\"assistant\"" | "\"model\"")
+                || kind == "reasoning"
+                || kind.ends_with("_call");
+            place.author = if is_model {
+                Author::Model
+            } else {
+                Author::Client
+            };
+            place.is_signed |= kind == "reasoning" && field("encrypted_content").starts_with('"');
+        }
+        (Author::Model, "parts") if !field("text").is_empty() => {
+            place.is_signed = field("thought") == "true";
+            place.run = Some(if place.is_signed {
+                Run::Thought
+            } else {
+                Run::Answer
+            });
+        }
+        _ => {}
+    }
+    place
+}
+
+/// Returns the name of the tool if this object is a call that the client runs. Events may lack the name.
+pub(super) fn called_tool<'a>(object: RawJson<'a>, field: &str) -> Option<Cow<'a, str>> {
+    match (field, type_of(object)) {
+        ("function" | "custom" | "function_call" | "functionCall", _)
+        | (_, "tool_use" | "function_call" | "custom_tool_call") => {
+            Some(object.field("name").map(string).unwrap_or_default())
+        }
+        (_, kind @ ("apply_patch_call" | "computer_call" | "local_shell_call" | "shell_call")) => {
+            Some(kind.trim_end_matches("_call").into())
+        }
+        _ => None,
+    }
+}
+
+/// A file in place of an image or a document may be text after all.
+fn walk_unchecked(
+    value: RawJson<'_>,
+    kind: Unchecked,
+    place: Place<'_>,
+    visitor: &mut impl Visitor,
+) {
+    if kind != Unchecked::Media {
+        return visitor.unchecked(kind);
+    }
+    if value.get().starts_with('"') {
+        return visitor.file(value, matches!(place.field, "blob" | "file_data"), place);
+    }
+    let is_base64 = matches!(place.field, "inline_data" | "inlineData" | "source");
+    let mut has_file = false;
+    for (name, inner) in value.fields() {
+        match &*string(name) {
+            name @ ("data" | "url") => {
+                has_file = true;
+                visitor.file(inner, is_base64 && name == "data", place);
+            }
+            "display_name" | "displayName" => walk(inner, place, visitor),
+            _ => {}
+        }
+    }
+    if !has_file {
+        visitor.unchecked(kind);
     }
 }
 

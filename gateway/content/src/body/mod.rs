@@ -16,6 +16,7 @@ mod location;
 mod purpose;
 mod reader;
 mod replacement;
+mod signed;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -37,7 +38,7 @@ pub(crate) use purpose::{Passage, Purpose, Unit};
 use reader::Reader;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub(crate) use text::escaped;
+pub(crate) use text::{Author, escaped};
 pub use text::{Leaf, Text};
 pub(crate) use unmask::Encoding;
 
@@ -262,18 +263,11 @@ impl Body {
                     text.settle(all);
                 }
                 for piece in pieces.iter().take_while(|_| !text.edits.is_empty()) {
-                    let Some(edited) = text.edited(&piece.part) else {
+                    let Some(written) = text.written(&piece.part, piece.is_json_value) else {
                         continue;
                     };
                     out.push(segment.bytes.slice(copied..piece.span.start));
-                    out.push(
-                        if piece.is_json_value && text.encoding != Encoding::RestoredNumber {
-                            gateway_protocol::json_text(&edited)
-                        } else {
-                            edited
-                        }
-                        .into(),
-                    );
+                    out.push(written.into());
                     copied = piece.span.end;
                 }
                 if !text.is_open && last.part.end == text.value.len() {

@@ -226,19 +226,12 @@ impl<'a> Walk<'a> {
                 return Some(Purpose::Reasoning);
             }
             (_, "server_tool_use" | "mcp_tool_use") => return Some(Purpose::Prose),
-            ("function" | "custom" | "function_call" | "functionCall", _)
-            | (_, "tool_use" | "function_call" | "custom_tool_call") => {
-                object.field("name").map(fields::string).unwrap_or_default()
-            }
-            (_, "apply_patch_call" | "computer_call" | "local_shell_call" | "shell_call") => {
-                kind.trim_end_matches("_call").into()
-            }
             _ if kind == "input_json_delta"
                 || event.is_some_and(|event| event.contains("_call")) =>
             {
                 return tools.get(&passage).cloned().map(Purpose::ToolCall);
             }
-            _ => return None,
+            _ => fields::called_tool(object, field)?,
         };
         if name.is_empty() {
             return Some(Purpose::ToolCall(

@@ -13,9 +13,10 @@ use gateway_protocol::event_stream::BYTE_ORDER_MARK;
 use gateway_protocol::json_index::{JsonIndex, RawJson};
 use gateway_protocol::meter::Events;
 use gateway_protocol::request::Separator;
+use gateway_protocol::text_file;
 
 use super::clean_messages::{MESSAGE_MIN, MessageKey};
-use super::fields::{self, Place, Visitor, Vocabulary};
+use super::fields::{self, Place, Run, Visitor, Vocabulary};
 use super::{Body, Encoding, Format, Piece, Text, Unchecked};
 use crate::detector::Cursor;
 use crate::fingerprint::Fingerprint;
@@ -28,8 +29,11 @@ pub(super) struct Reader<'a> {
     /// The current event continues texts, instead of repeating them.
     is_delta: bool,
     is_arguments_event: bool,
-    /// The current message has content that is no text.
-    has_unchecked: bool,
+    /// The current message must be read in each turn: it has content that is no text, or a text that its
+    /// neighbours may continue.
+    must_be_read: bool,
+    /// The last text, if the next one may continue it.
+    run: Option<(Run, usize)>,
 }
 
 impl<'a> Reader<'a> {
@@ -40,7 +44,8 @@ impl<'a> Reader<'a> {
             pieces: Vec::new(),
             is_delta: false,
             is_arguments_event: false,
-            has_unchecked: false,
+            must_be_read: false,
+            run: None,
         }
     }
 
@@ -152,6 +157,7 @@ impl<'a> Reader<'a> {
     /// Reads a message unless it is known to be clean.
     fn message(&mut self, message: RawJson<'_>, place: Place<'_>, context: Fingerprint) {
         let json = message.get().as_bytes();
+        self.run.take_if(|(run, _)| *run == Run::Reasoning);
         let Some(history) = self
             .body
             .history
@@ -166,16 +172,17 @@ impl<'a> Reader<'a> {
         };
         let is_known = history.messages.contains(key);
         if is_known && !history.keeps_texts {
+            self.run = None;
             return;
         }
         let first_text = self.body.next_text;
-        self.has_unchecked = false;
+        self.must_be_read = false;
         fields::walk(message, place, self);
         if is_known {
             for (_, text) in self.body.texts.range_mut(first_text..) {
                 text.cursor.offset = text.value.len();
             }
-        } else if !self.has_unchecked && !self.body.is_full() {
+        } else if !self.must_be_read && !self.body.is_full() {
             self.body
                 .new_messages
                 .push((key, first_text..self.body.next_text));
@@ -242,6 +249,8 @@ impl Visitor for Reader<'_> {
             is_content: place.is_content(&value),
             is_definition: place.is_definition,
             is_signed: place.is_signed,
+            author: place.author,
+            tool: place.tool.map(Box::from),
             encoding: Encoding::of(written.get(), place, self.is_arguments_event),
             cursor: match place.vocabulary {
                 Vocabulary::Data => Cursor::of_field(place.field),
@@ -251,14 +260,49 @@ impl Visitor for Reader<'_> {
         };
         let id = if self.is_delta && place.is_streamed() {
             self.body.continued(place, text)
+        } else if let Some(run) = place
+            .run
+            .filter(|_| matches!(place.field, "text" | "summary"))
+        {
+            self.must_be_read |= run != Run::Reasoning;
+            let continued = self.run.filter(|(last, _)| *last == run);
+            let id = continued.map_or_else(|| self.body.add_text(text), |(_, id)| id);
+            self.run = Some((run, id));
+            id
         } else {
+            self.run.take_if(|_| text.is_content);
             self.body.add_text(text)
         };
         self.add_piece(written.get(), true, id, value);
     }
 
+    fn file(&mut self, written: RawJson<'_>, is_base64: bool, place: Place<'_>) {
+        let value = fields::string(written);
+        let start = match value
+            .strip_prefix("data:")
+            .and_then(|url| url.split_once(','))
+        {
+            Some((head, data)) if head.ends_with(";base64") => Some(value.len() - data.len()),
+            Some(_) => return self.text(written, place),
+            None => is_base64.then_some(0),
+        };
+        let file = start.filter(|_| written.get().starts_with('"'));
+        let file =
+            file.and_then(|start| Some((&value[..start], text_file::decode(&value[start..])?)));
+        let Some((prefix, content)) = file.filter(|_| !self.body.is_full()) else {
+            return self.unchecked(Unchecked::Media);
+        };
+        let id = self.body.add_text(Text {
+            is_content: true,
+            author: place.author,
+            file_prefix: Some(prefix.into()),
+            ..Text::default()
+        });
+        self.add_piece(written.get(), true, id, content.into());
+    }
+
     fn unchecked(&mut self, kind: Unchecked) {
-        self.has_unchecked = true;
+        self.must_be_read = true;
         self.body.unchecked.insert(kind);
     }
 }

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use gateway_protocol::{json_text, text_file};
 use ring::hmac;
 
 use super::json_lexer::{JsonLexer, Role, Token};
@@ -16,7 +17,18 @@ use crate::detector::{Cursor, Detector, Finding, Kind};
 /// How often the rest of one match is searched again. Beyond that, all of its leaves are masked.
 const RESCANS_MAX: usize = 64;
 
-/// A string of a document, or the joined parts of a stream.
+/// Who has written a text of a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Author {
+    /// It is outside the messages, so the model has read it before any of those.
+    #[default]
+    Instructions,
+    /// A user, or a tool.
+    Client,
+    Model,
+}
+
+/// A string of a document, a text file within it, or the joined parts of a text.
 #[derive(Debug, Default)]
 pub struct Text {
     /// Identifies it within its body.
@@ -26,8 +38,13 @@ pub struct Text {
     pub is_content: bool,
     /// It belongs to the definition of a tool or to a schema.
     pub is_definition: bool,
-    /// It is never changed, because its provider would refuse the next request.
+    /// Its edits are not applied, because its provider would refuse the changed text.
     pub is_signed: bool,
+    pub(crate) author: Author,
+    /// The tool that the model has called with it, in a request.
+    pub(crate) tool: Option<Box<str>>,
+    /// It is a file in base64, which is written after this prefix.
+    pub(super) file_prefix: Option<Box<str>>,
     /// It may have placeholders that are to be restored. A scan finds nothing within those.
     pub has_placeholders: bool,
     pub(crate) encoding: Encoding,
@@ -227,7 +244,7 @@ impl Text {
             .iter()
             .take_while(|(range, _)| range.start < part.end)
             .peekable();
-        edits.peek().filter(|_| !self.is_signed)?;
+        edits.peek()?;
         let (mut edited, mut copied) = (String::new(), part.start);
         for (range, replacement) in edits {
             if range.start >= part.start {
@@ -237,12 +254,26 @@ impl Text {
         }
         Some(edited + &self.value[copied..part.end])
     }
+
+    /// The same in the form that its body has.
+    pub(super) fn written(&self, part: &Range<usize>, is_json_value: bool) -> Option<String> {
+        let mut edited = self.edited(part).filter(|_| !self.is_signed)?;
+        if let Some(prefix) = &self.file_prefix {
+            edited = [prefix, &*text_file::encode(&edited)].concat();
+        }
+        let is_string = is_json_value && self.encoding != Encoding::RestoredNumber;
+        Some(if is_string {
+            json_text(&edited)
+        } else {
+            edited
+        })
+    }
 }
 
 /// Writes a text as the content of `depth` nested JSON strings.
 pub(crate) fn escaped(text: String, depth: usize) -> String {
     (0..depth).fold(text, |text, _| {
-        let quoted = gateway_protocol::json_text(&text);
+        let quoted = json_text(&text);
         quoted[1..quoted.len() - 1].to_owned()
     })
 }

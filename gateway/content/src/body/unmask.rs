@@ -58,6 +58,7 @@ impl Text {
         self.settle(true);
         let edited = self.edited(&(0..self.value.len()))?;
         self.edits.clear();
+        self.is_replaced = false;
         self.lexer = None;
         self.open_quote = None;
         Some(edited)

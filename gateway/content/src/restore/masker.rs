@@ -16,6 +16,7 @@ use super::table::ValueTable;
 use super::value::{MaskedValue, unescaped};
 use super::{compiled, placeholder};
 use crate::body::{Body, Text, TooLarge, escaped};
+use crate::detector::Detector;
 use crate::difference;
 
 /// The most bytes of distinct values. The automaton that finds them is many times larger.
@@ -30,6 +31,9 @@ const LINE_NUMBER_MAX: usize = 16;
 /// A line break and the number that an agent puts before the next line, at any depth of JSON.
 static LINE_NUMBER: LazyLock<Regex> =
     LazyLock::new(|| compiled(r"(?:\r?\n|(?:\\+r)?\\+n) *L?[0-9]{1,7} ?(?:\t|\\+t|→|[:|]) *"));
+
+/// The spellings that the found values may have elsewhere, with their kinds.
+type Spellings = BTreeMap<String, Arc<str>>;
 
 #[derive(Debug)]
 pub struct Masker {
@@ -90,13 +94,46 @@ impl Masker {
 
     /// Masks the findings, and all other occurrences of their values.
     pub fn mask_request(mut self, body: &mut Body) -> Result<ValueTable, TooLarge> {
-        self.add_occurrences(body)?;
+        let spellings = self.spellings(body)?;
+        self.add_occurrences(body, &spellings)?;
         let mut table = ValueTable::default();
-        for text in body.texts().filter(|text| !text.is_signed) {
-            table.note_client_tags(&text.value);
-            self.mask(text, |placeholder, value| table.insert(placeholder, value));
+        for text in body.texts() {
+            if !text.is_signed {
+                table.note_client_tags(&text.value);
+            }
+            let tool = text.tool.take();
+            self.mask(text, |placeholder, value| {
+                table.insert(placeholder, value, tool.as_deref());
+            });
         }
         Ok(table)
+    }
+
+    /// Masks what `detector` finds in any of these bodies in all of them, even in signed reasoning. They
+    /// are copies that no provider gets.
+    pub fn mask_copies(
+        secret: &[u8],
+        detector: &Detector,
+        bodies: &mut [Body],
+    ) -> Result<(), TooLarge> {
+        let mut maskers = Vec::new();
+        let mut spellings = Spellings::new();
+        for body in &mut *bodies {
+            let mut masker = Self::new(secret);
+            for text in body.texts() {
+                (text.is_signed, text.has_placeholders) = (false, true);
+                for finding in text.scan(detector) {
+                    masker.add_finding(text, finding.range, &finding.kind);
+                }
+            }
+            spellings.extend(masker.spellings(body)?);
+            maskers.push(masker);
+        }
+        for (mut masker, body) in maskers.into_iter().zip(bodies) {
+            masker.add_occurrences(body, &spellings)?;
+            masker.mask_response(body);
+        }
+        Ok(())
     }
 
     /// Masks the findings. Those that the request had, too, get the same placeholders as there.
@@ -106,8 +143,7 @@ impl Masker {
         }
     }
 
-    /// Returns the spellings that the found values may have elsewhere, with their kinds.
-    fn spellings(&self, body: &mut Body) -> Result<BTreeMap<String, Arc<str>>, TooLarge> {
+    fn spellings(&self, body: &mut Body) -> Result<Spellings, TooLarge> {
         let mut spellings = BTreeMap::new();
         let mut bytes = 0;
         for text in body.texts() {
@@ -134,8 +170,8 @@ impl Masker {
         Ok(spellings)
     }
 
-    fn add_occurrences(&mut self, body: &mut Body) -> Result<(), TooLarge> {
-        let (spellings, kinds): (Vec<_>, Vec<_>) = self.spellings(body)?.into_iter().unzip();
+    fn add_occurrences(&mut self, body: &mut Body, spellings: &Spellings) -> Result<(), TooLarge> {
+        let (spellings, kinds): (Vec<_>, Vec<_>) = spellings.iter().unzip();
         if spellings.is_empty() {
             return Ok(());
         }
@@ -147,7 +183,7 @@ impl Masker {
             .map_err(|_| TooLarge)?;
         for text in body.texts() {
             for found in automaton.find_iter(&text.value) {
-                let kind = &kinds[found.pattern().as_usize()];
+                let kind = kinds[found.pattern().as_usize()];
                 if is_occurrence(text, found.range(), kind) {
                     self.add_finding(text, found.range(), kind);
                 }

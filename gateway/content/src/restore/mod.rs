@@ -15,6 +15,7 @@ mod tests;
 mod value;
 
 pub use masker::Masker;
+pub use placeholder::has_placeholder;
 pub(crate) use placeholder::unmasked_parts;
 use regex::Regex;
 pub use restorer::{Outcome, RestoreError, Restorer, ValueSource};

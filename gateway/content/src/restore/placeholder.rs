@@ -37,6 +37,11 @@ pub(super) fn is_secret(kind: &str) -> bool {
     SECRET_WORDS.iter().any(|word| kind.contains(word))
 }
 
+/// Returns true if a text has a placeholder of this form.
+pub fn has_placeholder(text: &str) -> bool {
+    EXACT.is_match(text)
+}
+
 /// Returns the tags in a text, each with its underscore.
 pub(super) fn tags(text: &str, within: Range<usize>) -> impl Iterator<Item = Range<usize>> {
     let start = within.start;

@@ -2,7 +2,8 @@
 //!
 //! A reader can make sense of a placeholder, but a tool would write it into a file. So a placeholder
 //! that cannot be restored stays in prose, and is an error in a tool call. Secrets return only to
-//! trusted tools, because an injected instruction could have the model put one into a link.
+//! trusted tools and to those that had them before, because an injected instruction could have the
+//! model put one into a link.
 //!
 //! An event waits while its text could end within a placeholder. In prose, that takes a bracket.
 //! Arguments wait for the end of each word, because a model may have dropped the brackets.
@@ -42,7 +43,7 @@ pub enum RestoreError {
     #[error("a call of the tool '{0}' has a masked secret, and the tool is not in `trusted_tools`")]
     UntrustedTool(String),
     #[error(
-        "a call of the tool '{0}' has a placeholder that cannot be restored: the model has altered it, or its value is not in this request"
+        "a call of the tool '{0}' has a placeholder that cannot be restored: the model has altered it, or its value is not in this request, as after a summary; have the agent read the value again"
     )]
     UnknownPlaceholder(String),
     #[error(transparent)]
@@ -167,9 +168,14 @@ impl<S: ValueSource> Editor<S> {
                 self.check_unknown(&text.value, tag, exact.is_some(), tool)?;
                 continue;
             };
+            let (values, placeholder) = (&self.sources[source], &text.value[range.clone()]);
             let outcome = match tool {
-                _ if !placeholder::is_secret(&text.value[range.clone()]) => Outcome::Restored,
-                Some(tool) if self.sources[source].trusts(tool) => Outcome::SecretRestored,
+                _ if !placeholder::is_secret(placeholder) => Outcome::Restored,
+                Some(tool)
+                    if values.trusts(tool) || values.table().is_known_to(tool, placeholder) =>
+                {
+                    Outcome::SecretRestored
+                }
                 _ => {
                     self.keep(source, tool, RestoreError::UntrustedTool)?;
                     continue;
@@ -199,10 +205,8 @@ impl<S: ValueSource> Editor<S> {
         is_exact: bool,
         tool: Option<&str>,
     ) -> Result<(), RestoreError> {
-        let source = self.sources.iter().map(S::table).position(|table| {
-            table.is_altered(text, tag.clone())
-                || is_exact && !table.is_client_tag(&text[tag.clone()])
-        });
+        let mut tables = self.sources.iter().map(S::table);
+        let source = tables.position(|table| is_exact || table.is_altered(text, tag.clone()));
         source.map_or(Ok(()), |source| {
             self.keep(source, tool, RestoreError::UnknownPlaceholder)
         })

@@ -19,6 +19,8 @@ pub struct ValueTable {
     kinds: BTreeSet<String>,
     /// Hashes of the tags that the request had before it was masked.
     client_tags: HashSet<u64>,
+    /// Hashes of each tool that the history calls with a value, together with its placeholder.
+    earlier_calls: HashSet<u64>,
 }
 
 impl ValueTable {
@@ -29,10 +31,13 @@ impl ValueTable {
             .values
             .values()
             .map(|value| entry + value.plain.len() + value.quoted.len());
-        values.sum::<usize>() + self.client_tags.len() * size_of::<u64>()
+        values.sum::<usize>()
+            + (self.client_tags.len() + self.earlier_calls.len()) * size_of::<u64>()
     }
 
-    pub(super) fn insert(&mut self, placeholder: &str, value: MaskedValue) {
+    pub(super) fn insert(&mut self, placeholder: &str, value: MaskedValue, tool: Option<&str>) {
+        let call = tool.map(|tool| self.tags.hasher().hash_one((tool, placeholder)));
+        self.earlier_calls.extend(call);
         let name = placeholder.trim_matches(['[', ']']);
         if let Some(underscore) = name.rfind('_')
             && !self.values.contains_key(placeholder)
@@ -54,11 +59,17 @@ impl ValueTable {
         self.values.get(placeholder)
     }
 
+    /// Returns true if an earlier call of this tool had the value, so that it learns nothing new.
+    pub(super) fn is_known_to(&self, tool: &str, placeholder: &str) -> bool {
+        self.earlier_calls
+            .contains(&self.tags.hasher().hash_one((tool, placeholder)))
+    }
+
     pub(super) fn has_numbers(&self) -> bool {
         self.values.values().any(|value| value.is_number)
     }
 
-    pub(super) fn is_client_tag(&self, tag: &str) -> bool {
+    fn is_client_tag(&self, tag: &str) -> bool {
         self.client_tags.contains(&self.tags.hasher().hash_one(tag))
     }
 

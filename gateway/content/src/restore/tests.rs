@@ -176,11 +176,47 @@ fn secrets_return_only_to_trusted_tools() {
 }
 
 #[test]
-fn a_call_with_an_unknown_placeholder_fails_unless_the_client_has_sent_it() {
+fn a_secret_returns_to_a_tool_whose_earlier_call_had_it() {
+    let input = json!({"command": "login Tr0ub4dor"});
+    let function = json!({"name": "bash", "arguments": input.to_string()});
+    for request in [
+        json!({"messages": [{"role": "assistant", "content": [{"type": "tool_use", "name": "bash", "input": input}]}]}),
+        json!({"messages": [{"role": "assistant", "tool_calls": [{"function": function}]}]}),
+        json!({"input": [{"type": "function_call", "name": "bash", "arguments": input.to_string()}]}),
+        json!({"contents": [{"role": "model", "parts": [{"functionCall": {"name": "bash", "args": input}}]}]}),
+    ] {
+        let (_, table) = mask_request(&request, "Tr0ub4dor", "secret");
+        let masked = json!({"command": mask("login Tr0ub4dor", "Tr0ub4dor", "secret").0});
+        assert_eq!(
+            call(&table, "bash", &masked).as_ref(),
+            Some(&input),
+            "{request}"
+        );
+        assert_eq!(call(&table, "fetch", &masked), None, "{request}");
+    }
+    let result = json!({"messages": [{"role": "user", "content": [{"type": "tool_use", "name": "bash", "input": input}]}]});
+    let (masked, table) = mask_request(&result, "Tr0ub4dor", "secret");
+    assert_eq!(
+        call(
+            &table,
+            "bash",
+            &masked["messages"][0]["content"][0]["input"]
+        ),
+        None
+    );
+}
+
+#[test]
+fn a_call_with_an_unknown_placeholder_fails_even_if_the_client_has_sent_it() {
     let own = "[EMAIL_0123456789abcdef]";
-    let (masked, table) = mask(&format!("{EMAIL} {own}"), EMAIL, "email");
+    let (masked, table) = mask(
+        &format!("{EMAIL} {own} EMAIL_20270102120000"),
+        EMAIL,
+        "email",
+    );
     let (placeholder, _) = masked.split_once(' ').unwrap();
     for altered in [
+        own,
         "[IBAN_fedcba9876543210]",
         placeholder.trim_matches(['[', ']']),
         &placeholder.to_lowercase(),
@@ -191,7 +227,11 @@ fn a_call_with_an_unknown_placeholder_fails_unless_the_client_has_sent_it() {
         let prose = json!({"text": altered});
         assert_eq!(restore(&table, &prose).unwrap(), prose);
     }
-    for harmless in [own, "row[EMAIL_ADDED]", "email_20270102120000.sql"] {
+    for harmless in [
+        "EMAIL_20270102120000",
+        "row[EMAIL_ADDED]",
+        "email_20270102120000.sql",
+    ] {
         assert_eq!(written(&table, harmless).unwrap(), harmless);
     }
 }
