@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use gateway_net::upstream::SendError;
 use rmcp::model::{
-    CallToolResponse, ClientConfig, ClientRequest, CompleteResult, ErrorCode, GetPromptResponse,
-    Implementation, PingRequest, ProtocolVersion, ReadResourceResponse, ServerPeerInfo,
+    CallToolResponse, CallToolResult, ClientConfig, ClientRequest, CompleteResult, ErrorCode,
+    GetPromptResponse, Implementation, PingRequest, ProtocolVersion, ReadResourceResponse,
+    ServerPeerInfo, ServerResult,
 };
 use rmcp::service::{
     ClientInitializeError, NotificationContext, RunningService, serve_client_with_lifecycle,
@@ -27,6 +28,7 @@ use tokio::sync::Notify;
 use crate::config::{McpConnection, McpServerConfig};
 use crate::error::McpError;
 use crate::http::{HttpClient, HttpError};
+use crate::progress::{Progress, ProgressTransport};
 use crate::secrets::ServerSecrets;
 use crate::sse::{SseError, SseTransport};
 use crate::stdio::{self, Program};
@@ -99,6 +101,7 @@ impl ServerSignals {
 pub(crate) struct Connection {
     service: RunningService<RoleClient, Listener>,
     secrets: ServerSecrets,
+    pub(crate) progress: Progress,
     /// Counts towards [`FAILURES_MAX`].
     failures: AtomicUsize,
     /// Dropped after the connection, so that the process sees its input close first.
@@ -203,6 +206,7 @@ impl Connection {
             },
         };
         let listener = Listener(Arc::clone(&signals.lists_changed));
+        let (transport, progress) = ProgressTransport::new(transport.into_transport());
         let service = serve_client_with_lifecycle(listener, transport, lifecycle).await;
         let service = service.map_err(|error| {
             *signals.handshake() = handshake.after(&error);
@@ -211,6 +215,7 @@ impl Connection {
         let connection = Connection {
             service,
             secrets: ServerSecrets::default(),
+            progress,
             failures: AtomicUsize::new(0),
             _program: program,
         };
@@ -260,7 +265,7 @@ impl Connection {
         let response = response.map_err(|_| McpError::TimedOut(time))?;
         if response.as_ref().is_err_and(may_lack_session) {
             self.failures.fetch_add(1, Ordering::Relaxed);
-        } else {
+        } else if !matches!(response, Err(ServiceError::Timeout { .. })) {
             self.failures.store(0, Ordering::Relaxed);
         }
         response.map_err(|error| self.secrets.mask_error(no_response(error)))
@@ -363,7 +368,7 @@ fn may_lack_session(error: &ServiceError) -> bool {
 }
 
 /// Why a request has no result.
-fn no_response(error: ServiceError) -> McpError {
+pub(crate) fn no_response(error: ServiceError) -> McpError {
     if error.is_authorization_required() || error.auth_challenge().is_some() {
         let challenge = error.auth_challenge().filter(|text| !text.is_empty());
         let challenge = challenge.map(Arc::from);
@@ -405,6 +410,9 @@ pub(crate) fn fits(value: &impl Serialize, max: usize) -> bool {
 
 /// A result that a caller gets.
 pub(crate) trait Answer: Sized {
+    /// Returns `None` for the result of another method.
+    fn of(result: ServerResult) -> Option<Self>;
+
     /// Returns true if it has at most `max` bytes.
     fn fits(&self, max: usize) -> bool;
 
@@ -416,6 +424,24 @@ pub(crate) trait Answer: Sized {
 
 // Questions of a server to the caller are limited like all messages.
 impl Answer for CallToolResponse {
+    fn of(result: ServerResult) -> Option<Self> {
+        let has_only_meta = |result: &serde_json::Value| {
+            result
+                .as_object()
+                .is_some_and(|fields| fields.keys().all(|name| name == "_meta"))
+        };
+        match result {
+            ServerResult::CallToolResult(result) => Some(Self::Complete(result)),
+            ServerResult::InputRequiredResult(result) => Some(Self::InputRequired(result)),
+            ServerResult::CustomResult(result) if !has_only_meta(&result.0) => None,
+            // A tool without output may leave out `content`.
+            ServerResult::CustomResult(_)
+            | ServerResult::EmptyResult(_)
+            | ServerResult::TaskAckResult(_) => Some(Self::Complete(CallToolResult::default())),
+            _ => None,
+        }
+    }
+
     fn fits(&self, max: usize) -> bool {
         !matches!(self, CallToolResponse::Complete(result) if !fits(result, max))
     }
@@ -431,18 +457,41 @@ impl Answer for CallToolResponse {
 }
 
 impl Answer for ReadResourceResponse {
+    fn of(result: ServerResult) -> Option<Self> {
+        match result {
+            ServerResult::ReadResourceResult(result) => Some(Self::Complete(result)),
+            ServerResult::InputRequiredResult(result) => Some(Self::InputRequired(result)),
+            _ => None,
+        }
+    }
+
     fn fits(&self, max: usize) -> bool {
         !matches!(self, ReadResourceResponse::Complete(result) if !fits(result, max))
     }
 }
 
 impl Answer for GetPromptResponse {
+    fn of(result: ServerResult) -> Option<Self> {
+        match result {
+            ServerResult::GetPromptResult(result) => Some(Self::Complete(result)),
+            ServerResult::InputRequiredResult(result) => Some(Self::InputRequired(result)),
+            _ => None,
+        }
+    }
+
     fn fits(&self, max: usize) -> bool {
         !matches!(self, GetPromptResponse::Complete(result) if !fits(result, max))
     }
 }
 
 impl Answer for CompleteResult {
+    fn of(result: ServerResult) -> Option<Self> {
+        match result {
+            ServerResult::CompleteResult(result) => Some(result),
+            _ => None,
+        }
+    }
+
     fn fits(&self, max: usize) -> bool {
         fits(self, max)
     }

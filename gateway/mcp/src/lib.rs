@@ -13,9 +13,12 @@ mod flow;
 mod http;
 mod listing;
 mod lists;
+pub mod names;
 mod oauth;
 mod pool;
 mod program_guard;
+mod progress;
+mod request;
 mod secrets;
 mod server;
 mod sessions;
@@ -25,7 +28,6 @@ mod stdio;
 mod streamable;
 #[cfg(test)]
 mod tests;
-mod tool_call;
 mod unicode;
 mod vetting;
 
@@ -39,5 +41,6 @@ pub use lists::ServerLists;
 pub use oauth::{GrantRecord, GrantStore, GrantStoreError};
 pub use pool::{McpCaller, McpServerPool};
 pub use program_guard::guard_programs;
+pub use request::CallOptions;
 pub use status::{McpServerState, McpServerStatus};
 pub use stdio::INHERITED;

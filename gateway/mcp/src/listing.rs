@@ -18,7 +18,7 @@ use crate::config::McpServerConfig;
 use crate::connection::{Connection, fits};
 use crate::error::McpError;
 use crate::lists::ServerLists;
-use crate::vetting::{Vetted, Warnings};
+use crate::vetting::{Vetted, Warnings, vet_description};
 
 /// Most entries of one list.
 pub(crate) const ENTRIES_MAX: usize = 1_000;
@@ -52,7 +52,17 @@ pub(crate) async fn read(
         deadline: Instant::now() + LISTS_TIME,
         warnings: Warnings::default(),
     };
-    let mut lists = ServerLists::default();
+    let instructions = server
+        .as_ref()
+        .and_then(|server| server.instructions.as_ref());
+    let instructions = instructions
+        .filter(|text| !text.trim().is_empty())
+        .map(|text| connection.secrets().mask(text));
+    let mut lists = ServerLists {
+        instructions: instructions
+            .map(|text| vet_description(&text, &config.name, &mut reader.warnings).into()),
+        ..ServerLists::default()
+    };
     if has_tools {
         let mut tools: Vec<Tool> = reader.list().await?;
         warn_of_unused_approvals(config, &tools, &mut reader.warnings);

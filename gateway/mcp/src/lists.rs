@@ -8,6 +8,8 @@ use rmcp::model::{Prompt, Resource, ResourceTemplate, Tool};
 /// caches of providers depend on the order of tools.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServerLists {
+    /// What it tells models about its use.
+    pub instructions: Option<Arc<str>>,
     /// The tools that the configuration allows, by name.
     pub tools: Arc<[Tool]>,
     /// The resources, by URI.

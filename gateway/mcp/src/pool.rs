@@ -9,23 +9,24 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use gateway_net::upstream::{ClientPool, Secret};
 use rmcp::model::{
-    CallToolRequestParams, CallToolResponse, CompleteRequestParams, CompleteResult,
+    CallToolRequestParams, CallToolResponse, ClientRequest, CompleteRequestParams, CompleteResult,
     GetPromptRequestParams, GetPromptResponse, ReadResourceRequestParams, ReadResourceResponse,
+    Request,
 };
-use rmcp::{ErrorData, Peer, RoleClient, ServiceError};
+use rmcp::{ErrorData, ServiceError};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinHandle};
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Answer, is_outdated};
+use crate::connection::{Answer, is_outdated, no_response};
 use crate::http::HttpClient;
 use crate::oauth::{GrantStore, Grants};
 use crate::server::Server;
 use crate::sessions::SessionTable;
 use crate::{
-    McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists, stdio,
-    tool_call,
+    CallOptions, McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists,
+    request, stdio,
 };
 
 /// Time between two searches for idle connections and due tokens.
@@ -45,6 +46,7 @@ pub struct McpCaller {
     /// The caller's own token for the server, without `Bearer`. Read only for servers with
     /// `auth: {type: caller}`.
     pub token: Option<Secret>,
+    pub options: CallOptions,
 }
 
 /// The connections to all MCP servers, with the last good lists of what they offer.
@@ -260,8 +262,8 @@ impl McpServerPool {
             let unknown = format!("unknown tool: {}", params.name);
             return Err(McpError::Refused(ErrorData::invalid_params(unknown, None)));
         }
-        let response = |peer: Peer<RoleClient>| async move { tool_call::call(&peer, params).await };
-        let called = self.call(&server, caller, response).await;
+        let request = ClientRequest::CallToolRequest(Request::new(params));
+        let called = self.call(&server, caller, request).await;
         if let Err(McpError::Refused(error)) = &called
             && is_outdated(error)
         {
@@ -282,9 +284,8 @@ impl McpServerPool {
         params: ReadResourceRequestParams,
     ) -> Result<ReadResourceResponse, McpError> {
         let server = self.server(server)?;
-        let response =
-            |peer: Peer<RoleClient>| async move { peer.read_resource_once(params).await };
-        self.call(&server, caller, response).await
+        let request = ClientRequest::ReadResourceRequest(Request::new(params));
+        self.call(&server, caller, request).await
     }
 
     /// Fills in a prompt.
@@ -298,8 +299,8 @@ impl McpServerPool {
         params: GetPromptRequestParams,
     ) -> Result<GetPromptResponse, McpError> {
         let server = self.server(server)?;
-        let response = |peer: Peer<RoleClient>| async move { peer.get_prompt_once(params).await };
-        self.call(&server, caller, response).await
+        let request = ClientRequest::GetPromptRequest(Request::new(params));
+        self.call(&server, caller, request).await
     }
 
     /// Completes an argument of a prompt or of a resource template.
@@ -313,33 +314,29 @@ impl McpServerPool {
         params: CompleteRequestParams,
     ) -> Result<CompleteResult, McpError> {
         let server = self.server(server)?;
-        let response = |peer: Peer<RoleClient>| async move { peer.complete(params).await };
-        self.call(&server, caller, response).await
+        let request = ClientRequest::CompleteRequest(Request::new(params));
+        self.call(&server, caller, request).await
     }
 
     /// Sends a request on the connection of a caller.
-    async fn call<T, A>(
+    async fn call<T: Answer + Send + 'static>(
         &self,
         server: &Arc<Server>,
         caller: &McpCaller,
-        answer: impl FnOnce(Peer<RoleClient>) -> A + Send + 'static,
-    ) -> Result<T, McpError>
-    where
-        T: Answer + Send + 'static,
-        A: Future<Output = Result<T, ServiceError>> + Send,
-    {
+        request: ClientRequest,
+    ) -> Result<T, McpError> {
         let session = self.sessions.session(server, caller)?;
         let (server, caller) = (Arc::clone(server), caller.clone());
         let call = async move {
             let connection = session.connection(&server, &caller).await?;
             let config = server.config();
-            let answer = answer(connection.peer().clone());
-            let answer = connection.request(config.timeout, answer).await;
+            let answer = request::send(&connection, request, &caller.options, config.timeout).await;
             // Some servers answer 401 for a session that they have forgotten.
             if matches!(answer, Err(McpError::Unauthorized { .. })) {
                 session.forget(&connection).await;
             }
-            let answer = answer?;
+            let answer =
+                T::of(answer?).ok_or_else(|| no_response(ServiceError::UnexpectedResponse))?;
             match answer.fits(config.max_result) {
                 true => answer.masked(connection.secrets()),
                 false => Err(McpError::TooLarge),

@@ -74,6 +74,7 @@ fn pool(server: McpServerConfig) -> Arc<McpServerPool> {
 fn caller(key: &str) -> McpCaller {
     McpCaller {
         virtual_key: key.into(),
+        options: crate::CallOptions::default(),
         token: None,
     }
 }

@@ -192,7 +192,7 @@ fn check_schema(schema: &Arc<JsonObject>) -> Result<(), &'static str> {
 }
 
 /// Returns a description as people see it, and reports what is suspicious.
-fn vet_description(text: &str, name: &str, warnings: &mut Warnings) -> String {
+pub(crate) fn vet_description(text: &str, name: &str, warnings: &mut Warnings) -> String {
     let mut shown: String = text.chars().filter(|letter| is_shown(*letter)).collect();
     if shown.len() != text.len() {
         warnings.add(format!(

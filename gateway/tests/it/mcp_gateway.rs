@@ -573,3 +573,77 @@ fn servers_that_share_the_header_of_a_token_are_reported() {
     let node = node(&server, &(entry("a_b") + &entry("a-b")), "");
     node.await_log(&["`a_b` both get the token in `x-mcp-a-b-authorization`"]);
 }
+
+#[test]
+fn a_client_gets_the_instructions_of_the_servers_that_it_may_use() {
+    let server = files();
+    let node = node(&server, "", "mcp: {tools: [files/read_file]}");
+    let client = json!({"protocolVersion": "2025-11-25", "capabilities": {}, "clientInfo": {"name": "c", "version": "1"}});
+    for handshake in [
+        request("2025-11-25", "initialize", client),
+        request("2026-07-28", "server/discover", json!({})),
+    ] {
+        let instructions = result(&node, &handshake)["instructions"].take();
+        let text = instructions.as_str().unwrap();
+        assert!(
+            text.contains("`files__`") && text.ends_with("Read a file before you write it."),
+            "{text}"
+        );
+        assert!(result(&node, &handshake.bearer(OTHER_KEY))["instructions"].is_null());
+    }
+}
+
+#[test]
+fn progress_reaches_the_client_in_order_and_before_the_result() {
+    let server = mcp::server(&["read_file"], |exchange, _, _| {
+        let sent = exchange.seen.json();
+        exchange.stream();
+        for (token, progress) in [
+            (None, 1),
+            (Some("of another call"), 2),
+            (None, 3),
+            (None, 3),
+            (None, 4),
+        ] {
+            let token = token.map_or(
+                sent["params"]["_meta"]["progressToken"].clone(),
+                Value::from,
+            );
+            let params =
+                json!({"progressToken": token, "progress": progress, "message": "reading"});
+            exchange.event(
+                &json!({"jsonrpc": "2.0", "method": "notifications/progress", "params": params})
+                    .to_string(),
+            );
+        }
+        exchange.event(
+            &json!({"jsonrpc": "2.0", "id": sent["id"], "result": {"content": []}}).to_string(),
+        );
+        exchange.end();
+        None
+    });
+    let node = node(&server, "", "mcp: {tools: ['*']}");
+    let params = json!({"name": "files__read_file", "_meta": {"progressToken": "mine"}});
+    let stream = node
+        .ask(&request("2025-11-25", "tools/call", params))
+        .text();
+    let data = stream
+        .lines()
+        .filter_map(|line| line.strip_prefix("data: "));
+    let mut events = Vec::from_iter(data.filter_map(|data| data.parse::<Value>().ok()));
+    assert_eq!(
+        events.pop().unwrap()["result"]["content"],
+        json!([]),
+        "{stream}"
+    );
+    let expected = [1.0, 3.0, 4.0]
+        .map(|it| json!({"progressToken": "mine", "progress": it, "message": "reading"}));
+    assert_eq!(
+        Vec::from_iter(events.iter_mut().map(|it| it["params"].take())),
+        expected
+    );
+    assert_eq!(
+        result(&node, &call("files__read_file"))["content"],
+        json!([])
+    );
+}

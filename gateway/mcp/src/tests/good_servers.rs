@@ -90,6 +90,7 @@ impl ServerHandler for Server {
         let calls = self.calls.fetch_add(1, Ordering::Relaxed) + 1;
         let text = match &*request.name {
             "count" => calls.to_string(),
+            "capabilities" => json!(context.meta.client_capabilities()).to_string(),
             "change" => {
                 self.tools.lock().unwrap().push("added");
                 let _ = context.peer.notify_tool_list_changed().await;
@@ -210,4 +211,23 @@ async fn a_reload_keeps_connections_that_did_not_change() {
     pool.apply(&config([]));
     let gone = call(&pool, "demo", "count", json!({})).await;
     assert!(matches!(gone, Err(McpError::UnknownServer(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_current_server_learns_which_questions_the_client_answers() {
+    let declared = json!({"elicitation": {}, "roots": {}, "extensions": {"io.modelcontextprotocol/tasks": {}}});
+    let mut client = caller("demo");
+    client.options.capabilities = serde_json::from_value(declared).unwrap();
+    for (versions, expected) in [
+        (
+            ProtocolVersion::KNOWN_VERSIONS,
+            json!({"elicitation": {}, "roots": {}}),
+        ),
+        (&[ProtocolVersion::V_2025_11_25], json!(null)),
+    ] {
+        let server = Server::new(&["capabilities"], versions);
+        let pool = pool(at(server.start().await));
+        let result = call_as(&pool, &client, "capabilities", json!({})).await;
+        assert_eq!(text(&result.expect("a result")), expected.to_string());
+    }
 }

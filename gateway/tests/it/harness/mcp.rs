@@ -28,6 +28,7 @@ pub fn server(
                 "protocolVersion": "2025-11-25",
                 "capabilities": {"tools": {}, "resources": {}, "prompts": {}},
                 "serverInfo": {"name": "test", "version": "1"},
+                "instructions": "Read a file before you write it.",
             }),
             "ping" => json!({}),
             "tools/list" => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use gateway_mcp::{McpCaller, ServerLists, caller_token_header};
+use gateway_content::checker::Direction;
+use gateway_mcp::{CallOptions, McpCaller, ServerLists, caller_token_header, names};
 use gateway_net::upstream::Secret;
 use http::HeaderMap;
 use policy::NanoUsd;
@@ -23,10 +24,15 @@ use serde::de::DeserializeOwned;
 
 use super::changes::ListChanges;
 use super::page::MergedList;
+use super::progress::ProgressRelay;
 use super::server_call::{ServerCall, forbidden, not_approved, refuse};
-use super::{call_error, checked_list, names};
+use super::{call_error, checked_list};
+use crate::content::guardrails;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::state::context::CallContext;
+
+/// The most bytes of instructions. Those of further servers are left out.
+const INSTRUCTIONS_MAX: usize = 64 * 1024;
 
 /// See the module.
 #[derive(Clone, Debug)]
@@ -36,6 +42,8 @@ pub(super) struct GatewayServer {
     headers: Arc<HeaderMap>,
     /// The only server that the client sees, if its path names one.
     only: Option<Box<str>>,
+    instructions: Option<String>,
+    options: CallOptions,
 }
 
 /// A server with what it offers.
@@ -47,6 +55,8 @@ impl GatewayServer {
             call,
             headers: Arc::new(headers),
             only: None,
+            instructions: None,
+            options: CallOptions::default(),
         }
     }
 
@@ -64,9 +74,70 @@ impl GatewayServer {
         call.reauthenticate().ok()?;
         Some(GatewayServer {
             call,
-            headers: self.headers.clone(),
-            only: self.only.clone(),
+            ..self.clone()
         })
+    }
+
+    /// Collects the instructions of the servers that the key may use, as the guardrails let them pass.
+    pub(super) async fn read_instructions(&mut self, method: &str) -> Result<(), ErrorReply> {
+        let has_tools = self.call.caller.key.tools.is_some();
+        let (mut sections, mut size) = (Vec::new(), 0);
+        for (server, lists) in self.offers(|_| has_tools).await {
+            let is_usable = self.may_use_all(&server)
+                || lists
+                    .tools
+                    .iter()
+                    .any(|tool| self.may_use(&server, &tool.name));
+            let Some(text) = lists.instructions.as_ref().filter(|_| is_usable) else {
+                continue;
+            };
+            size += text.len();
+            sections.extend((size <= INSTRUCTIONS_MAX).then(|| match self.only {
+                Some(_) => text.to_string(),
+                None => format!(
+                    "## {server}\n\nThe names of its tools begin with `{server}__`.\n\n{text}"
+                ),
+            }));
+        }
+        if !sections.is_empty() {
+            let passed = checked_list::check(&self.call, method, sections).await?;
+            self.instructions = (!passed.is_empty()).then(|| passed.join("\n\n"));
+        }
+        Ok(())
+    }
+
+    /// Answers a request that goes to a server, with the client's capabilities and the server's progress.
+    async fn forward<T, F: Future<Output = Result<T, ErrorData>>>(
+        &self,
+        context: RequestContext<RoleServer>,
+        request: impl FnOnce(Self) -> F,
+    ) -> Result<T, ErrorData> {
+        let names = self
+            .call
+            .caller
+            .content
+            .as_ref()
+            .map_or(&[][..], |it| &it.guardrails);
+        let is_unchecked = guardrails::resolve(&self.call.live, names).is_ok_and(|all| {
+            all.iter()
+                .all(|it| !it.check.contains(&Direction::Response))
+        });
+        let (progress, relay) = ProgressRelay::new(&context, is_unchecked).unzip();
+        let options = CallOptions {
+            capabilities: context.meta.client_capabilities(),
+            progress,
+        };
+        let call = Box::pin(request(Self {
+            options,
+            ..self.clone()
+        }));
+        let answer = async {
+            match relay {
+                Some(relay) => relay.during(call).await,
+                None => call.await,
+            }
+        };
+        self.answer(context, answer).await
     }
 
     /// Answers unless the client leaves. `rmcp` would not answer after a panic.
@@ -100,6 +171,7 @@ impl GatewayServer {
         McpCaller {
             virtual_key: self.call.caller.owner().clone(),
             token: token.map(|token| Secret::new(token.to_owned())),
+            options: self.options.clone(),
         }
     }
 
@@ -232,7 +304,7 @@ impl GatewayServer {
         };
         let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
         let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
-        params = call.check_params(params).await?;
+        params = call.check_arguments(params).await?;
         call.keep_arguments(&params.arguments);
         params.name = tool.into();
         let pool = &self.call.services.mcp;
@@ -364,8 +436,10 @@ impl ServerHandler for GatewayServer {
             .enable_prompts_list_changed()
             .enable_completions()
             .build();
-        ServerConfig::new(capabilities)
-            .with_server_info(Implementation::new("tyr", env!("CARGO_PKG_VERSION")))
+        let mut info = ServerConfig::new(capabilities)
+            .with_server_info(Implementation::new("tyr", env!("CARGO_PKG_VERSION")));
+        info.instructions.clone_from(&self.instructions);
+        info
     }
 
     fn get_tool(&self, name: &str) -> Option<Tool> {
@@ -395,7 +469,11 @@ impl ServerHandler for GatewayServer {
         params: CallToolRequestParams,
         context: RequestContext<RoleServer>,
     ) -> Result<CallToolResponse, ErrorData> {
-        self.answer(context, Box::pin(self.run_tool(params))).await
+        self.forward(
+            context,
+            |server| async move { server.run_tool(params).await },
+        )
+        .await
     }
 
     async fn list_resources(
@@ -444,7 +522,8 @@ impl ServerHandler for GatewayServer {
         params: ReadResourceRequestParams,
         context: RequestContext<RoleServer>,
     ) -> Result<ReadResourceResponse, ErrorData> {
-        self.answer(context, Box::pin(self.read(params))).await
+        self.forward(context, |server| async move { server.read(params).await })
+            .await
     }
 
     async fn list_prompts(
@@ -475,8 +554,11 @@ impl ServerHandler for GatewayServer {
         params: GetPromptRequestParams,
         context: RequestContext<RoleServer>,
     ) -> Result<GetPromptResponse, ErrorData> {
-        self.answer(context, Box::pin(self.fill_prompt(params)))
-            .await
+        self.forward(
+            context,
+            |server| async move { server.fill_prompt(params).await },
+        )
+        .await
     }
 
     async fn complete(

@@ -12,8 +12,8 @@ mod checked_result;
 mod gateway_server;
 mod key_tools;
 mod message_size;
-mod names;
 mod page;
+mod progress;
 mod server_call;
 
 use std::borrow::Cow;
@@ -46,6 +46,8 @@ use crate::state::request_error::{RequestError, client_disconnected};
 /// The request that stays open for notifications.
 const LISTEN: &str = "subscriptions/listen";
 const CALL: &str = "tools/call";
+/// The requests whose result has the instructions of the servers.
+const HANDSHAKES: [&str; 2] = ["initialize", "server/discover"];
 /// The requests that go to a server. `server_call` reports them.
 const FORWARDED: [&str; 4] = [CALL, "prompts/get", "resources/read", "completion/complete"];
 
@@ -95,7 +97,10 @@ pub(crate) async fn serve(
         false => body,
     };
     let request = request(session, body);
-    let server = GatewayServer::new(ctx.call()?, request.headers().clone()).restricted_to(only);
+    let mut server = GatewayServer::new(ctx.call()?, request.headers().clone()).restricted_to(only);
+    if HANDSHAKES.contains(&method.as_str()) {
+        Box::pin(server.read_instructions(&method)).await?;
+    }
     let service = StreamableHttpService::new(
         move || Ok(server.clone()),
         Arc::new(NeverSessionManager::default()),

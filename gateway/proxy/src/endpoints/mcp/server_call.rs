@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_store::{Basis, EndReason};
 use gateway_content::checker::Direction;
-use gateway_mcp::{McpError, ToolRedaction};
+use gateway_mcp::{McpError, ToolRedaction, names};
 use gateway_telemetry::otlp;
 use gateway_telemetry::tool_audit::{AuditedCall, CallDetails};
 use policy::NanoUsd;
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 
 use super::call_error;
 use super::checked_result::CheckedResult;
-use crate::content::guardrails::Guardrails;
+use crate::content::guardrails::{Guardrails, refuse_placeholders};
 use crate::limits::admission::{Admission, Reserved};
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::settlement::guard::RequestGuard;
@@ -38,6 +38,8 @@ pub(super) struct ServerCall {
     server: Arc<str>,
     /// The tool, or the method of another request.
     name: String,
+    /// All guardrails of the caller, even those that trust the tool.
+    guardrails: Vec<Arc<str>>,
     price: NanoUsd,
     began: Duration,
     arguments: Option<Bytes>,
@@ -97,9 +99,8 @@ impl ServerCall {
         let mut call = arrived.clone();
         call.reauthenticate()
             .map_err(|reply| refuse(arrived, &full_name, &reply))?;
-        let guardrails =
-            Guardrails::choose_for_tool(&call, &full_name, || super::names::exposed(server, name))
-                .map_err(|reply| refuse(&call, &full_name, &reply))?;
+        let guardrails = Guardrails::choose_for_tool(&call, server, name)
+            .map_err(|reply| refuse(&call, &full_name, &reply))?;
         let mut admission = Admission::new(&arrived.services);
         let (price, admitted) = loop {
             let price = authorize(&call)?;
@@ -110,6 +111,8 @@ impl ServerCall {
             }
         };
         let owner = call.caller.owner().clone();
+        let settings = call.caller.content.as_ref();
+        let names = settings.map(|it| it.guardrails.clone()).unwrap_or_default();
         let mut guard = open_guard(call, full_name);
         guard.outcome.guardrails = guardrails;
         guard.admit(admitted.reservation);
@@ -119,6 +122,7 @@ impl ServerCall {
             owner,
             server: server.into(),
             name: name.to_owned(),
+            guardrails: names,
             price,
             arguments: None,
         })
@@ -130,6 +134,19 @@ impl ServerCall {
         params: T,
     ) -> Result<T, ErrorData> {
         self.check(Direction::Request, params).await
+    }
+
+    /// The same for a tool, which gets the real values or does not run.
+    pub(super) async fn check_arguments<T: Serialize + DeserializeOwned>(
+        &mut self,
+        params: T,
+    ) -> Result<T, ErrorData> {
+        let params = self.check_params(params).await?;
+        let tool = names::exposed(&self.server, &self.name);
+        match refuse_placeholders(&self.guard.live, &self.guardrails, &tool, &params) {
+            Ok(()) => Ok(params),
+            Err(reply) => Err(self.block(&reply, false)),
+        }
     }
 
     /// The same for what the server has returned, including its errors.
@@ -165,20 +182,20 @@ impl ServerCall {
             }
             checked => checked,
         };
-        checked.map_err(|reply| {
-            let is_sent = direction == Direction::Response;
-            self.guard.refuse(reply.reason, None);
-            self.settle(
-                CallEnd {
-                    end: EndReason::Refused,
-                    reason: Some(reply.reason.label()),
-                    is_sent,
-                    is_charged: is_sent,
-                },
-                None,
-            );
-            call_error::of_reply(&reply)
-        })
+        checked.map_err(|reply| self.block(&reply, direction == Direction::Response))
+    }
+
+    /// Settles a call that a guardrail has ended, and returns the error for the client.
+    fn block(&mut self, reply: &ErrorReply, is_sent: bool) -> ErrorData {
+        self.guard.refuse(reply.reason, None);
+        let ended = CallEnd {
+            end: EndReason::Refused,
+            reason: Some(reply.reason.label()),
+            is_sent,
+            is_charged: is_sent,
+        };
+        self.settle(ended, None);
+        call_error::of_reply(reply)
     }
 
     /// Keeps the arguments for the trace and the content log.

@@ -16,7 +16,7 @@ const NAME_MAX: usize = 64;
 const HASH_BYTES: usize = 4;
 
 /// Returns the name that clients use.
-pub(super) fn exposed(server: &str, name: &str) -> String {
+pub fn exposed(server: &str, name: &str) -> String {
     let plain = format!("{server}{SEPARATOR}{name}");
     let fits = plain.len() <= NAME_MAX && plain.bytes().all(is_allowed);
     if fits && is_plain(server) && !has_hash(&plain) {
@@ -41,9 +41,31 @@ pub(super) fn exposed(server: &str, name: &str) -> String {
 
 /// Returns the server and its own name for the tool; `None` if the name has a hash and has to be
 /// looked up.
-pub(super) fn split(exposed: &str) -> Option<(&str, &str)> {
+pub fn split(exposed: &str) -> Option<(&str, &str)> {
     let (server, name) = exposed.split_once(SEPARATOR)?;
     (self::exposed(server, name) == exposed).then_some((server, name))
+}
+
+/// Returns true if a pattern covers the tool that a model calls by this name. An MCP tool has several
+/// names: `SERVER/TOOL`, `SERVER__TOOL`, and `mcp__ALIAS__SERVER__TOOL` at a coding agent.
+pub fn covers(pattern: &str, name: &str) -> bool {
+    let common = match pattern.split_once('/') {
+        Some((server, tool)) if !pattern.contains('*') => exposed(server, tool),
+        Some(_) => pattern.replacen('/', SEPARATOR, 1),
+        None => without_alias(pattern).to_owned(),
+    };
+    // A pattern without a server, such as `Write`, is not meant for the tools of any server.
+    policy::name_matches(pattern, name)
+        || common.contains(SEPARATOR) && policy::name_matches(&common, without_alias(name))
+}
+
+/// Removes the prefix of a coding agent. For a server that it reaches without Tyr, the alias stays.
+fn without_alias(name: &str) -> &str {
+    let Some(rest) = name.strip_prefix("mcp__") else {
+        return name;
+    };
+    let own = rest.split_once(SEPARATOR).map(|(_, own)| own);
+    own.filter(|own| own.contains(SEPARATOR)).unwrap_or(rest)
 }
 
 /// Returns true if the first separator in a name ends this server's name.
@@ -84,6 +106,34 @@ mod tests {
         assert_eq!(split("files__read_file"), Some(("files", "read_file")));
         assert_eq!(split("files____read"), Some(("files", "__read")));
         assert_eq!(split("read_file"), None);
+    }
+
+    #[test]
+    fn one_pattern_covers_all_names_of_a_tool() {
+        let names = [
+            "files__write",
+            "mcp__tyr__files__write",
+            "mcp__files__write",
+        ];
+        for pattern in names
+            .into_iter()
+            .chain(["files/write", "files/*", "files__*"])
+        {
+            for name in names {
+                assert!(covers(pattern, name), "{pattern} {name}");
+            }
+            for other in ["write", "Bash", "web__write", "mcp__tyr__web__write"] {
+                assert!(!covers(pattern, other), "{pattern} {other}");
+            }
+        }
+        assert!(covers("files/fs.write", &exposed("files", "fs.write")));
+        for (pattern, name) in [
+            ("write", "mcp__web__write"),
+            ("f*", "mcp__fetch__get"),
+            ("mcp__*", "Bash"),
+        ] {
+            assert!(!covers(pattern, name), "{pattern} {name}");
+        }
     }
 
     proptest! {
