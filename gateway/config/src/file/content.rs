@@ -61,8 +61,8 @@ pub struct Guardrail {
     /// `action: mask`: if true, the client gets the real values in place of the placeholders in a
     /// response. Default: false.
     pub restore: Option<bool>,
-    /// `restore`: the tools whose arguments get secrets back; `*` stands for any text. If Tyr itself
-    /// calls such a tool over MCP, the guardrail skips that call.
+    /// `restore`: the tools whose arguments get secrets back; `*` stands for any text. `SERVER/TOOL` covers
+    /// a tool of an MCP server under all its names. Only such a tool can be called with masked values.
     #[schemars(length(max = 100))]
     pub trusted_tools: Option<Vec<String>>,
     /// The share of requests that it checks, from 0 to 1; default: all.

@@ -22,6 +22,7 @@ use gateway_telemetry::tags::Tags;
 use gateway_telemetry::{FinishedRequest, TeamSeries, otlp};
 use policy::{ActualUsage, NanoUsd, Reservation, Timestamp, Usage, VirtualKey};
 
+use crate::content::guardrails::stored_copy;
 use crate::intake::auth::CallerIdentity;
 use crate::intake::origin::Origin;
 use crate::limits::wait_queue::RunningRequest;
@@ -212,15 +213,28 @@ impl RequestGuard {
         request_index: Option<JsonIndex>,
         response: Bytes,
     ) {
-        if self.exports_content() || self.logs_content() {
-            let tool_redaction = self.live.tool_redaction.clone();
-            self.outcome.content = Some(Box::new(otlp::Content {
-                request,
-                request_index,
-                response,
-                tool_redaction,
-            }));
+        let is_needed = self.exports_content() || self.logs_content();
+        let Some(caller) = self.caller.as_ref().filter(|_| is_needed) else {
+            return;
+        };
+        let origin = stored_copy::Origin {
+            live: &self.live,
+            key: &caller.key,
+            names: caller.content.as_ref().map_or(&[], |it| &it.guardrails),
+            applied: self.outcome.guardrails.as_deref(),
+            is_tool_call: self.endpoint == Some(ApiOperation::Mcp),
+        };
+        let content = origin.protect(otlp::Content {
+            request,
+            request_index,
+            response,
+            tool_redaction: self.live.tool_redaction.clone(),
+            mask: None,
+        });
+        if content.is_none() && self.logs_content() {
+            self.services.metrics.content().content_logged(false, 1);
         }
+        self.outcome.content = content.map(Box::new);
     }
 
     /// Returns true if the content log has taken the content.

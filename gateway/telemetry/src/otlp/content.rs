@@ -100,7 +100,7 @@ impl PartialEq for Redaction {
 /// The bodies of a request and of its response.
 #[derive(Clone, Debug)]
 pub struct Content {
-    /// After guardrails have masked it.
+    /// As its last destination has received it.
     pub request: Bytes,
     /// The index of `request`, if it is at hand.
     pub request_index: Option<JsonIndex>,
@@ -108,9 +108,26 @@ pub struct Content {
     pub response: Bytes,
     /// Applies to messages too, because these repeat the results of tools.
     pub tool_redaction: Arc<ToolRedaction>,
+    /// What [`Content::masked`] has yet to apply.
+    pub mask: Option<Arc<dyn ContentMask>>,
+}
+
+/// Removes the values that guardrails mask. That takes time, so no request waits for it.
+pub trait ContentMask: std::fmt::Debug + Send + Sync {
+    fn apply(&self, content: &mut Content);
 }
 
 impl Content {
+    /// Returns it as it may be stored or exported.
+    #[must_use]
+    pub fn masked(&self) -> Self {
+        let mut masked = self.clone();
+        if let Some(mask) = masked.mask.take() {
+            mask.apply(&mut masked);
+        }
+        masked
+    }
+
     pub fn size(&self) -> usize {
         self.request.len() + self.response.len()
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-pub use content::{Content, Redaction};
+pub use content::{Content, ContentMask, Redaction};
 pub use context::{TRACEPARENT, TraceContext};
 use gateway_net::upstream::{ClientPool, UpstreamError};
 use gateway_protocol::ApiOperation;

@@ -30,7 +30,9 @@ pub(super) fn of_request(request: &FinishedRequest, redaction: &Redaction) -> Ve
             describe_response(request, attempt, &mut span.attributes);
             if let Some(content) = &request.content {
                 let finish = request.finish_reason.as_deref();
-                let texts = content.attributes(request.endpoint, finish, redaction);
+                let texts = content
+                    .masked()
+                    .attributes(request.endpoint, finish, redaction);
                 span.attributes.extend(texts);
             }
         }

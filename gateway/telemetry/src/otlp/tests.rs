@@ -70,6 +70,7 @@ fn prompts_in_the_queue_have_a_maximum_size() {
             request: vec![0; MAX_CONTENT / 2].into(),
             request_index: None,
             response: Default::default(),
+            mask: None,
             tool_redaction: Default::default(),
         })
     };
@@ -110,6 +111,7 @@ fn a_message_has_no_more_content_than_collectors_accept() {
             request: vec![0; size].into(),
             request_index: None,
             response: Default::default(),
+            mask: None,
             tool_redaction: Arc::default(),
         };
         assert_eq!(

@@ -110,9 +110,12 @@ fn write_all(jobs: &Receiver<Job>, store: &ContentStore, metrics: &Metrics) {
     let mut writer = writer::Writer::default();
     let mut is_failing = false;
     while let Ok(first) = jobs.recv() {
-        let batch = Vec::from_iter(std::iter::once(first).chain(jobs.try_iter()).take(BATCH));
-        let exchanges = Vec::from_iter(batch.iter().filter_map(|job| match job {
-            Job::Store(exchange) => Some(&**exchange),
+        let mut batch = Vec::from_iter(std::iter::once(first).chain(jobs.try_iter()).take(BATCH));
+        let exchanges = Vec::from_iter(batch.iter_mut().filter_map(|job| match job {
+            Job::Store(exchange) => {
+                exchange.content = exchange.content.masked();
+                Some(&**exchange)
+            }
             Job::Flush { .. } => None,
         }));
         let written = writer.write(store, &exchanges);

@@ -21,8 +21,10 @@ pub(super) struct DestinationState {
     refusals: Vec<(Arc<Guardrail>, ErrorReply)>,
     /// The guardrails whose background check of the request has started.
     observers: Vec<Arc<str>>,
-    /// A guardrail with exceptions that could not mask signed reasoning for this provider.
-    signed_finding: Option<Arc<str>>,
+    /// The guardrails from which any destination so far was exempt.
+    skipped: Vec<Arc<str>>,
+    /// A guardrail has masked signed reasoning for this provider.
+    has_changed_reasoning: bool,
 }
 
 impl Guardrails {
@@ -35,7 +37,18 @@ impl Guardrails {
     pub(crate) fn set_destination(&self, provider: &Arc<str>) {
         let mut state = self.destination_state();
         state.provider = Some(provider.clone());
-        state.signed_finding = None;
+        state.has_changed_reasoning = false;
+        for guardrail in &self.chosen {
+            if !guardrail.applies_at(Some(provider)) && !state.skipped.contains(&guardrail.name) {
+                state.skipped.push(guardrail.name.clone());
+            }
+        }
+    }
+
+    /// Returns true if a guardrail has checked every version of the request.
+    pub(super) fn has_always_applied(&self, guardrail: &Guardrail) -> bool {
+        self.chosen.iter().any(|it| it.name == guardrail.name)
+            && !self.destination_state().skipped.contains(&guardrail.name)
     }
 
     pub(crate) fn applies(&self, guardrail: &Guardrail) -> bool {
@@ -78,14 +91,12 @@ impl Guardrails {
             .map(|(_, refusal)| refusal.clone())
     }
 
-    pub(crate) fn note_signed_finding(&self, guardrail: &Guardrail) {
-        if guardrail.action == GuardrailAction::Mask && !guardrail.except_providers.is_empty() {
-            self.destination_state().signed_finding = Some(guardrail.name.clone());
-        }
+    pub(crate) fn note_changed_reasoning(&self) {
+        self.destination_state().has_changed_reasoning = true;
     }
 
-    pub(crate) fn signed_finding(&self) -> Option<Arc<str>> {
-        self.destination_state().signed_finding.clone()
+    pub(crate) fn has_changed_reasoning(&self) -> bool {
+        self.destination_state().has_changed_reasoning
     }
 
     /// Returns the guardrails that may have left values in a body which are not meant for `service`.

@@ -3,10 +3,12 @@
 use std::sync::{Arc, PoisonError};
 
 use gateway_config::content::Guardrail;
-use gateway_content::restore::{ValueSource, ValueTable};
+use gateway_config::live::LiveConfig;
+use gateway_content::restore::{ValueSource, ValueTable, has_placeholder};
+use serde::Serialize;
 
 use super::Guardrails;
-use crate::reply::error_reply::ErrorReply;
+use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::held_bytes::{self, HeldBytes};
 
 /// The values of one guardrail.
@@ -30,7 +32,35 @@ pub(super) fn trusts(guardrail: &Guardrail, tool: &str) -> bool {
     guardrail
         .trusted_tools
         .iter()
-        .any(|pattern| policy::name_matches(pattern, tool))
+        .any(|pattern| gateway_mcp::names::covers(pattern, tool))
+}
+
+/// Fails if a guardrail of the caller restores values, and the checked call of an MCP tool has a
+/// placeholder. The tool would take it for the value, and the client could not notice.
+pub(crate) fn refuse_placeholders(
+    live: &LiveConfig,
+    names: &[Arc<str>],
+    tool: &str,
+    params: &impl Serialize,
+) -> Result<(), ErrorReply> {
+    let mut restoring = super::resolve(live, names)?;
+    restoring.retain(|guardrail| guardrail.restore);
+    let has_any = || serde_json::to_string(params).map_or(true, |json| has_placeholder(&json));
+    let Some(first) = restoring.first().filter(|_| has_any()) else {
+        return Ok(());
+    };
+    let (guardrail, remedy) = match restoring.iter().find(|it| !trusts(it, tool)) {
+        Some(wary) => (wary, "an operator can add the tool to `trusted_tools`"),
+        None => (
+            first,
+            "it cannot be restored, so have the agent read the value again",
+        ),
+    };
+    let message = format!(
+        "guardrail '{}' has blocked the request: the tool '{tool}' would get a placeholder in place of a value; {remedy}",
+        guardrail.name
+    );
+    Err(ErrorReply::new(ErrorReason::GuardrailBlocked, message))
 }
 
 impl Guardrails {

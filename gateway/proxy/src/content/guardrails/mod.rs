@@ -2,17 +2,21 @@
 
 mod destination;
 mod masked_values;
+pub(crate) mod stored_copy;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use gateway_config::content::{Checker, Guardrail};
 use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
 use gateway_content::checker::Direction;
+use gateway_mcp::names;
+use policy::{KeyHash, VirtualKey};
 
 use self::destination::DestinationState;
-pub(crate) use self::masked_values::MaskedValues;
+pub(crate) use self::masked_values::{MaskedValues, refuse_placeholders};
+use crate::content::cache::digest;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::context::{CallContext, RequestContext};
 use crate::state::held_bytes::HeldBytes;
@@ -26,6 +30,8 @@ pub(crate) struct Guardrails {
     pub(crate) call: CallContext,
     /// The requested model or tool.
     pub(crate) model: String,
+    /// See [`placeholder_secret`].
+    pub(crate) secret: [u8; 32],
     chosen: Vec<Arc<Guardrail>>,
     destination: Mutex<DestinationState>,
     masked_values: Mutex<Vec<(MaskedValues, HeldBytes)>>,
@@ -52,6 +58,18 @@ pub(crate) fn resolve(
     Ok(all)
 }
 
+/// Returns what keeps a provider from confirming a guess at a masked value. All nodes have the hash of a
+/// key, and no provider does. But anyone can compute that of a key without a value.
+fn placeholder_secret(live: &LiveConfig, key: &VirtualKey) -> [u8; 32] {
+    static OF_PROCESS: LazyLock<[u8; 32]> = LazyLock::new(rand::random);
+    if key.hash != KeyHash::without_value(&key.name) {
+        return key.hash.0;
+    }
+    let derived = live.content.ring.content_id_key();
+    let secret = derived.as_ref().map_or(&*OF_PROCESS, |key| key.expose());
+    digest([&b"placeholders"[..], secret, &key.hash.0])
+}
+
 /// Returns true if sampling has left out a guardrail that may block or mask the response.
 pub(crate) fn skips_response_check(ctx: &RequestContext) -> bool {
     let chosen = ctx
@@ -72,14 +90,14 @@ impl Guardrails {
         Self::choose_except(call, model, |_| false)
     }
 
-    /// The same for an MCP tool, which models know as `exposed_name`.
+    /// The same for a tool of an MCP server.
     pub(crate) fn choose_for_tool(
         call: &CallContext,
+        server: &str,
         tool: &str,
-        exposed_name: impl Fn() -> String,
     ) -> Result<Option<Arc<Self>>, ErrorReply> {
-        Self::choose_except(call, tool, |guardrail| {
-            guardrail.restore && masked_values::trusts(guardrail, &exposed_name())
+        Self::choose_except(call, &format!("{server}/{tool}"), |guardrail| {
+            guardrail.restore && masked_values::trusts(guardrail, &names::exposed(server, tool))
         })
     }
 
@@ -98,6 +116,7 @@ impl Guardrails {
             Arc::new(Self {
                 call: call.clone(),
                 model: model.to_owned(),
+                secret: placeholder_secret(&call.live, &call.caller.key),
                 chosen,
                 destination: Mutex::default(),
                 masked_values: Mutex::default(),

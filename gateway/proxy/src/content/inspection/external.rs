@@ -105,9 +105,6 @@ impl ExternalCheck<'_> {
             if text.is_definition && keeps_definitions {
                 continue;
             }
-            if text.is_signed {
-                self.owner.note_signed_finding(self.guardrail);
-            }
             text.replace(&replacement);
             is_changed = true;
         }

@@ -14,7 +14,7 @@ use http::HeaderMap;
 use policy::BillingUnit;
 
 use super::{Guardrails, format_of};
-use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::reply::error_reply::ErrorReply;
 
 impl Guardrails {
     /// Returns the body as the destination may receive it. `facts` may be those of a masked version of
@@ -43,15 +43,12 @@ impl Guardrails {
             Some(index) => inspection.check_indexed(&body, index).await?,
             None => inspection.push(body, true).await?,
         };
-        let Some(guardrail) = self.signed_finding() else {
+        // Google's clients get thoughts restored, so masking returns these to what was signed.
+        if !self.has_changed_reasoning() || endpoint == ApiOperation::GenerateContent {
             return Ok(body);
-        };
-        // An exempt model may have repeated a real value in its reasoning, which cannot be masked.
-        let cleaned = translation::without_signed_reasoning(endpoint, &body);
-        cleaned.map(Bytes::from).ok_or_else(|| {
-            let message = format!("guardrail '{guardrail}' cannot mask a value in signed reasoning; send the request without it");
-            ErrorReply::new(ErrorReason::GuardrailBlocked, message)
-        })
+        }
+        // The signature does not fit the masked text.
+        Ok(translation::without_signed_reasoning(endpoint, &body).map_or(body, Bytes::from))
     }
 
     /// Starts the background checks of a request that has been admitted.

@@ -91,16 +91,17 @@ impl Stage {
         if !self.held.add(bytes.len()) {
             return Err(held_bytes::refusal());
         }
-        let (guardrail, key) = (self.guardrail.clone(), self.owner.call.caller.key.hash);
+        let (guardrail, key) = (self.guardrail.clone(), self.owner.secret);
+        let is_request = self.direction == Direction::Request;
         let has_placeholders = self.owner.restores();
         let is_large = bytes.len() > INLINE_MAX;
         let read = move || {
             body.push(bytes, is_last)?;
-            let mut masker = guardrail.restore.then(|| Box::new(Masker::new(&key.0)));
+            let mut masker = guardrail.restore.then(|| Box::new(Masker::new(&key)));
             let found = scan(
                 &guardrail,
                 &mut body,
-                &key.0,
+                &key,
                 masker.as_deref_mut(),
                 has_placeholders,
             );
@@ -126,9 +127,6 @@ impl Stage {
             return Err(self.refusal(&cause));
         }
         for (kind, is_masked) in found {
-            if !is_masked {
-                self.owner.note_signed_finding(&self.guardrail);
-            }
             self.on_finding(kind, is_masked)?;
         }
         if let (Checker::External(checker), true) = (&self.guardrail.clone().checker, is_last) {
@@ -139,6 +137,11 @@ impl Stage {
             && (is_last || matches!(self.guardrail.checker, Checker::Builtin(_)))
         {
             body = Box::pin(self.mask_reversibly(*masker, body, is_large)).await?;
+        }
+        if is_request && self.guardrail.action == GuardrailAction::Mask && body.unsign_repetitions()
+        {
+            self.owner.note_changed_reasoning();
+            self.outcome = Some("masked");
         }
         let released = body.release(is_last);
         if !released.is_empty() {
@@ -255,8 +258,6 @@ impl Drop for Stage {
 }
 
 /// Returns the kinds that a built-in guardrail finds, and whether it has masked them.
-///
-/// The hash of the virtual key is the secret of placeholders: all nodes have it, and no provider does.
 fn scan(
     guardrail: &Guardrail,
     body: &mut Body,
@@ -270,7 +271,7 @@ fn scan(
     };
     let key = std::cell::LazyCell::new(|| hmac::Key::new(hmac::HMAC_SHA256, secret));
     for text in body.texts() {
-        let masks = guardrail.action == GuardrailAction::Mask && !text.is_signed;
+        let masks = guardrail.action == GuardrailAction::Mask;
         text.has_placeholders = has_placeholders;
         for finding in text.scan(detector) {
             if let Some(masker) = &mut masker {
@@ -278,7 +279,7 @@ fn scan(
             } else if masks {
                 text.mask(&finding, &key);
             }
-            found.insert((finding.kind, masks));
+            found.insert((finding.kind, masks && !text.is_signed));
         }
     }
     found

@@ -5,6 +5,7 @@ fn texts(endpoint: ApiOperation, request: &str, response: &str) -> Vec<(String, 
         request: Bytes::copy_from_slice(request.as_bytes()),
         request_index: None,
         response: response.to_owned().into(),
+        mask: None,
         tool_redaction: ToolRedaction::new(&["pin".into()], &[], false)
             .expect("a field")
             .into(),
