@@ -5,26 +5,19 @@ The scripted model knows the names of the files. It learns their content only fr
 """
 
 import base64
-import contextlib
 import hashlib
 import json
 import re
-import threading
-from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
 import pytest
-from coding_agents import CLAUDE_MODEL, claude, told
-from processes import Tyr
+from coding_agents import claude, told
+from scripted_model import Json, ScriptedModel
 
 pytestmark = pytest.mark.system_tier
 
 FILES = 100
 FILES_PER_TURN = 20
-# Shorter than a placeholder, so that each one is split between events.
-DELTA_LENGTH = 17
 GUARDRAIL = """guardrails:
   - name: private
     type: builtin
@@ -49,8 +42,6 @@ TEMPLATES = {
     "xml": '<db port="5432" host="$ip">\n\t<owner>$email</owner>\n</db>\n',
 }
 ARMOR = {"begin": "-----BEGIN PRIVATE KEY-----", "end": "-----END PRIVATE KEY-----"}
-
-Json = dict[str, Any]
 
 
 def planted_values(number: int) -> dict[str, str]:
@@ -77,21 +68,16 @@ def edited(text: str) -> str:
     return re.sub(r"\b5432\b", "6432", text)
 
 
-class Model(ThreadingHTTPServer):
+class Model(ScriptedModel):
     def __init__(self, paths: list[Path]) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        super().__init__()
         self.paths = paths
-        self.received = ""
-        self.results: dict[str, Json] = {}
 
-    def next_calls(self, request: Json) -> list[Json]:
-        for message in request["messages"]:
-            for block in message["content"]:
-                if isinstance(block, dict) and block["type"] == "tool_result":
-                    self.results[block["tool_use_id"]] = block
+    def respond(self, request: Json) -> tuple[str, list[Json]]:
+        if not request.get("tools"):
+            return "OK", []
         left = [number for number in range(FILES) if f"edit_{number}" not in self.results]
-        return [self.call(number) for number in left[:FILES_PER_TURN]]
+        return "OK", [self.call(number) for number in left[:FILES_PER_TURN]]
 
     def call(self, number: int) -> Json:
         arguments = {"file_path": str(self.paths[number])}
@@ -106,41 +92,6 @@ class Model(ThreadingHTTPServer):
         return {"id": f"edit_{number}", "name": "Edit", "input": arguments}
 
 
-def events(calls: list[Json]) -> Iterator[Json]:
-    usage = {"input_tokens": 10, "output_tokens": 10}
-    # Claude Code joins messages with the same id.
-    name = f"msg_{calls[0]['id'] if calls else 'end'}"
-    message = {"id": name, "type": "message", "role": "assistant", "model": CLAUDE_MODEL}
-    yield {"type": "message_start", "message": message | {"content": [], "usage": usage}}
-    yield {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}}
-    yield {"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": "OK"}}
-    yield {"type": "content_block_stop", "index": 0}
-    for index, call in enumerate(calls, 1):
-        block = call | {"type": "tool_use", "input": {}}
-        yield {"type": "content_block_start", "index": index, "content_block": block}
-        for part in re.findall(f".{{1,{DELTA_LENGTH}}}", json.dumps(call["input"])):
-            delta = {"type": "input_json_delta", "partial_json": part}
-            yield {"type": "content_block_delta", "index": index, "delta": delta}
-        yield {"type": "content_block_stop", "index": index}
-    reason = "tool_use" if calls else "end_turn"
-    yield {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": usage}
-    yield {"type": "message_stop"}
-
-
-class Handler(BaseHTTPRequestHandler):
-    server: Model
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"])).decode()
-        self.server.received += body
-        request = json.loads(body)
-        self.send_response(200)
-        self.send_header("content-type", "text/event-stream")
-        self.end_headers()
-        for event in events(self.server.next_calls(request) if request.get("tools") else []):
-            self.wfile.write(f"event: {event['type']}\ndata: {json.dumps(event)}\n\n".encode())
-
-
 def edit_all(folder: Path, configuration: str) -> tuple[dict[str, bytes], set[str]]:
     """Returns the edited files, and the kinds of planted values that the provider has seen."""
     home = folder / "home"
@@ -148,11 +99,8 @@ def edit_all(folder: Path, configuration: str) -> tuple[dict[str, bytes], set[st
     files = {home / name: text for name, text in map(file_of, range(FILES))}
     for path, text in files.items():
         path.write_bytes(text.encode())
-    with Model(list(files)) as model, contextlib.ExitStack() as cleanup:
-        threading.Thread(target=model.serve_forever).start()
-        cleanup.callback(model.shutdown)
-        tyr = Tyr(folder, model, configuration)
-        cleanup.callback(tyr.process.end)
+    model = Model(list(files))
+    with model.behind_tyr(folder, configuration) as tyr:
         done = claude(tyr.url, home, "Change the port.", "--allowedTools", "Read,Edit,Write")
     assert done.returncode == 0, told(done)
     assert [result for result in model.results.values() if result.get("is_error")] == []
