@@ -3,7 +3,7 @@
 use super::{
     FieldTypeError, PromptMessage, PromptParameters, PromptRole, prepend, split_system, stop_texts,
 };
-use crate::json_object::JsonObject;
+use crate::JsonObject;
 
 /// The two spellings of a name.
 type Name = [&'static str; 2];

@@ -9,7 +9,7 @@ mod openai;
 mod tests;
 
 use crate::ApiOperation;
-use crate::json_object::{JsonObject, json_text};
+use crate::{JsonObject, json_text};
 
 /// The author of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

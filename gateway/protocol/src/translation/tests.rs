@@ -226,3 +226,10 @@ fn calls_and_text(response: &Response) -> Vec<String> {
         });
     parts.map(String::from).collect()
 }
+
+#[test]
+fn the_text_around_half_a_surrogate_pair_is_translated() {
+    let body = br#"{"model":"m","messages":[{"role":"user","content":"cut \ud83e"}]}"#;
+    let read = read_request(ApiOperation::ChatCompletions, body, &mut Notes::default());
+    assert!(format!("{:?}", read.unwrap()).contains("cut \u{fffd}"));
+}

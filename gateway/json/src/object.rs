@@ -10,10 +10,10 @@ use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::json_index::{JsonIndex, Token};
+use crate::index::{JsonIndex, Token};
 
 /// Most fields of an object. No API has nearly as many.
-pub(crate) const FIELDS_MAX: usize = 10_000;
+pub const FIELDS_MAX: usize = 10_000;
 
 /// The fields of an object, in order.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Like [`Self::parse`] for an object that `index` was made of. Its values are not scanned again.
-    pub(crate) fn with_index(text: &'a str, index: &JsonIndex) -> Result<Self, serde_json::Error> {
+    pub fn with_index(text: &'a str, index: &JsonIndex) -> Result<Self, serde_json::Error> {
         Self::fields_of(text, index).map_or_else(|| serde_json::from_str(text), Self::from_fields)
     }
 
@@ -124,12 +124,12 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Adds a field of an object that is being read, which is no change.
-    pub(crate) fn push(&mut self, name: &'a str, value: &'a str) {
+    pub fn push(&mut self, name: &'a str, value: &'a str) {
         self.fields.push((name.into(), value.into()));
     }
 
     /// Sets a field that is absent or null.
-    pub(crate) fn set_default(&mut self, name: &'a str, value: Option<impl fmt::Display>) {
+    pub fn set_default(&mut self, name: &'a str, value: Option<impl fmt::Display>) {
         if let (None, Some(value)) = (self.value(name), value) {
             self.set(name, value.to_string());
         }
@@ -143,7 +143,7 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Replaces the values for which `change` returns another one.
-    pub(crate) fn edit_values(&mut self, change: impl Fn(&str) -> Option<String>) {
+    pub fn edit_values(&mut self, change: impl Fn(&str) -> Option<String>) {
         for (_, value) in &mut self.fields {
             if let Some(changed) = change(value) {
                 (*value, self.is_changed) = (changed.into(), true);
@@ -152,14 +152,14 @@ impl<'a> JsonObject<'a> {
     }
 
     /// Reads an object and lets `change` edit it. `None` if it is no object, or stays as it is.
-    pub(crate) fn edited(text: &str, change: impl FnOnce(&mut JsonObject<'_>)) -> Option<String> {
+    pub fn edited(text: &str, change: impl FnOnce(&mut JsonObject<'_>)) -> Option<String> {
         let mut object = JsonObject::parse(text).ok()?;
         change(&mut object);
         object.is_changed.then(|| object.to_string())
     }
 
     /// Lets `change` edit a field that is an object.
-    pub(crate) fn edit_object(&mut self, name: &'a str, change: impl FnOnce(&mut JsonObject<'_>)) {
+    pub fn edit_object(&mut self, name: &'a str, change: impl FnOnce(&mut JsonObject<'_>)) {
         if let Some(changed) = self.value(name).and_then(|text| Self::edited(text, change)) {
             self.set(name, changed);
         }
@@ -167,7 +167,7 @@ impl<'a> JsonObject<'a> {
 
     /// Lets `change` edit the objects of a list. Without an edit nothing is copied. A field that is
     /// not a list of objects stays as it is.
-    pub(crate) fn edit_items(&mut self, name: &'a str, change: impl FnOnce(&mut [JsonObject<'_>])) {
+    pub fn edit_items(&mut self, name: &'a str, change: impl FnOnce(&mut [JsonObject<'_>])) {
         let items = self
             .value(name)
             .map(serde_json::from_str::<Vec<JsonObject<'_>>>);

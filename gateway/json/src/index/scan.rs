@@ -11,7 +11,8 @@ const INDEXED_MIN: usize = 32;
 
 /// A part of a document. Strings come with their quotes.
 #[derive(Clone, Copy)]
-pub(crate) enum Token<'a> {
+#[derive(Debug)]
+pub enum Token<'a> {
     Name(&'a [u8], StringInfo),
     String(&'a [u8], StringInfo),
     /// A number, `true`, `false` or `null`.
@@ -198,7 +199,7 @@ fn after_scalar(text: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns what follows one or more digits.
-pub(crate) fn after_digits(text: &[u8]) -> Option<&[u8]> {
+pub fn after_digits(text: &[u8]) -> Option<&[u8]> {
     let count = text.iter().take_while(|it| it.is_ascii_digit()).count();
     (count > 0).then(|| &text[count..])
 }

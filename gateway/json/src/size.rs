@@ -1,6 +1,6 @@
 //! Measures what a JSON document costs to parse, without parsing it.
 
-use crate::json_view::string_end;
+use crate::view::string_end;
 
 /// Levels of nesting that count as one in [`JsonSize::weighted_bytes`].
 const LEVELS: usize = 8;
@@ -11,9 +11,9 @@ pub struct JsonSize {
     /// Its values, at any depth. An empty object or array counts twice.
     pub values: usize,
     /// Its deepest nesting.
-    pub(crate) depth: usize,
-    /// Its bytes, each once more for every [`LEVELS`] objects or arrays around it.
-    pub(crate) weighted_bytes: usize,
+    pub depth: usize,
+    /// Its bytes, each once more for every `LEVELS` objects or arrays around it.
+    pub weighted_bytes: usize,
 }
 
 impl JsonSize {

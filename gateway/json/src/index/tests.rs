@@ -5,7 +5,7 @@ use proptest::sample::{Index, select};
 use serde_json::Value;
 
 use super::*;
-use crate::json_size::JsonSize;
+use crate::size::JsonSize;
 use crate::surrogates::replace_unpaired;
 
 /// A string in any spelling, long enough to cross blocks.

@@ -11,17 +11,17 @@ const BLOCK: usize = 64;
 
 /// What is known of a valid string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StringInfo {
+pub struct StringInfo {
     /// Bytes between the quotes.
-    pub(crate) length: usize,
+    pub length: usize,
     /// Bytes of the text that it stands for, in UTF-8.
-    pub(crate) text_bytes: usize,
+    pub text_bytes: usize,
     /// How many of those are spaces right after a space.
-    pub(crate) padding: usize,
+    pub padding: usize,
     /// It has an escape other than that of a slash.
-    pub(crate) has_escapes: bool,
+    pub has_escapes: bool,
     /// It has the escape of half a surrogate pair, which is valid JSON but no Unicode.
-    pub(crate) has_unpaired: bool,
+    pub has_unpaired: bool,
 }
 
 impl StringInfo {
@@ -37,7 +37,7 @@ impl StringInfo {
 /// Reads the string that follows an opening quote; `None` if it is invalid or does not end. UTF-8 is
 /// not checked.
 #[inline]
-pub(crate) fn scan_string(rest: &[u8]) -> Option<StringInfo> {
+pub fn scan_string(rest: &[u8]) -> Option<StringInfo> {
     // Names and types end within one vector.
     if let Some(start) = rest.first_chunk::<LANES>() {
         let start = u8x16::from_array(*start);

@@ -46,8 +46,7 @@ fn code_unit(json: &[u8], at: usize) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conversation::Notes;
-    use crate::{ApiOperation, json_view, translation};
+    use crate::view;
 
     #[test]
     fn only_halves_are_replaced() {
@@ -64,12 +63,8 @@ mod tests {
     }
 
     #[test]
-    fn the_text_around_a_half_is_translated() {
-        let response = json_view::owned_text(br#""cut \ud83e""#);
+    fn the_text_around_a_half_is_read() {
+        let response = view::owned_text(br#""cut \ud83e""#);
         assert_eq!(response.as_deref(), Some("cut \u{fffd}"));
-        let body = br#"{"model":"m","messages":[{"role":"user","content":"cut \ud83e"}]}"#;
-        let read =
-            translation::read_request(ApiOperation::ChatCompletions, body, &mut Notes::default());
-        assert!(format!("{:?}", read.unwrap()).contains("cut \u{fffd}"));
     }
 }

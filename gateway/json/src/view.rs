@@ -7,7 +7,7 @@
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use crate::json_index::scan_string;
+use crate::index::scan_string;
 use crate::surrogates::replace_unpaired;
 
 /// The fields of an object, name and raw value, in order; none when the value
@@ -27,7 +27,7 @@ pub fn field<'a>(object: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// What stands between a string's quotes, escapes kept.
-pub(crate) fn text(value: &[u8]) -> Option<&[u8]> {
+pub fn text(value: &[u8]) -> Option<&[u8]> {
     value.strip_prefix(b"\"")?.strip_suffix(b"\"")
 }
 
@@ -41,13 +41,13 @@ pub fn owned_text(value: &[u8]) -> Option<String> {
 }
 
 /// The length of a string's content in bytes as written; 0 for other values.
-pub(crate) fn text_len(value: &[u8]) -> u64 {
+pub fn text_len(value: &[u8]) -> u64 {
     text(value).map_or(0, |content| content.len() as u64)
 }
 
 /// A number of tokens. Fractions are cut off, negative numbers are 0, and what
 /// is larger than `u64` saturates. Some servers write it as a string.
-pub(crate) fn count(value: &[u8]) -> Option<u64> {
+pub fn count(value: &[u8]) -> Option<u64> {
     let value = text(value).unwrap_or(value);
     let first = value.first()?;
     if !first.is_ascii_digit() && *first != b'-' {
@@ -61,19 +61,19 @@ pub(crate) fn count(value: &[u8]) -> Option<u64> {
 }
 
 /// A number of tokens; 0 if it is absent or malformed.
-pub(crate) fn number(value: &[u8]) -> u64 {
+pub fn number(value: &[u8]) -> u64 {
     count(value).unwrap_or(0)
 }
 
 /// Takes at most what is `left`, and leaves the rest.
-pub(crate) fn take(left: &mut u64, wanted: u64) -> u64 {
+pub fn take(left: &mut u64, wanted: u64) -> u64 {
     let taken = wanted.min(*left);
     *left -= taken;
     taken
 }
 
 /// Returns true if the value is present and not `null`.
-pub(crate) fn is_set(value: &[u8]) -> bool {
+pub fn is_set(value: &[u8]) -> bool {
     !value.is_empty() && value != b"null"
 }
 
@@ -84,7 +84,7 @@ pub fn is_object(bytes: &[u8]) -> bool {
 }
 
 /// Returns true if a string has escapes and is not valid, so that [`owned_text`] cannot read it.
-pub(crate) fn has_unreadable_text(mut bytes: &[u8]) -> bool {
+pub fn has_unreadable_text(mut bytes: &[u8]) -> bool {
     while let Some(start) = memchr::memchr(b'"', bytes) {
         let Some(len) = string_end(&bytes[start..]) else {
             return true;
@@ -101,21 +101,21 @@ pub(crate) fn has_unreadable_text(mut bytes: &[u8]) -> bool {
 /// A value that may be absent. Unlike a typed struct, it loses nothing if a field beside the one
 /// that is read has an unexpected type.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Json<'a>(pub(crate) &'a [u8]);
+pub struct Json<'a>(pub &'a [u8]);
 
 impl<'a> Json<'a> {
     /// `None` if the bytes are not valid JSON.
-    pub(crate) fn validated(bytes: &'a [u8]) -> Option<Self> {
+    pub fn validated(bytes: &'a [u8]) -> Option<Self> {
         let value: &RawValue = serde_json::from_slice(bytes).ok()?;
         Some(Json(value.get().as_bytes()))
     }
 
-    pub(crate) fn at(self, name: &str) -> Self {
+    pub fn at(self, name: &str) -> Self {
         Json(field(self.0, name.as_bytes()).unwrap_or_default())
     }
 
     /// Finds several fields in one pass.
-    pub(crate) fn pick<const N: usize>(self, names: [&str; N]) -> [Self; N] {
+    pub fn pick<const N: usize>(self, names: [&str; N]) -> [Self; N] {
         let mut found = [Json::default(); N];
         for (name, value) in fields(self.0) {
             if let Some(at) = names.iter().position(|it| it.as_bytes() == name) {
@@ -125,43 +125,43 @@ impl<'a> Json<'a> {
         found
     }
 
-    pub(crate) fn items(self) -> impl Iterator<Item = Json<'a>> {
+    pub fn items(self) -> impl Iterator<Item = Json<'a>> {
         items(self.0).map(Json)
     }
 
     /// The items of a list, or the value itself in place of a list.
-    pub(crate) fn one_or_many(self) -> impl Iterator<Item = Json<'a>> {
+    pub fn one_or_many(self) -> impl Iterator<Item = Json<'a>> {
         self.items()
             .chain((self.is_set() && !self.is_list()).then_some(self))
     }
 
     /// The text of a string that is not empty.
-    pub(crate) fn text(self) -> Option<String> {
+    pub fn text(self) -> Option<String> {
         owned_text(self.0)
     }
 
     /// A string without escapes, such as a type; empty for other values.
-    pub(crate) fn word(self) -> &'a str {
+    pub fn word(self) -> &'a str {
         std::str::from_utf8(text(self.0).unwrap_or_default()).unwrap_or_default()
     }
 
-    pub(crate) fn index(self) -> Option<usize> {
+    pub fn index(self) -> Option<usize> {
         usize::try_from(count(self.0)?).ok()
     }
 
     /// The arguments of a call, which servers send as a value or as the text of one.
-    pub(crate) fn arguments(self) -> Option<String> {
+    pub fn arguments(self) -> Option<String> {
         match self.is_set() && !self.0.starts_with(b"\"") {
             true => Some(String::from_utf8_lossy(self.0).into_owned()),
             false => self.text(),
         }
     }
 
-    pub(crate) fn is_set(self) -> bool {
+    pub fn is_set(self) -> bool {
         is_set(self.0)
     }
 
-    pub(crate) fn is_list(self) -> bool {
+    pub fn is_list(self) -> bool {
         self.0.starts_with(b"[")
     }
 }
@@ -220,7 +220,7 @@ fn next_item(bytes: &[u8]) -> &[u8] {
 }
 
 /// The length of the string at the start of `bytes`, both quotes included.
-pub(crate) fn string_end(bytes: &[u8]) -> Option<usize> {
+pub fn string_end(bytes: &[u8]) -> Option<usize> {
     if bytes.first() != Some(&b'"') {
         return None;
     }
@@ -240,7 +240,7 @@ pub(crate) fn string_end(bytes: &[u8]) -> Option<usize> {
 
 /// The length of the value at the start of `bytes`; `None` when it does not
 /// end or there is none.
-pub(crate) fn value_len(bytes: &[u8]) -> Option<usize> {
+pub fn value_len(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {
         b'"' => string_end(bytes),
         b'{' | b'[' => container_len(bytes),

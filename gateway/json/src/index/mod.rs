@@ -13,13 +13,13 @@ use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-pub(crate) use scan::{Token, after_digits};
+pub use scan::{Token, after_digits};
 use serde::de::{Error as _, IgnoredAny};
 use serde_json::Error;
 use serde_json::value::RawValue;
-pub(crate) use string::{StringInfo, scan_string};
+pub use string::{StringInfo, scan_string};
 
-use crate::json_view;
+use crate::view;
 
 /// The index of one valid document. Clones share it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,11 +28,11 @@ pub struct JsonIndex {
     spans: Arc<[Span]>,
     length: usize,
     /// The values at any depth. An empty object or array counts twice.
-    pub(crate) values: usize,
+    pub values: usize,
     /// The deepest nesting.
-    pub(crate) depth: usize,
+    pub depth: usize,
     /// A string has half a surrogate pair.
-    pub(crate) has_unpaired: bool,
+    pub has_unpaired: bool,
 }
 
 /// The place of a value.
@@ -52,7 +52,7 @@ impl JsonIndex {
     }
 
     /// The same, while `observe` sees each token. `None` if it is not valid, or `observe` breaks.
-    pub(crate) fn observed<'a>(
+    pub fn observed<'a>(
         text: &'a str,
         observe: impl FnMut(Token<'a>) -> ControlFlow<()>,
     ) -> Option<Self> {
@@ -74,7 +74,7 @@ impl JsonIndex {
         }
     }
 
-    pub(crate) fn root_of_text<'a>(&'a self, text: &'a str) -> RawJson<'a> {
+    pub fn root_of_text<'a>(&'a self, text: &'a str) -> RawJson<'a> {
         RawJson {
             text: text.trim_ascii(),
             start: text.len() - text.trim_ascii_start().len(),
@@ -84,7 +84,7 @@ impl JsonIndex {
 }
 
 /// Says what is wrong with a text that is not JSON, and where.
-pub(crate) fn syntax_error(text: &str) -> Error {
+pub fn syntax_error(text: &str) -> Error {
     let parsed = serde_json::from_str::<IgnoredAny>(text);
     parsed
         .err()
@@ -147,7 +147,7 @@ impl<'a> RawJson<'a> {
     }
 
     /// A copy that outlives the document.
-    pub(crate) fn boxed(self) -> Box<RawValue> {
+    pub fn boxed(self) -> Box<RawValue> {
         RawValue::from_string(self.text.to_owned()).unwrap_or_default()
     }
 
@@ -178,7 +178,7 @@ impl<'a> Iterator for Children<'a> {
                 own.end as usize - start,
                 others.split_at_checked(own.inner as usize)?,
             ),
-            _ => (json_view::value_len(text.as_bytes())?, spans.split_at(0)),
+            _ => (view::value_len(text.as_bytes())?, spans.split_at(0)),
         };
         let (text, rest) = text.split_at_checked(length)?;
         self.0 = RawJson {
@@ -195,8 +195,8 @@ impl<'a> Iterator for Children<'a> {
 }
 
 /// A value for tests, without an index.
-#[cfg(test)]
-pub(crate) fn unindexed(document: &[u8]) -> RawJson<'_> {
+#[doc(hidden)]
+pub fn unindexed(document: &[u8]) -> RawJson<'_> {
     let value: &RawValue = serde_json::from_slice(document).expect("valid JSON");
     RawJson {
         text: value.get(),
