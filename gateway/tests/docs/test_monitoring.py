@@ -48,7 +48,7 @@ def reasons() -> set[str]:
     named = r'Condition::new\(\s*[\w:]+,\s*"(\w+)"|let reason = "(\w+)"'
     patterns = {
         "gateway/telemetry/src/readiness.rs": r'Degraded::\w+ => "(\w+)"|\(.+, "(\w+)"\),',
-        "cluster/store/src/site_overview.rs": r'(?s)fn reason.*?\n    }',
+        "cluster/store/src/site_overview.rs": r"(?s)fn reason.*?\n    }",
         "gateway/src/conditions/providers.rs": r'\("\w+"(?=, "[\w ]+"\))|"provider_down"',
         "gateway/admin/src/conditions/*.rs": named + r'|(?<!REGION): &str = "(\w+)"',
         "gateway/admin/src/watch/mod.rs": named,

@@ -132,7 +132,10 @@ fn every_protocol_is_bounded_at_every_kind_of_provider() {
 fn a_bound_that_the_server_refuses_is_amended() {
     let too_large = "'max_tokens' or 'max_completion_tokens' is too large: 50.";
     let unknown = "Unsupported parameter: 'max_tokens'. Use 'max_completion_tokens' instead.";
-    for (message, expected) in [(too_large, ""), (unknown, r#""max_completion_tokens":50"#)] {
+    for (message, expected, own_bound) in [
+        (too_large, "", None),
+        (unknown, r#""max_completion_tokens":50"#, Some(900)),
+    ] {
         let upstream =
             Upstream::start(
                 move |exchange| match exchange.seen.json().get("max_tokens") {
@@ -146,12 +149,14 @@ fn a_bound_that_the_server_refuses_is_amended() {
             object(expected)
         );
         let own = json!({"model": "gpu/small", "messages": [], "max_tokens": 900});
+        // The client's bound is renamed, and never removed.
         assert_eq!(
             node.post(CHAT, &own).status(),
-            400,
-            "the client's bound is never removed"
+            if own_bound.is_some() { 200 } else { 400 }
         );
-        assert_eq!(upstream.count(), 3);
+        assert_eq!(upstream.count(), 3 + usize::from(own_bound.is_some()));
+        let last = upstream.seen().pop().unwrap().json();
+        assert_eq!(last["max_completion_tokens"].as_u64(), own_bound);
     }
 }
 

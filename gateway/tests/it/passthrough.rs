@@ -19,7 +19,7 @@ fn odd_body(model: &str, padding: usize) -> Vec<u8> {
     format!(
         "{{ \"x_unknown\" : [1.0, 1e2, -0, {{\"b\":1,\"a\":2,\"b\":3}}],\n\t\"model\" :\"{model}\" ,\
          \"messages\":[{{\"content\":\"\\u00e9\\/ é {padding}\",\"role\":\"user\",\"extra\":null}}],\
-         \"metadata\":{{\"model\":\"inner\"}} , \"temperature\":0.10 }}\n"
+         \"x_nested\":{{\"model\":\"inner\"}} , \"temperature\":0.10 }}\n"
     )
     .into_bytes()
 }

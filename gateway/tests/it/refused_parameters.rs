@@ -90,7 +90,7 @@ fn a_request_is_amended_three_times_at_most() {
 #[test]
 fn other_errors_reach_the_client_at_once() {
     for error in [
-        unsupported("max_tokens").1,
+        unsupported("messages").1,
         json!({"message": "missing properties: 'reasoning'", "code": "tool_use_failed"}),
         unsupported("presence_penalty").1,
         json!({"message": "kimi-k2-thinking stopped: no reasoning_content"}),

@@ -60,6 +60,7 @@ const ROUTES: &[(&str, &str, May)] = &[
     ("GET", "/api/requests", READ),
     ("GET", "/api/providers/x/test", READ),
     ("POST", "/api/virtual-keys/x/chat", CHANGE),
+    ("POST", "/api/model-tests", MAKE_KEY),
     ("GET", "/api/requests/x/content", ADMINS),
     ("POST", "/api/content/erase", ADMINS),
     ("POST", "/api/cache/purge", CHANGE),

@@ -179,7 +179,7 @@ fn keys_of_an_address_are_fetched_beside_requests() {
     let fetched = web.count();
     // Later, the second set may be there already.
     if begun.elapsed() < Duration::from_secs(10) {
-        assert_eq!(of_another_set, 401, "a key of another set");
+        assert_eq!(of_another_set, 503, "a key of another set");
         assert_eq!(of_this, 200, "the last good set serves on");
         assert_eq!(fetched, 1, "not at once again");
     }

@@ -105,7 +105,7 @@ fn gemini_gets_its_own_api_unless_the_compatible_one_serves_the_request_as_it_is
     let node = start(
         &upstream,
         "/v1beta/openai",
-        json!({"name": "gemini"}),
+        json!({"name": "gemini", "responses_api": false}),
         "gemini-2.5-flash",
     );
     let mut with_file = chat("smart", 9);

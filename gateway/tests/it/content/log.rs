@@ -1,7 +1,7 @@
 //! The content log, and the erasure of an end user.
 
 use super::*;
-use crate::harness::client;
+use crate::harness::{client, mcp};
 
 fn logging(upstream: SocketAddr) -> Conf {
     let mut conf = guarded(upstream, "action: mask").limited("log_content: true");
@@ -258,4 +258,32 @@ pub fn a_confined_erasure_spares_namesakes(store: &dyn Store) {
         );
         assert_eq!(requests(), left);
     }
+}
+
+#[test]
+fn what_an_exempt_provider_or_a_trusted_tool_gets_is_masked_in_the_log() {
+    let mock = Mock::start();
+    let tools = mcp::server(&["send"], |_, _, input| {
+        Some(format!("sent to {}", input["to_id"]))
+    });
+    let fields =
+        "action: mask, restore: true, trusted_tools: [files/send], except_providers: [openai]";
+    let mut conf = guarded(mock.address, fields).limited("log_content: true\nmcp: {tools: ['*']}");
+    conf.more += &format!(
+        "{ENCRYPTION}mcp_servers: [{{name: files, url: 'http://{}/mcp', allow_private_addresses: true}}]\n",
+        tools.address
+    );
+    let node = Node::start(&conf);
+    let call = json!({"name": "files__send", "arguments": {"to_id": EMAIL}});
+    let asking = chat(&format!(r#"[[mock tool=f args='{{"to":"{EMAIL}"}}']]"#));
+    for request in [
+        mcp::request("2025-11-25", "tools/call", call),
+        Ask::post(CHAT, &asking),
+        Ask::post(CHAT, &with(asking.clone(), &json!({"stream": true}))),
+    ] {
+        let content = node.shown(&path(&logged(&node, &request)));
+        assert_masked(&content["input"].to_string());
+        assert_masked(&content["output"].to_string());
+    }
+    assert_contains(&last_body(&tools), &[EMAIL]);
 }

@@ -9,6 +9,7 @@ mod guarded_bodies;
 mod guardrails;
 pub mod log;
 mod parameters;
+mod planted_values;
 mod restore;
 
 use std::net::SocketAddr;

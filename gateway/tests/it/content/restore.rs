@@ -4,6 +4,7 @@ use super::guardrails::{all_conversations, with_tools};
 use super::*;
 use crate::harness::mcp;
 use crate::websocket::Client;
+use crate::workloads::{self, FileIssuer};
 
 const RESTORE: &str = "action: mask, restore: true";
 const UNKNOWN: &str = "[EMAIL_0123456789abcdef]";
@@ -121,16 +122,75 @@ fn only_a_trusted_mcp_tool_gets_the_value() {
     let tools = mcp::server(&["send", "search"], |_, _, input| {
         Some(format!("{input} real={}", input["to"] == EMAIL))
     });
-    let fields = format!("{RESTORE}, trusted_tools: [files__send]");
+    let fields = format!("{RESTORE}, trusted_tools: [files/send]");
     let node = with_tools(guarded(mock.address, &fields), &tools);
-    for (tool, seen) in [
-        ("files__send", "real=true"),
-        ("files__search", "real=false"),
+    let calls = || {
+        tools
+            .seen()
+            .iter()
+            .filter(|it| it.method == "POST" && it.json()["method"] == "tools/call")
+            .count()
+    };
+    for (tool, value, expected, runs) in [
+        ("files__send", EMAIL, "real=true", true),
+        ("files__search", "nobody", "real=false", true),
+        ("files__search", EMAIL, "`trusted_tools`", false),
+        ("files__send", UNKNOWN, "cannot be restored", false),
     ] {
-        let call = json!({"name": tool, "arguments": {"to": EMAIL}});
+        let before = calls();
+        let call = json!({"name": tool, "arguments": {"to": value}});
         let result = node.ask(&mcp::request("2025-11-25", "tools/call", call));
-        assert_contains(&result.text(), &[EMAIL, seen]);
+        assert_contains(&result.text(), &[expected]);
+        assert_eq!(calls() - before, usize::from(runs), "{tool} {value}");
     }
+}
+
+#[test]
+fn thinking_is_dropped_only_if_it_repeats_a_value_of_the_input() {
+    let upstream = Upstream::start(|it| it.json(422, &json!({"error": {"message": "seen"}})));
+    for fields in ["action: mask", RESTORE] {
+        let node = Node::start(&guarded(upstream.address, fields));
+        let thinking =
+            json!({"type": "thinking", "thinking": format!("Try {EMAIL}."), "signature": "c2ln"});
+        let said =
+            json!({"role": "assistant", "content": [thinking, {"type": "text", "text": EMAIL}]});
+        let user = |text| json!({"role": "user", "content": text});
+        for (system, first, is_kept) in
+            [("s", "hi", true), ("s", EMAIL, false), (EMAIL, "hi", false)]
+        {
+            let messages = json!([user(first), said, user(EMAIL)]);
+            node.post(
+                "/v1/messages",
+                &json!({"model": CLAUDE, "max_tokens": 50, "messages": messages, "system": system}),
+            );
+            let sent = last_body(&upstream);
+            assert_eq!(sent.contains(&thinking.to_string()), is_kept, "{sent}");
+            assert_eq!(sent.contains("c2ln"), is_kept, "{sent}");
+            assert_eq!(sent.matches(EMAIL).count(), usize::from(is_kept), "{sent}");
+        }
+    }
+}
+
+#[test]
+fn the_placeholders_of_a_key_without_a_value_depend_on_a_secret() {
+    let upstream = Upstream::chat();
+    let issuer = FileIssuer::create();
+    let sent_with = |encryption: &str| {
+        let mut conf = guarded(upstream.address, RESTORE);
+        conf.keys += &format!("  - {}\n", workloads::key("job", &json!({"sub": "job"})));
+        conf.more += &format!(
+            "{encryption}governance: {}\n",
+            json!({"issuers": [issuer.entry("east")]})
+        );
+        let token = issuer.signer.token("job", workloads::FAR);
+        served(Node::start(&conf).ask(&Ask::post(CHAT, &chat(EMAIL)).bearer(&token)));
+        assert_masked(&last_body(&upstream));
+        last_body(&upstream)
+    };
+    assert_eq!(sent_with(ENCRYPTION), sent_with(ENCRYPTION));
+    let other = "encryption: {keys: [{id: k1, value: another-encryption-key-of-the-test-0}]}\n";
+    assert_ne!(sent_with(ENCRYPTION), sent_with(other));
+    assert_ne!(sent_with(""), sent_with(""));
 }
 
 #[test]
@@ -168,7 +228,8 @@ fn a_fallback_is_restored_whichever_provider_is_exempt() {
 fn a_call_without_its_value_is_an_error_also_in_batches_and_stored_responses() {
     let upstream = Upstream::start(|exchange| {
         let call = json!({"type": "function_call", "name": "f", "arguments": json!({"to": UNKNOWN}).to_string()});
-        let response = json!({"id": "resp_1", "object": "response", "output": [call], "usage": {"input_tokens": 1, "output_tokens": 1}});
+        let output = Vec::from_iter((exchange.number > 0).then_some(call));
+        let response = json!({"id": "resp_1", "object": "response", "output": output, "usage": {"input_tokens": 1, "output_tokens": 1}});
         let body = match &*exchange.seen.path {
             "/v1/files" => json!({"id": "file-in", "purpose": "batch"}),
             "/v1/responses" | "/v1/responses/resp_1" => response,
@@ -185,9 +246,9 @@ fn a_call_without_its_value_is_an_error_also_in_batches_and_stored_responses() {
     });
     let node = Node::start(&guarded(upstream.address, RESTORE));
     let read = |path: &str| node.ask(&Ask::get(path).bearer(KEY));
-    let stored =
-        served(node.post("/v1/responses", &json!({"model": GPT, "input": UNKNOWN}))).json();
+    let stored = served(node.post("/v1/responses", &json!({"model": GPT, "input": "hi"}))).json();
     let id = stored["id"].as_str().unwrap();
+    assert_blocked(&node.post("/v1/responses", &json!({"model": GPT, "input": UNKNOWN})));
     assert_blocked(&read(&format!("/v1/responses/{id}")));
     assert_blocked(&node.post(
         "/v1/responses",

@@ -37,7 +37,7 @@ TEMPLATES = {
     "py": 'PORT = 5432\napi_key = "$password"\nprint("\\t$email\\n", ["$ssn"])\n',
     "sh": 'export API_KEY="$password"\nmysql -P 5432 -h $ip -p$password\n',
     "csv": "port,mail,iban,card\n5432,$email,$iban,$card\n",
-    "md": "Port 5432: [$email](mailto:$email) looks like [EMAIL_0123456789abcdef].\n",
+    "md": "Port 5432: [$email](mailto:$email).\n",
     "pem": "port 5432\n$begin\n$key\n$key\n$end\n",
     "xml": '<db port="5432" host="$ip">\n\t<owner>$email</owner>\n</db>\n',
 }
