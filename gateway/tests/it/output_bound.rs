@@ -134,7 +134,7 @@ fn a_bound_that_the_server_refuses_is_amended() {
     let unknown = "Unsupported parameter: 'max_tokens'. Use 'max_completion_tokens' instead.";
     for (message, expected, own_bound) in [
         (too_large, "", None),
-        (unknown, r#""max_completion_tokens":50"#, Some(900)),
+        (unknown, r#""max_completion_tokens":50"#, Some(50)),
     ] {
         let upstream =
             Upstream::start(

@@ -435,6 +435,7 @@ class Vercel:
         if self.process is not None:
             self.process.kill()
             self.process.communicate()
+            self.process = None
 
 
 VERCEL = {name: Vercel(name) for name in ("vercel-openai", "vercel-anthropic")}

@@ -114,7 +114,8 @@ def test_vectors_keep_their_order_across_parts(
     response = openai_sdk.embeddings.create(model=model, input=texts, dimensions=3)
     vectors = [(item.index, item.embedding) for item in response.data]
     assert vectors == [(number, [number, 0.5, 0.5]) for number in range(101)]
-    if model.endswith("001"):
+    # These responses have no usage, so it is estimated.
+    if model.endswith("001") or model == "vertex/gemini-embedding-2":
         assert response.usage.prompt_tokens > 0
     else:
         assert response.usage.prompt_tokens == 101 * TOKENS_PER_TEXT

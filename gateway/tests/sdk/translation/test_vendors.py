@@ -3,7 +3,7 @@
 import anthropic
 import openai
 import pytest
-from clients import CLIENTS, SCHEMA, Session
+from clients import CLIENTS, SCHEMA, VERCEL, Session
 from provider.published import RULES
 from stack import Stack, key
 
@@ -29,6 +29,8 @@ def sections(provider):
                 "allow_private_addresses": True,
                 "keys": [{"value": "sk-upstream-0001"}],
             }
+            # As at their own addresses.
+            | ({} if vendor in ("openai", "anthropic") else {"responses_api": False})
             for vendor in vendors
         ],
         "models": [
@@ -54,6 +56,8 @@ def sections(provider):
 def stack():
     stack = Stack([], overrides=sections)
     yield stack
+    for client in VERCEL.values():
+        client.end()
     stack.end()
 
 
