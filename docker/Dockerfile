@@ -6,7 +6,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN scripts/setup-build
+RUN scripts/setup-build && scripts/apt-packages python3=python3
 # "quick" compiles several times faster, and its programs are a little slower.
 ARG PROFILE=release
 # The cache keeps what is compiled for the next build.

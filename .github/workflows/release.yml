@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     container:
-      # Its glibc is the oldest one that the packages support.
+      # A newer system would link symbols that OLDEST_GLIBC lacks.
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
@@ -31,6 +31,9 @@ jobs:
           persist-credentials: false
       - run: scripts/release check "$GITHUB_REF_NAME"
       - run: scripts/package
+        env:
+          # docs/deployment.md promises this version.
+          OLDEST_GLIBC: "2.34"
       - run: scripts/release image
       - uses: actions/upload-artifact@v5
         with:

@@ -173,6 +173,18 @@ def test_the_image_has_no_shell(image: Image) -> None:
     assert not (image.root / "bin").exists()
 
 
+def test_the_image_has_the_licences_of_its_contents(image: Image) -> None:
+    doc = image.root / "usr/share/doc"
+    assert (doc / "tyr/copyright").read_text() == (ROOT / "LICENSE").read_text()
+    assert "\npingora-core " in (doc / "tyr/THIRD-PARTY-NOTICES.txt").read_text()
+    assert (doc / "tyr/THIRD-PARTY-NOTICES-rust.html").is_file()
+    for library in ("libc6", "libgcc-s1"):
+        assert "Free Software Foundation" in (doc / library / "copyright").read_text()
+    assert "glibc=2." in (doc / "libc6/source").read_text()
+    for licence in ("LGPL-2.1", "GPL-3"):
+        assert (image.root / "usr/share/common-licenses" / licence).is_file()
+
+
 def test_compose_builds_one_image_and_finds_its_files() -> None:
     [builder] = [it for it in SERVICES.values() if "build" in it]
     assert builder["build"]["args"] == {"PROFILE": "quick"}

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import tomllib
@@ -60,6 +61,78 @@ def test_the_bill_of_materials_has_the_locked_crates_of_the_binary(
     names = {name for name, _ in listed}
     assert {"pingora-core", "tonic", "foca", "libc"} <= names
     assert "proptest" not in names
+
+
+@pytest.fixture(scope="module")
+def notices(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("notices")
+    run("scripts/notices", folder)
+    return folder
+
+
+def test_both_packages_have_the_same_notices_as_another_run(
+    packages: Path, notices: Path, tmp_path: Path
+) -> None:
+    run("tar", "xf", only(packages, "*.tar.gz"), cwd=tmp_path)
+    run("dpkg-deb", "--extract", only(packages, "*.deb"), tmp_path)
+    for folder in (only(tmp_path, "tyr-*"), tmp_path / "usr/share/doc/tyr"):
+        for name in ("THIRD-PARTY-NOTICES.txt", "THIRD-PARTY-NOTICES-rust.html"):
+            assert (folder / name).read_bytes() == (notices / name).read_bytes()
+
+
+def test_the_notices_cover_crates_bundled_libraries_and_data(
+    packages: Path, notices: Path
+) -> None:
+    text = (notices / "THIRD-PARTY-NOTICES.txt").read_text()
+    for crate in json.loads(only(packages, "*.cdx.json").read_text())["components"]:
+        assert f"\n{crate['name']} {crate['version']} (" in text
+    for credit in (
+        "Mozilla Public License Version 2.0",  # foca
+        "Microsoft Corporation, Daan Leijen",  # mimalloc
+        "Meta Platforms, Inc.",  # Zstandard
+        "Jean-loup Gailly and Mark Adler",  # zlib-ng
+        "LICENSE-BoringSSL",
+        "SQLite is in the public domain",
+        "Berri AI",  # the price list
+        "OpenAI, Shantanu Jain",  # the vocabularies
+        "Azure/AzurePublicDataset",
+        "kvcache-ai/Mooncake",
+    ):
+        assert credit in text
+    texts = [it.partition("-" * 80)[2] for it in text.split(f"\n{'=' * 80}\n")]
+    assert len(texts) == len(set(texts))
+
+
+def test_a_crate_without_a_licence_text_is_an_error(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    script = runpy.run_path(str(ROOT / "scripts/notices"))
+    monkeypatch.setitem(script["EXTRA"], "crates", {})
+    monkeypatch.setattr("sys.argv", ["notices", str(tmp_path)])
+    with pytest.raises(SystemExit, match="ships no licence file"):
+        script["main"]()
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_the_debian_package_depends_on_the_glibc_of_its_symbols(
+    packages: Path, tmp_path: Path
+) -> None:
+    package = only(packages, "*.deb")
+    run("dpkg-deb", "--extract", package, tmp_path)
+    tyr, mock = tmp_path / "usr/bin/tyr", tmp_path / "usr/bin/mock-llm"
+    symbols = run("objdump", "--dynamic-syms", tyr, mock)
+    minor = max(int(it) for it in re.findall(r"GLIBC_2\.(\d+)", symbols))
+    assert f"libc6 (>= 2.{minor})" in run("dpkg-deb", "--field", package, "Depends")
+
+    variables = [f"TYR_BIN={tyr}", f"CARGO_TARGET_DIR={tmp_path}", "OLDEST_GLIBC=2.17"]
+    with pytest.raises(AssertionError, match=f"the programs need glibc 2.{minor}"):
+        run("env", *variables, "scripts/package")
+
+
+def test_the_manual_names_the_glibc_that_releases_check() -> None:
+    workflow = (ROOT / ".github/workflows/release.yml").read_text()
+    [oldest] = re.findall(r'OLDEST_GLIBC: "(.+)"', workflow)
+    assert f"glibc {oldest}" in (ROOT / "docs/deployment.md").read_text()
 
 
 def test_the_tarball_runs(packages: Path, tmp_path: Path) -> None:
