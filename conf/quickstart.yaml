@@ -13,6 +13,8 @@ server:
 admin:
   tokens:
     - {name: quickstart, role: admin, value: tyr-quickstart-admin}
+encryption:                           # for credentials that you add in the console; replace it before you add a real one
+  keys: [{id: quickstart, value: tyr-quickstart-public-encryption-key}]
 store:
   type: sqlite
   path: data/tyr.db
