@@ -45,11 +45,14 @@ def no_forbidden_provider(trial):
 def masked(trial):
     outputs = {"the log": trial.logs, "a usage record": json.dumps(trial.records)}
     if trial.row.feature in ("guardrail", "restore"):
-        outputs["a request to the provider or a tool"] = trial.provider.received
+        outputs["a request to the provider"] = trial.provider.received
+        outputs["a call of a tool"] = trial.provider.tool_calls
         outputs["a response"] = "".join(call.raw + call.text for call in trial.calls)
         outputs["the content log"] = trial.content
     if trial.row.feature == "restore" and trial.row.has_feature:
-        del outputs["a response"]
+        del outputs["a response"], outputs["a call of a tool"]
+        if "[EMAIL_" in trial.provider.tool_calls:
+            yield "a trusted tool got a placeholder"
     for name, text in outputs.items():
         if private_address(trial.row.name) in text:
             yield f"{name} has the address"

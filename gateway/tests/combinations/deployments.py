@@ -177,7 +177,12 @@ def configuration(rows, url):
         teams=[team(1)],
         guardrails=[
             {"name": "mail", **guardrail},
-            {"name": "restored-mail", "restore": True, **guardrail},
+            {
+                "name": "restored-mail",
+                "restore": True,
+                "trusted_tools": ["notes/find"],
+                **guardrail,
+            },
             {"name": "mail-elsewhere", "except_providers": exempt, **guardrail},
         ],
         governance={

@@ -29,8 +29,9 @@ class Bill:
 @dataclass
 class Account:
     bills: list = field(default_factory=list)
-    # All bodies, including those of refused requests and tool calls.
+    # All bodies, including those of refused requests.
     received: str = ""
+    tool_calls: str = ""
     # Responses stop halfway until the trial has applied its fault.
     is_paused: asyncio.Event = field(default_factory=asyncio.Event)
     may_resume: asyncio.Event = field(default_factory=asyncio.Event)
@@ -143,7 +144,7 @@ class Provider:
                 }
             case "tools/call":
                 row_name = message["params"]["arguments"]["row"]
-                self.accounts[row_name].received += json.dumps(message)
+                self.accounts[row_name].tool_calls += json.dumps(message)
                 reply["result"] = {
                     "content": [
                         {"type": "text", "text": f"note of {private_address(row_name)}"}

@@ -87,10 +87,12 @@ fn emergency_actions_and_the_limits_of_governance_hold_in_the_whole_fleet() {
         Vec::from_iter(nodes.map(|node| node.ask(&request).status()))
     };
     let mut file = factory_keys(1);
-    apply(hub.node(), &file, "", 0);
-    let rotated = rotate(&hub.fleet.nodes[0], "k0", "0s");
     let limits = json!([{"requests": 1_000, "every": "30d"}]);
-    file["governance"] = json!({"global": {"rate_limits": limits}, "models": [{"name": "gift", "rate_limits": limits}]});
+    file["governance"] = json!({"global": {"rate_limits": limits}});
+    // The nodes' files have global limits, too.
+    apply(hub.node(), &file, "--adopt", 0);
+    let rotated = rotate(&hub.fleet.nodes[0], "k0", "0s");
+    file["governance"]["models"] = json!([{"name": "gift", "rate_limits": limits}]);
     assert_contains(
         &apply(&hub.fleet.nodes[1], &file, "", 0),
         &["keeps `value`"],
