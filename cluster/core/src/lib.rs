@@ -38,6 +38,7 @@ pub mod site;
 mod testing;
 mod time;
 pub mod view;
+mod wait_list;
 
 pub use self::core::{
     ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now, STEP_MS, StoreReply,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use policy::{Counter, Lease, Timestamp, Unit};
 
-use super::waiters::WaitList;
 use super::{LEASE_VALIDITY, RENEW_INTERVAL, STRANDED_AFTER};
 use crate::lease_message::{Claim, LeaseGrant, LeaseRequest, OpenLease};
 use crate::origin::Origin;
 use crate::time::{CLOCK_TOLERANCE_MS, Now};
+use crate::wait_list::WaitList;
 
 /// The unused part of a lease is at most the limit divided by this: 2 %.
 const SPARE_DIVISOR: u64 = 50;
@@ -232,7 +232,7 @@ impl OwnLease {
         let request = LeaseRequest {
             retained,
             needed,
-            minimum_grant: held.saturating_add(self.waiters.smallest_amount()),
+            minimum_grant: held.saturating_add(self.waiters.smallest_amount().unwrap_or(0)),
             remaining_limit: limit
                 .saturating_add(counter.faded_remote_usage(now.wall))
                 .saturating_sub(counter.in_window(&claim.settled, now.wall)),

@@ -1,6 +1,5 @@
 //! Requests that wait for a lease, and the decision to wake or refuse them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +10,7 @@ use super::{LeaseEffect, Leases};
 use crate::lease_message::{LeaseGrant, OpenLease};
 use crate::site::SITE_BOOT;
 use crate::time::Now;
-
-/// Most requests that wait at once. Further ones are refused.
-const MAX_WAITERS: usize = 16_384;
-
-/// How long a lease stays set aside for a request that was woken and does not report back.
-const SET_ASIDE_FOR: Duration = Duration::from_millis(500);
+use crate::wait_list::{MAX_WAITERS, SET_ASIDE_FOR};
 
 /// One request.
 #[derive(Debug)]
@@ -24,60 +18,9 @@ pub(super) struct Waiter {
     /// Its limits, beginning with the one that it waits for.
     counters: Vec<Arc<str>>,
     deadline: Duration,
+    /// Rounds up to this one began before it arrived.
+    round: u64,
     is_woken: bool,
-}
-
-/// The requests that need one limit, in the order of their arrival.
-#[derive(Debug, Default)]
-pub(super) struct WaitList {
-    entries: BTreeMap<u64, (u64, WaitState)>,
-    last_amount: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WaitState {
-    /// It waits for this limit. Rounds up to this one began before it arrived.
-    Blocked { round: u64 },
-    /// It waits for another limit, and needs this one afterwards.
-    BlockedElsewhere,
-    /// It is about to make its reservation.
-    Woken,
-}
-
-impl WaitList {
-    pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// What all of the requests need.
-    pub(super) fn total(&self) -> u64 {
-        sum(self.entries.values().map(|(amount, _)| *amount))
-    }
-
-    /// What is set aside for those that were woken.
-    pub(super) fn woken(&self) -> u64 {
-        let woken = self.entries.values().filter(|it| it.1 == WaitState::Woken);
-        sum(woken.map(|(amount, _)| *amount))
-    }
-
-    /// What the smallest request needs that still waits.
-    pub(super) fn smallest_amount(&self) -> u64 {
-        let waiting = self.entries.values().filter(|it| it.1 != WaitState::Woken);
-        waiting.map(|(amount, _)| *amount).min().unwrap_or(0)
-    }
-
-    /// The size of the request that arrived last.
-    pub(super) fn last_amount(&self) -> u64 {
-        self.last_amount
-    }
-
-    /// Returns the ID, amount and round of each request that waits for this limit.
-    fn blocked(&self) -> impl Iterator<Item = (u64, u64, u64)> {
-        self.entries.iter().filter_map(|(id, entry)| match *entry {
-            (amount, WaitState::Blocked { round }) => Some((*id, amount, round)),
-            _ => None,
-        })
-    }
 }
 
 fn is_at_connected_site(lease: &OpenLease) -> bool {
@@ -93,18 +36,16 @@ impl Leases {
             return self.deny(id, LeaseDenial::UNAVAILABLE);
         }
         let mut counters = Vec::new();
-        let mut state = WaitState::Blocked { round: self.rounds };
         for need in needs {
             let counter = self.table.counter(&need.counter);
             let lease = self.activate(&counter, now);
-            lease.waiters.entries.insert(id, (need.amount, state));
-            lease.waiters.last_amount = need.amount;
+            lease.waiters.insert(id, need.amount, counters.is_empty());
             counters.push(Arc::clone(counter.text()));
-            state = WaitState::BlockedElsewhere;
         }
         let waiter = Waiter {
             counters: counters.clone(),
             deadline: now.mono + timeout,
+            round: self.rounds,
             is_woken: false,
         };
         self.waiters.insert(id, waiter);
@@ -127,7 +68,7 @@ impl Leases {
             .map_or(Vec::new(), |it| it.counters)
         {
             if let Some(lease) = self.own.get_mut(&counter) {
-                lease.waiters.entries.remove(&id);
+                lease.waiters.remove(id);
                 self.changed.insert(counter);
             }
         }
@@ -138,15 +79,12 @@ impl Leases {
         let Some(lease) = self.own.get(counter).filter(|it| !it.waiters.is_empty()) else {
             return;
         };
-        let mut unused = lease.unused(now).saturating_sub(lease.waiters.woken());
-        let blocked: Vec<_> = lease.waiters.blocked().collect();
-        for (id, amount, _) in blocked {
-            if let Some(left) = unused.checked_sub(amount) {
-                unused = left;
-                self.wake(id, now);
-            } else {
-                self.urgent.insert(Arc::clone(counter));
-            }
+        let covered = lease.waiters.covered_by(lease.unused(now));
+        if covered.len() < lease.waiters.blocked().count() {
+            self.urgent.insert(Arc::clone(counter));
+        }
+        for id in covered {
+            self.wake(id, now);
         }
     }
 
@@ -156,9 +94,8 @@ impl Leases {
         };
         (waiter.is_woken, waiter.deadline) = (true, now.mono + SET_ASIDE_FOR);
         for counter in &waiter.counters {
-            let lease = self.own.get_mut(counter);
-            if let Some(entry) = lease.and_then(|it| it.waiters.entries.get_mut(&id)) {
-                entry.1 = WaitState::Woken;
+            if let Some(lease) = self.own.get_mut(counter) {
+                lease.waiters.set_aside(id);
             }
         }
         self.effects.push(LeaseEffect::Wake { id, result: Ok(()) });
@@ -205,10 +142,14 @@ impl Leases {
         if !blocked.is_empty() && left_with(&[]) < lease.waiters.total() {
             lease.note_contention(now);
         }
-        for (id, amount, round) in blocked {
+        for (id, amount) in blocked {
+            let is_new = self
+                .waiters
+                .get(&id)
+                .is_some_and(|it| it.round >= self.rounds);
             let cause = match amount {
                 // Room may have become free between this round and the request's arrival.
-                _ if amount <= left || round >= self.rounds => continue,
+                _ if amount <= left || is_new => continue,
                 _ if amount <= left_with(&[recallable, unreachable]) => {
                     Some(NodeRefusal::LeasedElsewhere)
                 }

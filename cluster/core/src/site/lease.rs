@@ -11,6 +11,7 @@ use policy::{Counter, Lease, Timestamp};
 use proto::site as wire;
 
 use crate::time::Now;
+use crate::wait_list::WaitList;
 
 /// The mark is ahead of requests by the allowance divided by this, and at most twice as much.
 const HEADROOM_DIVISOR: u64 = 800;
@@ -41,14 +42,6 @@ pub struct SavedLease {
     pub limit: u64,
     pub ceiling: u64,
     pub high_water_mark: u64,
-}
-
-/// What waiting requests need of a lease.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Waiting {
-    pub(super) total: u64,
-    /// The smallest request that is still blocked.
-    pub(super) smallest: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -183,7 +176,7 @@ impl SiteLease {
     }
 
     /// Keeps the high-water mark a little ahead of requests. Returns true if it has moved.
-    pub(super) fn move_mark(&mut self, waiting: Waiting, allowance: u64, now: Now) -> bool {
+    pub(super) fn move_mark(&mut self, waiting: &WaitList, allowance: u64, now: Now) -> bool {
         let headroom = if self.is_idle(now) {
             0
         } else {
@@ -192,7 +185,7 @@ impl SiteLease {
         let (total, ceiling) = (self.total(now), self.ceiling());
         let with = |more: u64| {
             total
-                .saturating_add(waiting.total)
+                .saturating_add(waiting.total())
                 .saturating_add(more)
                 .min(ceiling)
                 .max(total)
@@ -225,8 +218,8 @@ impl SiteLease {
     }
 
     /// Returns true if the lease is too small or too large.
-    pub(super) fn needs_claim(&self, waiting: Waiting, allowance: u64, now: Now) -> bool {
-        let needed = self.total(now).saturating_add(waiting.total);
+    pub(super) fn needs_claim(&self, waiting: &WaitList, allowance: u64, now: Now) -> bool {
+        let needed = self.total(now).saturating_add(waiting.total());
         let (settled, target) = (
             self.settled(now),
             self.wanted(allowance, now).min(self.share),
@@ -235,18 +228,18 @@ impl SiteLease {
         let ceiling = self.ceiling().max(settled);
         let is_off = ceiling < full - target / REFILL_DIVISOR || ceiling > full.max(needed);
         let waited = now.mono.saturating_sub(self.granted_at);
-        let is_awaited = waiting.smallest.is_some()
+        let is_awaited = waiting.smallest_amount().is_some()
             && needed > ceiling
             && (self.shortage.is_none() || waited >= SHORTAGE_WAIT);
         !self.is_local && (self.is_stale || is_awaited || is_off && waited >= self.refill_wait)
     }
 
     /// Gives up what the site does not need, and returns the claim. Save the lease before sending it.
-    pub(super) fn claim(&mut self, waiting: Waiting, allowance: u64, now: Now) -> wire::Claim {
+    pub(super) fn claim(&mut self, waiting: &WaitList, allowance: u64, now: Now) -> wire::Claim {
         let (settled, wanted) = (self.settled(now), self.wanted(allowance, now));
         let most = settled
             .saturating_add(wanted.min(self.share))
-            .max(self.total(now).saturating_add(waiting.total));
+            .max(self.total(now).saturating_add(waiting.total()));
         self.saved.ceiling = self.ceiling().min(most);
         self.admit_up_to(self.admitted, now);
         let held = self.total(now).saturating_sub(settled);
@@ -260,9 +253,9 @@ impl SiteLease {
             settled,
             kept: self.saved.ceiling.saturating_sub(settled).max(held),
             wanted,
-            needed: held.saturating_add(waiting.total),
+            needed: held.saturating_add(waiting.total()),
             least: waiting
-                .smallest
+                .smallest_amount()
                 .map_or(0, |smallest| held.saturating_add(smallest)),
         }
     }
@@ -315,13 +308,13 @@ mod tests {
         for (granted, next) in [(0, 1_001), (5_000, 5_001), (u64::MAX, u64::MAX)] {
             let counter = CounterTable::for_site().counter(&id);
             let mut lease = SiteLease::new(counter, 0, SavedLease::default());
-            let claim = lease.claim(Waiting::default(), 100, now);
+            let claim = lease.claim(&WaitList::default(), 100, now);
             let grant = wire::Grant {
                 version: granted,
                 ..Default::default()
             };
             lease.accept(&claim, &grant, now);
-            assert_eq!(lease.claim(Waiting::default(), 100, now).version, next);
+            assert_eq!(lease.claim(&WaitList::default(), 100, now).version, next);
         }
     }
 }

@@ -11,6 +11,7 @@ use super::lease::{LeaseKey, SavedLease, SiteLease};
 use super::waiters::Waiter;
 use super::{SiteLimits, allowance_id};
 use crate::time::Now;
+use crate::wait_list::{NOBODY, WaitList};
 
 /// Counters wait out a smaller step of the clock.
 const CLOCK_STEP: Duration = Duration::from_secs(5);
@@ -44,6 +45,8 @@ pub struct SiteLeases {
     pub(super) unsaved: BTreeSet<LeaseKey>,
     pub(super) missing: u64,
     pub(super) waiters: BTreeMap<u64, Waiter>,
+    /// None of them is empty.
+    pub(super) wait_lists: BTreeMap<LeaseKey, WaitList>,
     /// The claims of the running round.
     pub(super) pending: Option<Vec<wire::Claim>>,
     pub(super) finished_rounds: u64,
@@ -86,6 +89,7 @@ impl SiteLeases {
             unsaved: BTreeSet::new(),
             missing: 0,
             waiters: BTreeMap::new(),
+            wait_lists: BTreeMap::new(),
             pending: None,
             finished_rounds: 0,
             next_schedule: Duration::ZERO,
@@ -134,14 +138,13 @@ impl SiteLeases {
             }
         }
         let mut wakes = self.deny_waiters(is_online, now);
-        let waiting = self.waiting();
         let mut claims = if is_online && self.pending.is_none() {
-            self.begin_round(&waiting, now)
+            self.begin_round(now)
         } else {
             None
         };
         for key in &self.active {
-            let waiting = waiting.get(key).copied().unwrap_or_default();
+            let waiting = self.wait_lists.get(key).unwrap_or(&NOBODY);
             if self.leases.get_mut(key).is_some_and(|lease| {
                 lease.is_counting(now)
                     && lease.move_mark(waiting, self.terms.allowance_nano_usd, now)

@@ -7,9 +7,10 @@ use std::time::Duration;
 use policy::{CounterId, Timestamp};
 use proto::site as wire;
 
-use super::lease::{LeaseKey, Waiting};
+use super::lease::LeaseKey;
 use super::{ALLOWANCE_LIMIT, REFRESH_MAX, SiteLeases, allowance_id};
 use crate::time::Now;
+use crate::wait_list::NOBODY;
 
 /// Most claims that the hub accepts in one call.
 pub const CLAIMS_MAX: usize = 200;
@@ -55,31 +56,28 @@ impl SiteLeases {
         }
     }
 
-    pub(super) fn begin_round(
-        &mut self,
-        waiting: &BTreeMap<LeaseKey, Waiting>,
-        now: Now,
-    ) -> Option<Vec<wire::Claim>> {
+    pub(super) fn begin_round(&mut self, now: Now) -> Option<Vec<wire::Claim>> {
         if now.mono >= self.next_refresh {
             self.refresh(now);
         }
         if now.mono >= self.next_sweep && self.due.is_empty() {
             self.sweep(now);
         }
-        let extra = if waiting.is_empty() {
+        let extra = if self.wait_lists.is_empty() {
             usize::MAX
         } else {
             EXTRA_CLAIMS
         };
         let due = std::iter::from_fn(|| self.due.pop_front()).take(extra);
-        let urgent = waiting
+        let urgent = self
+            .wait_lists
             .keys()
             .chain([&self.allowance_key])
             .chain(&self.active);
         let allowance = self.terms.allowance_nano_usd;
         let mut claims = BTreeMap::new();
         for key in urgent.cloned().chain(due) {
-            let waiting = waiting.get(&key).copied().unwrap_or_default();
+            let waiting = self.wait_lists.get(&key).unwrap_or(&NOBODY);
             if !claims.contains_key(&key)
                 && let Some(lease) = self.leases.get_mut(&key)
                 && key.1 >= lease.counter.period(now.wall)
@@ -115,7 +113,7 @@ impl SiteLeases {
         let due = self
             .leases
             .iter()
-            .filter(|(_, lease)| lease.needs_claim(Waiting::default(), allowance, now));
+            .filter(|(_, lease)| lease.needs_claim(&NOBODY, allowance, now));
         let mut due: Vec<_> = due
             .map(|(key, lease)| (key.1 - lease.counter.period(now.wall), key))
             .collect();

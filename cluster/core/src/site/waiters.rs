@@ -1,16 +1,17 @@
 //! The requests that wait for a lease at a site, and the decision to wake or refuse them.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use policy::{LeaseDenial, LeaseNeed, NodeRefusal};
 
 use super::SiteLeases;
-use super::lease::{LeaseKey, Waiting};
+use super::lease::LeaseKey;
 use crate::time::Now;
+use crate::wait_list::{MAX_WAITERS, SET_ASIDE_FOR};
 
-/// How long an amount stays set aside for a request that was woken and does not report back.
-const SET_ASIDE_FOR: Duration = Duration::from_millis(500);
+/// The ID of a request, and how its wait ends.
+type Wake = (u64, Result<(), LeaseDenial>);
 
 #[derive(Debug)]
 pub(super) struct Waiter {
@@ -25,10 +26,22 @@ pub(super) struct Waiter {
 impl SiteLeases {
     /// A request waits for the first of these leases; answered in [`super::Step::wakes`].
     pub fn wait(&mut self, id: u64, needs: &[LeaseNeed], timeout: Duration, now: Now) {
-        let needs = needs
+        let needs: Vec<_> = needs
             .iter()
             .map(|need| (self.activate(&need.counter, now), need.amount))
             .collect();
+        for (index, (key, amount)) in needs.iter().enumerate() {
+            self.wait_lists
+                .entry(key.clone())
+                .or_default()
+                .insert(id, *amount, index == 0);
+        }
+        // Beyond the bound, the next step refuses it.
+        let timeout = if self.waiters.len() < MAX_WAITERS {
+            timeout
+        } else {
+            Duration::ZERO
+        };
         let round = self.finished_rounds + 1 + u64::from(self.pending.is_some());
         self.waiters.insert(
             id,
@@ -43,7 +56,14 @@ impl SiteLeases {
 
     /// That request has made its reservation or given up.
     pub fn done(&mut self, id: u64) {
-        self.waiters.remove(&id);
+        for (key, _) in self.waiters.remove(&id).map_or(Vec::new(), |it| it.needs) {
+            if let Entry::Occupied(mut list) = self.wait_lists.entry(key) {
+                list.get_mut().remove(id);
+                if list.get().is_empty() {
+                    list.remove();
+                }
+            }
+        }
     }
 
     /// When [`Self::step`] must run next, so that no request waits longer than its timeout.
@@ -52,79 +72,68 @@ impl SiteLeases {
         self.waiters.values().map(|waiter| waiter.deadline).min()
     }
 
-    pub(super) fn waiting(&self) -> BTreeMap<LeaseKey, Waiting> {
-        let mut all = BTreeMap::<_, Waiting>::new();
-        for waiter in self.waiters.values() {
-            for (key, amount) in &waiter.needs {
-                let waiting = all.entry(key.clone()).or_default();
-                waiting.total = waiting.total.saturating_add(*amount);
-                waiting.smallest = waiting
-                    .smallest
-                    .into_iter()
-                    .chain((!waiter.is_woken).then_some(*amount))
-                    .min();
+    /// Ends the waits that the hub has no lease for, or cannot be asked for.
+    pub(super) fn deny_waiters(&mut self, is_online: bool, now: Now) -> Vec<Wake> {
+        let (mut denied, mut ended) = (Vec::new(), Vec::new());
+        for (id, waiter) in &self.waiters {
+            let is_late = now.mono >= waiter.deadline;
+            if waiter.is_woken || waiter.needs.is_empty() {
+                ended.extend(is_late.then_some(*id));
+            } else if let Some(result) = self.outcome(waiter, is_late, is_online, now) {
+                denied.push((*id, result));
+                ended.push(*id);
             }
         }
-        all
-    }
-
-    /// Refuses the requests that the hub has no lease for, or cannot be asked for.
-    pub(super) fn deny_waiters(
-        &mut self,
-        is_online: bool,
-        now: Now,
-    ) -> Vec<(u64, Result<(), LeaseDenial>)> {
-        let mut denied = Vec::new();
-        self.waiters.retain(|id, waiter| {
-            let is_late = now.mono >= waiter.deadline;
-            let Some((key, amount)) = waiter.needs.first().filter(|_| !waiter.is_woken) else {
-                return !is_late;
-            };
-            let Some(lease) = self.leases.get(key).filter(|lease| lease.is_counting(now)) else {
-                // Its period has ended meanwhile.
-                denied.push((*id, Ok(())));
-                return false;
-            };
-            let left = lease.unused(now);
-            // Room may have become free between an earlier round and the request's arrival.
-            let shortage = lease
-                .shortage
-                .filter(|_| self.finished_rounds >= waiter.round);
-            let cause = match amount.saturating_sub(left) {
-                0 if is_late => {
-                    denied.push((*id, Err(LeaseDenial::UNAVAILABLE)));
-                    return false;
-                }
-                0 => return true,
-                _ if lease.is_local => None,
-                missing if shortage.is_some_and(|recallable| recallable < missing) => None,
-                _ if shortage.is_some() && is_late => Some(NodeRefusal::LeasedElsewhere),
-                _ if is_late || !is_online => Some(NodeRefusal::SiteOffline),
-                _ => return true,
-            };
-            denied.push((*id, Err(LeaseDenial { left, cause })));
-            false
-        });
+        ended.into_iter().for_each(|id| self.done(id));
         denied
     }
 
-    pub(super) fn wake_covered(&mut self, now: Now) -> Vec<(u64, Result<(), LeaseDenial>)> {
-        let (mut set_aside, mut woken) = (BTreeMap::<_, u64>::new(), Vec::new());
-        for (id, waiter) in &mut self.waiters {
-            let Some((key, amount)) = waiter.needs.first() else {
+    /// Returns `None` if the request goes on waiting.
+    fn outcome(
+        &self,
+        waiter: &Waiter,
+        is_late: bool,
+        is_online: bool,
+        now: Now,
+    ) -> Option<Result<(), LeaseDenial>> {
+        let (key, amount) = waiter.needs.first()?;
+        let Some(lease) = self.leases.get(key).filter(|lease| lease.is_counting(now)) else {
+            // Its period has ended meanwhile.
+            return Some(Ok(()));
+        };
+        let left = lease.unused(now);
+        // Room may have become free between an earlier round and the request's arrival.
+        let shortage = lease
+            .shortage
+            .filter(|_| self.finished_rounds >= waiter.round);
+        let cause = match amount.saturating_sub(left) {
+            0 => return is_late.then_some(Err(LeaseDenial::UNAVAILABLE)),
+            _ if lease.is_local => None,
+            missing if shortage.is_some_and(|recallable| recallable < missing) => None,
+            _ if shortage.is_some() && is_late => Some(NodeRefusal::LeasedElsewhere),
+            _ if is_late || !is_online => Some(NodeRefusal::SiteOffline),
+            _ => return None,
+        };
+        Some(Err(LeaseDenial { left, cause }))
+    }
+
+    pub(super) fn wake_covered(&mut self, now: Now) -> Vec<Wake> {
+        let mut woken = Vec::new();
+        for key in Vec::from_iter(self.wait_lists.keys().cloned()) {
+            let Some(lease) = self.leases.get(&key) else {
                 continue;
             };
-            let taken = set_aside.entry(key.clone()).or_default();
-            if self
-                .leases
-                .get(key)
-                .is_some_and(|lease| lease.unused(now).saturating_sub(*taken) >= *amount)
-            {
-                *taken += amount;
-                if !std::mem::replace(&mut waiter.is_woken, true) {
-                    waiter.deadline = now.mono + SET_ASIDE_FOR;
-                    woken.push((*id, Ok(())));
+            for id in self.wait_lists[&key].covered_by(lease.unused(now)) {
+                let Some(waiter) = self.waiters.get_mut(&id) else {
+                    continue;
+                };
+                (waiter.is_woken, waiter.deadline) = (true, now.mono + SET_ASIDE_FOR);
+                for (key, _) in &waiter.needs {
+                    self.wait_lists
+                        .entry(key.clone())
+                        .and_modify(|list| list.set_aside(id));
                 }
+                woken.push((id, Ok(())));
             }
         }
         woken
