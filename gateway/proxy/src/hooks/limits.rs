@@ -332,9 +332,15 @@ impl<'a> Estimate<'a> {
             }
             let clamps = rejection.on_tight == OnTight::Clamp;
             let least = clamps.then(|| self.least_of_choices().max(*least_of_body));
-            if !least.is_some_and(|least| self.profile.lower_bound(&rejection, least))
-                && clamp::remove_paid(&mut self.route.choices, &self.candidates, &rejection)
-                    .is_empty()
+            let choices = &mut self.route.choices;
+            if clamp::narrow(
+                &mut self.profile,
+                least,
+                choices,
+                &self.candidates,
+                &rejection,
+            )
+            .is_none()
             {
                 return Err(rejection);
             }

@@ -3,6 +3,8 @@
 
 use policy::{Candidate, Choice, Model, OnTight, Rejection, Unit};
 
+use super::demand::RequestProfile;
+
 /// Most times that the output bound of one request is lowered. Another round is
 /// needed when a further limit has less room.
 const CLAMPS_MAX: u8 = 8;
@@ -43,17 +45,24 @@ impl Clamp {
     }
 }
 
-/// After the refusal by a budget, removes and returns the choices that cost money, unless all do.
-/// `candidates` has the demand of each choice.
-pub(crate) fn remove_paid(
+/// Makes a rejected request smaller: shortens its response, down to `least` tokens, or else removes the
+/// choices that a spent budget cannot pay for. Admission and its dry runs repeat this until the request fits.
+///
+/// Returns the removed choices, or `None` if the rejection stands. `candidates` has the demand of each choice.
+pub(crate) fn narrow(
+    profile: &mut RequestProfile,
+    least: Option<u64>,
     choices: &mut Vec<Choice>,
     candidates: &[Candidate],
     rejection: &Rejection,
-) -> Vec<Choice> {
+) -> Option<Vec<Choice>> {
+    if least.is_some_and(|least| profile.lower_bound(rejection, least)) {
+        return Some(Vec::new());
+    }
     if rejection.unit != Unit::Usd || candidates.iter().all(Candidate::is_paid) {
-        return Vec::new();
+        return None;
     }
     let mut candidates = candidates.iter();
     let paid = choices.extract_if(.., |_| candidates.next().is_some_and(Candidate::is_paid));
-    paid.collect()
+    Some(Vec::from_iter(paid)).filter(|paid| !paid.is_empty())
 }

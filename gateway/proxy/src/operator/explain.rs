@@ -27,11 +27,12 @@ use crate::operator::explanation::{
 };
 use crate::operator::limit_status::{amount, dollars};
 use crate::operator::share_status::LimitShares;
+use crate::operator::simulation::qualified_name;
 use crate::reply::error_reply::ErrorReply;
 use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::provider_api::keep_serving;
-use crate::routing::route_lookup::route_error_reply;
+use crate::routing::route_lookup::{route_error_reply, route_request};
 
 /// Returns true if the reader may see the limits of the entity with this kind and name.
 type LimitVisibility<'a> = &'a dyn Fn(ScopeKind, &str) -> bool;
@@ -207,18 +208,13 @@ fn route(
         .collect();
     let params = question.params.iter();
     let params: Vec<(&str, &str)> = params.map(|(name, value)| (&**name, &**value)).collect();
+    let seed = balancing::conversation(live, question).unwrap_or_else(rand::random);
     let call = policy::RouteRequest {
-        model: &question.model,
-        request_type: endpoint.as_str(),
-        dialect: endpoint.dialect(),
-        is_translated: endpoint.crosses_protocols(),
-        unit: endpoint.unit(),
         headers: &headers,
         params: &params,
         user: question.user.as_deref(),
         user_scope,
-        seed: balancing::conversation(live, question).unwrap_or_else(rand::random),
-        now,
+        ..route_request(&question.model, endpoint, seed, now)
     };
     let mut route = policy::explain_route(&live.policy, key, &call);
     route.outcome = route
@@ -280,18 +276,15 @@ impl AdmissionDryRun<'_> {
             named_models::add_to_candidates(self.live, named, &profile, &mut candidates);
             let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
             let least = min_output_tokens(profile.endpoint, b"", None);
-            if let Err(rejection) = &foreseen.outcome {
-                if profile.lower_bound(rejection, least) {
-                    continue;
-                }
-                let paid = clamp::remove_paid(choices, &candidates, rejection);
+            if let Err(rejection) = &foreseen.outcome
+                && let Some(paid) =
+                    clamp::narrow(&mut profile, Some(least), choices, &candidates, rejection)
+            {
                 skipped.extend(paid.iter().map(|choice| ExplainedSkip {
                     model: full_name(self.live, choice.model),
                     why: self.describe(rejection),
                 }));
-                if !paid.is_empty() {
-                    continue;
-                }
+                continue;
             }
             let chosen = choices.get(*foreseen.outcome.as_ref().unwrap_or(&0));
             return DryRunResult {
@@ -495,12 +488,7 @@ fn of_limit(judged: &LimitCheck) -> ExplainedLimit {
 }
 
 fn full_name(live: &LiveConfig, model: ModelId) -> String {
-    let model = live.policy.model(model);
-    format!(
-        "{}/{}",
-        live.policy.provider(model.provider).name,
-        model.name
-    )
+    qualified_name(&live.policy, live.policy.model(model))
 }
 
 fn shown(refusal: &ErrorReply, protocol: ClientProtocol) -> ExplainedRefusal {

@@ -23,6 +23,7 @@ use crate::limits::clamp;
 use crate::limits::demand::RequestProfile;
 use crate::provider::translate::is_prompt_too_long;
 use crate::routing::provider_api::serves;
+use crate::routing::route_lookup::route_request;
 
 /// The models of a sandbox learn no other ratio, so their estimate is the recorded number of tokens.
 const BYTES_PER_TOKEN: u64 = 4;
@@ -181,17 +182,9 @@ impl<'a> RoutedRequest<'a> {
             .as_deref()
             .and_then(|user| policy.users()?.scope(user, now));
         let request = RouteRequest {
-            model: &record.model_requested,
-            request_type: endpoint.as_str(),
-            dialect: endpoint.dialect(),
-            is_translated: endpoint.crosses_protocols(),
-            unit: endpoint.unit(),
-            headers: &[],
-            params: &[],
             user: record.user.as_deref(),
             user_scope: user.as_ref(),
-            seed: random,
-            now,
+            ..route_request(&record.model_requested, endpoint, random, now)
         };
         let mut route =
             policy::route(policy, &key, &request).map_err(|_| SimulatedRefusal::Model)?;
@@ -304,7 +297,16 @@ impl<'a> RoutedRequest<'a> {
                 Err(rejection) => rejection,
             };
             let refusal = self.refusal_by(&rejection);
-            if clamp::remove_paid(&mut self.choices, &candidates, &rejection).is_empty() {
+            // No record says how short a response may be.
+            if clamp::narrow(
+                &mut self.profile,
+                None,
+                &mut self.choices,
+                &candidates,
+                &rejection,
+            )
+            .is_none()
+            {
                 return Err(refusal);
             }
         }

@@ -69,21 +69,38 @@ fn route(
     }
     let rule_fields = input.rule_fields(&call.live.policy);
     let request = policy::RouteRequest {
-        model,
-        request_type: endpoint.as_str(),
-        dialect: endpoint.dialect(),
         is_translated,
-        unit: endpoint.unit(),
         headers: &rule_fields.headers,
         params: &rule_fields.params(),
         user: call.caller.user.as_deref(),
         user_scope: call.caller.user_scope.as_ref(),
-        seed,
-        now: call.services.clock.now(),
+        ..route_request(model, endpoint, seed, call.services.clock.now())
     };
     let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;
     routed.choices = keep_serving(&call.live, endpoint, routed.choices)?;
     Ok(routed)
+}
+
+/// What routing reads of a request without headers, parameters or an end user.
+pub(crate) fn route_request(
+    model: &str,
+    endpoint: ApiOperation,
+    seed: u64,
+    now: policy::Timestamp,
+) -> policy::RouteRequest<'_> {
+    policy::RouteRequest {
+        model,
+        request_type: endpoint.as_str(),
+        dialect: endpoint.dialect(),
+        is_translated: endpoint.crosses_protocols(),
+        unit: endpoint.unit(),
+        headers: &[],
+        params: &[],
+        user: None,
+        user_scope: None,
+        seed,
+        now,
+    }
 }
 
 /// Counts the matches of rules. Failures of a rule are logged once a minute.
