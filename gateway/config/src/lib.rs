@@ -32,6 +32,7 @@ pub mod sso;
 mod tests;
 pub mod tree;
 pub mod validate;
+pub mod yaml_writer;
 
 pub use gateway_identity as users;
 pub use gateway_prices as prices;

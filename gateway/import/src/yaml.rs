@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use gateway_config::yaml_writer::scalar;
+
 /// A YAML value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum YamlValue {
@@ -171,7 +173,7 @@ fn item_lines(item: &YamlValue) -> Vec<String> {
 fn on_one_line(value: &YamlValue) -> String {
     match value {
         YamlValue::Plain(text) => text.clone(),
-        YamlValue::Text(text) => quoted(text),
+        YamlValue::Text(text) => scalar(text),
         YamlValue::Line(items) | YamlValue::Items(items) => {
             let items: Vec<_> = items.iter().map(on_one_line).collect();
             format!("[{}]", items.join(", "))
@@ -185,7 +187,7 @@ fn on_one_line(value: &YamlValue) -> String {
         }
         YamlValue::Map(pairs) => {
             let pair =
-                |(key, value): &(String, String)| format!("{}: {}", quoted(key), quoted(value));
+                |(key, value): &(String, String)| format!("{}: {}", scalar(key), scalar(value));
             format!(
                 "{{{}}}",
                 pairs.iter().map(pair).collect::<Vec<_>>().join(", ")
@@ -194,22 +196,4 @@ fn on_one_line(value: &YamlValue) -> String {
         YamlValue::Noted(item, _) => on_one_line(item),
         YamlValue::Block(_) => "{}".to_owned(),
     }
-}
-
-/// Quotes a text unless every YAML parser reads it as a string without quotes.
-fn quoted(text: &str) -> String {
-    let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '/' | '-' | ':');
-    let reserved = [
-        "true", "false", "null", "yes", "no", "on", "off", "y", "n", ".inf", ".nan",
-    ];
-    let starts = text.starts_with(|c: char| c.is_ascii_alphabetic());
-    let ends = text.ends_with(|c: char| c.is_ascii_alphanumeric());
-    if starts
-        && ends
-        && text.chars().all(word)
-        && !reserved.contains(&text.to_ascii_lowercase().as_str())
-    {
-        return text.to_owned();
-    }
-    serde_json::to_string(text).unwrap_or_else(|_| "\"\"".to_owned())
 }

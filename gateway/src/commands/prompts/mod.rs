@@ -2,7 +2,7 @@
 //!
 //! The files have the sections `prompts` and `prompt_deployments` of the configuration.
 
-pub(super) mod yaml;
+mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

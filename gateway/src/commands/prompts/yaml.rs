@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use gateway_config::file::{Prompt, PromptDeployment};
+use gateway_config::yaml_writer::{block, json};
 use serde::Serialize;
 
 use super::PromptFile;
@@ -85,53 +86,9 @@ fn field(text: &mut String, name: &str, value: &impl Serialize) {
     line(text, format_args!("    {name}: {}", json(value)));
 }
 
-/// A value in the syntax of JSON, which YAML contains. YAML requires more escapes.
-pub(crate) fn json(value: &impl Serialize) -> String {
-    let json = serde_json::to_string(value).unwrap_or_default();
-    let mut text = String::with_capacity(json.len());
-    for letter in json.chars() {
-        match letter.is_control() || is_odd(letter) {
-            true => text.push_str(&format!("\\u{:04x}", u32::from(letter))),
-            false => text.push(letter),
-        }
-    }
-    text
-}
-
 /// A word without its quotes.
 fn plain(word: &impl Serialize) -> String {
     json(word).trim_matches('"').to_owned()
-}
-
-/// A text as a literal block, whose lines are indented by `indent` spaces, if YAML keeps it as it is.
-pub(crate) fn block(text: &str, indent: usize) -> String {
-    let is_kept = |letter: char| letter == '\n' || !letter.is_control() && !is_odd(letter);
-    let body = text.strip_suffix('\n').unwrap_or(text);
-    let can_be_block = body.contains('\n')
-        && !body.ends_with('\n')
-        && !body.starts_with([' ', '\n'])
-        && text.chars().all(is_kept);
-    if !can_be_block {
-        return json(&text);
-    }
-    let mark = if text.ends_with('\n') { "|" } else { "|-" };
-    let mut block = mark.to_owned();
-    for line in body.split('\n') {
-        block.push('\n');
-        if !line.is_empty() {
-            block.push_str(&" ".repeat(indent));
-            block.push_str(line);
-        }
-    }
-    block
-}
-
-/// Line breaks and marks that YAML reads in its own way.
-fn is_odd(letter: char) -> bool {
-    matches!(
-        letter,
-        '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
-    )
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use gateway_entities::{EntityKind, PointerProblem};
 use maud::{Markup, html};
-use saphyr::{LoadableYamlNode, Yaml, YamlEmitter};
 use serde_json::{Value, json};
 
 use super::controls::FormView;
@@ -135,17 +134,7 @@ impl Editor<'_> {
             }
         }
         let sections = self.kind.section().unwrap_or_default().iter().rev();
-        let json = sections
-            .fold(json!([body]), |inner, name| json!({*name: inner}))
-            .to_string()
-            .replace(r#""***""#, r#""env.SET_THIS_SECRET""#);
-        let mut yaml = String::new();
-        match Yaml::load_from_str(&json).as_deref() {
-            Ok([document]) if YamlEmitter::new(&mut yaml).dump(document).is_ok() => {
-                yaml.trim_start_matches("---\n").to_owned()
-            }
-            // JSON is YAML too.
-            _ => json,
-        }
+        let file = sections.fold(json!([body]), |inner, name| json!({*name: inner}));
+        gateway_config::yaml_writer::document(&file).replace(r#""***""#, "env.SET_THIS_SECRET")
     }
 }
