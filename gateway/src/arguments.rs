@@ -7,7 +7,7 @@ use gateway::commands;
 
 /// A gateway for LLM traffic.
 #[derive(Parser)]
-#[command(name = "tyr", version)]
+#[command(name = "tyr", version = concat!(env!("CARGO_PKG_VERSION"), env!("TYR_BUILD_NOTE")))]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

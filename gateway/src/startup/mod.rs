@@ -247,6 +247,11 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let listen = listen.collect::<Vec<_>>().join(", ");
     tracing::info!(listen, admin = %parts.startup.admin_listen,
         version = env!("CARGO_PKG_VERSION"), "tyr is starting");
+    if !env!("TYR_BUILD_NOTE").is_empty() {
+        tracing::warn!(
+            "this build is unoptimized: use a release build for production and benchmarks"
+        );
+    }
     server.run(RunArgs {
         shutdown_signal: Box::new(drain),
     });

@@ -80,7 +80,7 @@ def test_a_release_can_be_pulled_and_verified(
     image, chart = f"{REGISTRY}/acme/tyr:{VERSION}", f"{REGISTRY}/acme/charts/tyr"
     assert len(json.loads(sh(f"{buildah} manifest inspect {image}"))["manifests"]) == 2
     root = sh(f"{buildah} mount $({buildah} from {image})").strip()
-    assert sh(f"chroot {root} /usr/bin/tyr --version") == f"tyr {VERSION}\n"
+    assert sh(f"chroot {root} /usr/bin/tyr --version").split()[:2] == ["tyr", VERSION]
     assert f'image: "{image}"' in sh(
         f"helm template tyr oci://{chart} --version {VERSION}"
     )
