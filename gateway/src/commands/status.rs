@@ -20,7 +20,7 @@ pub(super) fn run(node: &NodeArgs, client: &AdminClient<'_>) -> Result<String, C
                 .to_owned();
         };
         if conditions.is_empty() {
-            return "There are no conditions that your role may see.\n".to_owned();
+            return "Nothing needs your attention.\n".to_owned();
         }
         let rows = conditions.into_iter().map(|condition| {
             [

@@ -107,7 +107,11 @@ pub(super) fn auth(
         && provider.keys.is_empty()
         && (provider.profile.is_none() || provider.server().is_none())
     {
-        let message = "`keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none";
+        let message = match provider.server() {
+            // Nodes of 0.4.0 accept a server without keys only in this form.
+            Some(server) => format!("`keys` is missing; if this server needs none, add `profile: {}`", server.name),
+            None => "`keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none".to_owned(),
+        };
         checks.problem(at, message);
     } else if kind != AuthType::ApiKey && !provider.keys.is_empty() {
         let message = format!("cannot be combined with `auth.type: {}`", kind.as_str());

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 pub(super) fn options(current: &str) -> Markup {
     let mut vendors = Vec::from_iter(vendor::all());
+    vendors.retain(|vendor| !vendor.is_synonym);
     vendors.sort_by_key(|vendor| vendor.name);
     html! {
         option value="" selected[current.is_empty()] { "By name or address" }
