@@ -15,7 +15,7 @@ use std::sync::Arc;
 use cluster_core::cell::is_expired;
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
-use cluster_store::replace_file;
+use durable_file::replace_file;
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 

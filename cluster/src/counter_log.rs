@@ -19,10 +19,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster_core::origin::{NodeKey, Origin};
-use cluster_store::{ALL_ORIGINS, CellSums, replace_file};
+use cluster_store::{ALL_ORIGINS, CellSums};
+use durable_file::replace_file;
+use parking_lot::{Mutex, MutexGuard};
 use policy::{Cell, Charge, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -283,7 +284,7 @@ impl CounterLog {
 
     fn lock(&self) -> MutexGuard<'_, CounterLogState> {
         // After a panic every line of the file is still valid by itself.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -14,10 +14,11 @@ use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cluster_core::origin::{NodeKey, Origin};
-use cluster_store::replace_file;
+use durable_file::replace_file;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 use crate::disk_reserve::DiskReserve;
@@ -160,7 +161,7 @@ impl DataDir {
 
     fn locks(&self) -> MutexGuard<'_, Locks> {
         // Each change is one assignment.
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locks.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 //! The node's threads and recorders write them; the admin API and metrics read them at any time.
 //! The values are independent of each other: a reader may see one updated before the other.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster_store::RetainedData;
+use parking_lot::Mutex;
 use policy::CounterTable;
 
 use crate::disk_reserve::DiskSpace;
@@ -159,12 +160,12 @@ impl NodeStatus {
     }
 
     pub(crate) fn disk(&self) -> DiskSpace {
-        *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.disk.lock()
     }
 
     /// Records the room on the disk, and logs a change that an operator should know of.
     pub(crate) fn note_disk(&self, space: DiskSpace) {
-        let mut disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut disk = self.disk.lock();
         let before = std::mem::replace(&mut *disk, space);
         drop(disk);
         self.guard_strict_budgets();
@@ -179,7 +180,7 @@ impl NodeStatus {
 
     fn guard_strict_budgets(&self) {
         // Held until the end, so that an earlier result cannot replace a later one.
-        let disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let disk = self.disk.lock();
         let has_disk = self.journal_ok() && *disk != DiskSpace::Full;
         let has_other_place = !self.is_store_local && self.store_ok();
         self.counters.set_disk_full(!has_disk && !has_other_place);
@@ -200,10 +201,8 @@ impl NodeStatus {
         has_changed
     }
 
-    fn last_error_slot(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+    fn last_error_slot(&self) -> parking_lot::MutexGuard<'_, Option<String>> {
         // The lock is held for one assignment or clone only, so a poisoned value is still valid.
-        self.last_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.last_error.lock()
     }
 }

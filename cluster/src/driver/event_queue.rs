@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_core::ClusterEvent;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Most queued events. If a revocation does not fit, its sender repeats it, because it receives no
 /// confirmation.
@@ -89,7 +90,7 @@ impl ClusterEventQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
@@ -171,10 +172,7 @@ impl ClusterEventReceiver {
             if left.is_zero() {
                 return Err(RecvError::Timeout);
             }
-            waiting = match self.event_queue.bell.wait_timeout(waiting, left) {
-                Ok((waiting, _)) => waiting,
-                Err(poisoned) => poisoned.into_inner().0,
-            };
+            self.event_queue.bell.wait_for(&mut waiting, left);
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -18,6 +18,7 @@ use cluster_core::view::{AppliedOn, ClusterView, DegradedReason, MemberView};
 use cluster_core::{ClusterEvent, Command, Diagnosis};
 use cluster_net::transport::keys::{ClusterKeys, KeyError};
 use cluster_net::transport::tls::TlsCredentials;
+use parking_lot::{Condvar, Mutex};
 use policy::Clock;
 use tokio::sync::mpsc;
 
@@ -365,7 +366,7 @@ impl ViewPublisher {
             Command::Revoke { hash, .. } | Command::RevocationApplied { hash } => hash.clone(),
             _ => return,
         };
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         if late.len() >= LATE && !late.contains_key(&hash) {
             tracing::error!(
                 "the cluster thread does not respond: a revocation is in force on this node only"
@@ -380,7 +381,7 @@ impl ViewPublisher {
 
     /// Takes the revocations that did not fit into the request queue.
     pub(crate) fn take_late(&self) -> Vec<Command> {
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         std::mem::take(&mut *late).into_values().collect()
     }
 
@@ -406,16 +407,13 @@ impl ViewPublisher {
                 if posted.closed || left.is_zero() {
                     return;
                 }
-                posted = match self.published.wait_timeout(posted, left) {
-                    Ok((posted, _)) => posted,
-                    Err(poisoned) => poisoned.into_inner().0,
-                };
+                self.published.wait_for(&mut posted, left);
             }
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, PublishState> {
-        self.posted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, PublishState> {
+        self.posted.lock()
     }
 }
 

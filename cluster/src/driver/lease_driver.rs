@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use cluster_core::lease::{Caller, LeaseEffect, LeaseInput};
 use cluster_core::lease_message::{LeaseCall, LedgerCursor, SavedLeases};
-use cluster_store::{Store, replace_file};
+use cluster_store::Store;
+use durable_file::replace_file;
 use policy::Clock;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};

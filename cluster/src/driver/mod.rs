@@ -19,11 +19,12 @@ mod store_worker;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use policy::Clock;
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
@@ -129,7 +130,6 @@ impl Driver {
         // An error means that the thread has ended already.
         let _ = self.stop.send(());
         let ended = self.ended.into_inner();
-        let ended = ended.unwrap_or_else(PoisonError::into_inner);
         if ended.recv_timeout(at_most) == Err(RecvTimeoutError::Timeout) {
             tracing::error!(thread = THREAD, "thread did not stop in time");
         } else if self.thread.join().is_err() {

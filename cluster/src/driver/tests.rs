@@ -14,7 +14,7 @@ static TURN: Mutex<()> = Mutex::new(());
 
 fn mesh(dir: &mut Vec<tempfile::TempDir>) -> (Mesh, crate::driver::ClusterHandle) {
     let mut config = config("node-a", &[1], &[]);
-    config.fatal = |why| ENDED.lock().unwrap().push(why.to_owned());
+    config.fatal = |why| ENDED.lock().push(why.to_owned());
     let (parts, its_own) = parts(&FlakyStore::default(), 1, config);
     dir.push(its_own);
     Mesh::open(parts).unwrap()
@@ -44,7 +44,7 @@ fn a_panic_of_the_loop_ends_the_process_and_leaving_does_not() {
     assert!(!handle.wait_view(PATIENCE, |_| false), "the views end");
     drop(stop);
     assert!(thread.join().unwrap());
-    assert_eq!(*ENDED.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*ENDED.lock(), Vec::<String>::new());
 
     let (mesh, handle) = mesh(&mut dirs);
     let (_leave, thread) = run_on_a_thread(mesh);
@@ -52,7 +52,7 @@ fn a_panic_of_the_loop_ends_the_process_and_leaving_does_not() {
     handle.call(|| panic!("on purpose"));
     assert!(!thread.join().unwrap());
     let why = ["the cluster driver panicked".to_owned()];
-    assert_eq!(*ENDED.lock().unwrap(), why);
+    assert_eq!(*ENDED.lock(), why);
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn a_loop_that_hangs_is_seen_from_outside_and_left_behind_at_the_end() {
     let (leave, thread) = run_on_a_thread(mesh);
     assert!(handle.wait_view(PATIENCE, |view| view.node == "node-a"));
     assert!(!handle.is_stalled());
-    let turn = TURN.lock().unwrap();
-    handle.call(|| drop(TURN.lock().unwrap_or_else(PoisonError::into_inner)));
+    let turn = TURN.lock();
+    handle.call(|| drop(TURN.lock()));
     // No view is published meanwhile.
     handle.wait_view(STALL_TIMEOUT + Duration::from_secs(1), |_| false);
     assert!(handle.is_stalled());

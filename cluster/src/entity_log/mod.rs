@@ -15,13 +15,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
 use cluster_core::peer_entity_changes::{self, PEER_BYTES, PEER_PAGE, PeerEntityChanges};
 use cluster_store::audit::{AuditKey, AuditRow, Verified, VerifyError};
 use cluster_store::{Archive, Store, StoreError, WriteError, WrittenEntities};
+use parking_lot::{Mutex, MutexGuard};
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
@@ -419,7 +420,7 @@ fn unreadable(data_dir: &Path) -> impl FnOnce(io::Error) -> StartError {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Each change is one assignment, insertion or removal, so values are valid after a panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use std::{fmt, io};
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 use cluster_store::WriteError;
 
+use crate::entity_log::EntityLog;
 use crate::entity_log::last_good::LastGoodLine;
-use crate::entity_log::{EntityLog, lock};
 
 /// Maximum number of pending revocations.
 const MOST_WAITING: usize = 65_536;
@@ -123,7 +123,7 @@ impl EntityLog {
             return false;
         }
         let is_brought = {
-            let revocations = lock(&self.shared.revocations);
+            let revocations = self.shared.revocations.lock();
             revocations.own.contains(hash) && !revocations.pending.contains_key(hash)
         };
         is_brought || self.keep(hash, change).is_ok()
@@ -131,7 +131,7 @@ impl EntityLog {
 
     /// Returns the pending revocations: key hashes and their changes.
     pub fn pending_revocations(&self) -> Vec<(String, Change)> {
-        let revocations = lock(&self.shared.revocations);
+        let revocations = self.shared.revocations.lock();
         let pending = revocations.pending.iter();
         pending
             .map(|(hash, waiting)| (hash.clone(), waiting.change.clone()))
@@ -147,13 +147,13 @@ impl EntityLog {
 
     /// Returns the number of pending revocations.
     pub fn waiting_revocations(&self) -> usize {
-        lock(&self.shared.revocations).pending.len()
+        self.shared.revocations.lock().pending.len()
     }
 
     /// Writes pending revocations to the store. Stops at the first failure; the others stay
     /// pending.
     pub(crate) fn sync_revocations(&self) -> Result<(), WriteError> {
-        let pending = lock(&self.shared.revocations).pending.clone();
+        let pending = self.shared.revocations.lock().pending.clone();
         for (hash, waiting) in pending {
             self.bring(&hash, &waiting.change)?;
             tracing::info!(hash, "a pending revocation is in the store now");
@@ -164,7 +164,7 @@ impl EntityLog {
     /// Writes the revocation to the last-good file.
     fn keep(&self, hash: &str, change: &Change) -> io::Result<()> {
         {
-            let mut revocations = lock(&self.shared.revocations);
+            let mut revocations = self.shared.revocations.lock();
             if revocations.is_kept(hash) {
                 return Ok(());
             }
@@ -182,7 +182,7 @@ impl EntityLog {
         let line = LastGoodLine::Pending(hash.to_owned(), change.clone());
         match self.shared.last_good.append(&[line]) {
             Ok(()) => {
-                if let Some(waiting) = lock(&self.shared.revocations).pending.get_mut(hash) {
+                if let Some(waiting) = self.shared.revocations.lock().pending.get_mut(hash) {
                     waiting.kept = true;
                 }
                 Ok(())
@@ -216,7 +216,10 @@ impl EntityLog {
             }],
             Err(error) => return Err(error),
         };
-        if lock(&self.shared.revocations)
+        if self
+            .shared
+            .revocations
+            .lock()
             .pending
             .remove(hash)
             .is_some()

@@ -29,14 +29,15 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Debug;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 pub use cluster_core::site::{SiteScope, Sites};
 use cluster_store::site_contact::Report;
 pub use cluster_store::site_contact::SiteStatus;
 use cluster_store::{PostgresStore, Store, StoreError};
+use parking_lot::{Mutex, MutexGuard};
 use policy::{KeyHash, Snapshot, Timestamp};
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::task::spawn_blocking;
@@ -173,7 +174,7 @@ impl Hub {
     }
 
     fn callers(&self) -> MutexGuard<'_, Callers> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.callers.lock()
     }
 
     fn now(&self) -> Timestamp {

@@ -8,12 +8,13 @@
 use std::cmp::Ordering::{Equal, Greater, Less};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster_store::UsageRecord;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use policy::Timestamp;
 
 use super::pacer::{ENOUGH_RECORDS, Pacer};
@@ -362,16 +363,10 @@ impl Backlog {
                 }
                 return work;
             }
-            state = match pause.or(delay) {
-                None => self
-                    .changed
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner),
-                Some(pause) => {
-                    let waited = self.changed.wait_timeout(state, pause);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-            };
+            match pause.or(delay) {
+                None => self.changed.wait(&mut state),
+                Some(pause) => _ = self.changed.wait_for(&mut state, pause),
+            }
         }
     }
 
@@ -441,7 +436,7 @@ impl Backlog {
 
     fn lock(&self) -> MutexGuard<'_, BacklogState> {
         // Each change is a few assignments; a panic between them leaves valid positions.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_store::UsageRecord;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 use super::backlog::{Backlog, FlushReply};
@@ -309,12 +310,12 @@ impl JournalShared {
 
     fn requests(&self) -> MutexGuard<'_, JournalRequests> {
         // Each change is one assignment or push.
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requests.lock()
     }
 
     fn overflow(&self) -> MutexGuard<'_, Vec<Overflow>> {
         // After a panic the length of the segment still counts complete lines only.
-        self.overflow.lock().unwrap_or_else(PoisonError::into_inner)
+        self.overflow.lock()
     }
 }
 

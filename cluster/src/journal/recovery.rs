@@ -5,8 +5,8 @@
 //! `tyr-cluster` requests that repeatedly.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use policy::Cell;
 
 /// The state of the recovery, and its result.
@@ -45,6 +45,6 @@ impl StoreRecovery {
 
     fn slot(&self) -> MutexGuard<'_, Option<Vec<Cell>>> {
         // Each change is one assignment.
-        self.cells.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cells.lock()
     }
 }

@@ -10,7 +10,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cluster_store::{UsageRecord, sync_dir};
+use cluster_store::UsageRecord;
+use durable_file::sync_dir;
 
 use super::line;
 

@@ -4,10 +4,11 @@
 //! before it may spend anything new, and erasures before it sends any record.
 
 use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::Uri;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
@@ -113,10 +114,7 @@ impl HubCalls {
         // The outer errors only say "transport error".
         let cause = std::iter::successors(status.source(), |&error| error.source()).last();
         let error = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
-        let mut logged = self
-            .logged_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged_error.lock();
         let is_repeat = logged
             .as_ref()
             .is_some_and(|(text, time)| *text == error && now < *time + LOG_EVERY);

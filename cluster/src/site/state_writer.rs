@@ -12,8 +12,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cluster_core::site::{LeaseKey, SavedLease};
+use cluster_store::StoreError;
 use cluster_store::site::{SiteRow, SiteStore};
-use cluster_store::{StoreError, sync_dir};
+use durable_file::sync_dir;
 use serde_json::json;
 
 use super::saved_state::SavedState;

@@ -7,12 +7,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_core::origin::NodeKey;
+use parking_lot::{Mutex, MutexGuard};
 use policy::{Clock, Timestamp};
 
 use crate::error::StoreError;
@@ -116,7 +117,7 @@ impl RefusalLog {
         limit: Option<&str>,
         is_admitted: bool,
     ) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         // While the store is unavailable, the counts of seconds must leave room for those of reports.
         for (caller, is_second, capacity) in [
             (Some(caller.clone()), false, SERIES_MAX),
@@ -190,7 +191,7 @@ impl RefusalLog {
     ) -> Result<(), StoreError> {
         let is_new = batch.counts.is_empty();
         if is_new {
-            let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counts = self.counts.lock();
             batch.counts = std::mem::take(&mut *counts);
             batch.number += 1;
         }
@@ -203,7 +204,7 @@ impl RefusalLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<UsageRecord>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

@@ -9,9 +9,7 @@ use gateway_entities::PointerProblem;
 use http::{HeaderMap, Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use outbound::{Lines, http_client};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -143,20 +141,14 @@ impl<'a> AdminClient<'a> {
             if response.status() != 200 {
                 return self.whole(response).await.map(|_| ());
             }
-            let mut body = response.into_body();
-            let mut buffer = Vec::new();
-            while let Some(chunk) = self.next_chunk(&mut body).await? {
-                buffer.extend_from_slice(&chunk);
-                while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-                    let line: Vec<u8> = buffer.drain(..=end).collect();
-                    let line =
-                        serde_json::from_slice(&line).map_err(AdminClientError::Unreadable)?;
-                    if !each(line) {
-                        return Ok(());
-                    }
-                }
-                if buffer.len() > MAX_RESPONSE_BYTES {
-                    return Err(self.unreachable("a line of the response is too long".to_owned()));
+            let mut lines = Lines::new(response.into_body(), MAX_RESPONSE_BYTES);
+            while let Some(line) = lines
+                .next(PATIENCE)
+                .await
+                .map_err(|error| self.unreachable(error.to_string()))?
+            {
+                if !each(serde_json::from_slice(&line).map_err(AdminClientError::Unreadable)?) {
+                    break;
                 }
             }
             Ok(())
@@ -341,13 +333,7 @@ fn read_pem<T>(
 }
 
 async fn call(request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls_config()?)
-        .https_or_http()
-        .enable_http1()
-        .build();
-    let client = Client::builder(TokioExecutor::new()).build(connector);
-    let response = client.request(request).await;
+    let response = http_client(tls_config()?, PATIENCE).request(request).await;
     response.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
 }
 

@@ -10,8 +10,8 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -206,12 +207,7 @@ impl Activity {
 
     fn idle_since(&self) -> Option<Instant> {
         let idle = self.calls.load(Ordering::Acquire) == 0;
-        idle.then(|| {
-            *self
-                .idle_since
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        })
+        idle.then(|| *self.idle_since.lock())
     }
 }
 
@@ -224,11 +220,7 @@ impl ActiveCall {
 
 impl Drop for ActiveCall {
     fn drop(&mut self) {
-        let mut since = self
-            .0
-            .idle_since
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.0.idle_since.lock();
         *since = clock::monotonic();
         self.0.calls.fetch_sub(1, Ordering::AcqRel);
     }

@@ -7,9 +7,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 /// Wrong tokens an address may send within [`WINDOW`].
@@ -64,7 +64,7 @@ impl Throttle {
 
     fn locked(&self) -> MutexGuard<'_, HashMap<IpAddr, Failures>> {
         // Every change of the map is whole before anything can panic.
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 }
 

@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::{Mutex, MutexGuard};
 use policy::KeyHash;
 use tokio::sync::Notify;
 
@@ -98,22 +99,17 @@ impl ActiveConfig {
     pub(crate) fn lock(&self) -> MutexGuard<'_, ActiveConfigState> {
         // A panic while it was held leaves an old fingerprint at worst: `live`
         // is swapped as a whole.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn unaudited(&self) -> MutexGuard<'_, Vec<ConfigChange>> {
-        self.unaudited
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unaudited.lock()
     }
 
     /// Runs `read`, which polls and applies changes of other processes, and
     /// counts it as a poll in progress.
     pub(crate) fn polling<T>(&self, read: impl FnOnce() -> T) -> T {
-        let _turn = self
-            .poll_turn
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.poll_turn.lock();
         self.polls.fetch_add(1, Ordering::SeqCst);
         let done = read();
         self.polls.fetch_sub(1, Ordering::SeqCst);
@@ -177,7 +173,7 @@ impl ActiveConfig {
     }
 
     fn run(&self, mut live: LiveConfig) {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.lock();
         if !refused.is_empty() {
             live = live.with_refused(live.policy.revision(), &refused);
         }
@@ -188,7 +184,7 @@ impl ActiveConfig {
     /// configuration that is activated meanwhile refuses them too, until
     /// `clear_refused`.
     pub(crate) fn refuse(&self, hashes: &[KeyHash]) {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         let live = self.live.load_full();
         let news = |hash: &&KeyHash| !refused.contains(hash) && !live.is_revoked(hash);
         let news: Vec<KeyHash> = hashes.iter().filter(news).copied().collect();
@@ -204,14 +200,14 @@ impl ActiveConfig {
     /// Hashes that were refused by `refuse` and are not in the configuration
     /// yet.
     pub(crate) fn refused(&self) -> Vec<KeyHash> {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.lock();
         refused.clone()
     }
 
     /// Forgets hashes that the running configuration refuses by itself. The
     /// caller must hold the lock.
     pub(crate) fn clear_refused(&self, hashes: &[KeyHash]) {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         refused.retain(|hash| !hashes.contains(hash));
     }
 }

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -20,6 +20,7 @@ use bytes::Bytes;
 use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 use sha2::{Digest, Sha256};
 
@@ -188,9 +189,7 @@ impl JwksCache {
     }
 
     fn unknown_ids(&self) -> MutexGuard<'_, BTreeMap<u64, bool>> {
-        self.unknown_ids
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unknown_ids.lock()
     }
 
     /// Returns true if a fetch is due.
@@ -239,9 +238,7 @@ fn save(path: &Path, text: &[u8]) -> io::Result<()> {
     if fs::read(path).is_ok_and(|saved| saved == text) {
         return Ok(());
     }
-    // Two processes share the directory during a hot upgrade.
-    let temporary = path.with_extension(std::process::id().to_string());
-    cluster_store::replace_file(path, &temporary, |file| file.write_all(text)).map(drop)
+    durable_file::replace_shared_file(path, text)
 }
 
 async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<Bytes, JwksFetchError> {

@@ -1,11 +1,12 @@
 //! One connection to an MCP server, and the requests on it.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gateway_net::upstream::SendError;
+use parking_lot::{Mutex, MutexGuard};
 use rmcp::model::{
     CallToolResponse, CallToolResult, ClientConfig, ClientRequest, CompleteResult, ErrorCode,
     GetPromptResponse, Implementation, PingRequest, ProtocolVersion, ReadResourceResponse,
@@ -91,9 +92,7 @@ impl Handshake {
 
 impl ServerSignals {
     fn handshake(&self) -> MutexGuard<'_, Handshake> {
-        self.handshake
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.handshake.lock()
     }
 }
 

@@ -3,9 +3,9 @@
 //! A connection has one origin and is short-lived, so the attributes of cookies are ignored.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Most bytes of all names and values. Servers commonly refuse a longer header.
 const BYTES_MAX: usize = 8_000;
@@ -41,7 +41,7 @@ impl CookieJar {
     }
 
     fn cookies(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

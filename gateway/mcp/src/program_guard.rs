@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// The hidden command that runs it.
@@ -33,7 +33,7 @@ pub(crate) fn forget(group: Pid) {
 }
 
 fn tell(line: &str) {
-    let mut guard = GUARD.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut guard = GUARD.lock();
     let send = |guard: &mut Guard| guard.input.write_all(line.as_bytes());
     let sent = match guard.as_mut() {
         Some(guard) => send(guard),

@@ -1,11 +1,12 @@
 //! One MCP server: the gateway's own connection to it, its lists and its state.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use gateway_net::clock::SystemClock;
+use parking_lot::{Mutex, MutexGuard};
 use policy::{Clock, Timestamp};
 use rand::RngExt;
 use rmcp::model::{SubscriptionFilter, Tool};
@@ -276,7 +277,7 @@ impl Server {
     }
 
     fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+        self.health.lock()
     }
 }
 

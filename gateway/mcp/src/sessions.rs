@@ -2,11 +2,12 @@
 //! it was asked on a connection.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use gateway_net::clock;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 
 use crate::connection::{Connection, ServerSignals};
@@ -123,7 +124,7 @@ impl SessionTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<SessionKey, Arc<Session>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -132,17 +133,11 @@ impl Session {
         if self.calls.load(Ordering::Acquire) > 0 {
             return None;
         }
-        *self
-            .idle_since
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.idle_since.lock()
     }
 
     fn set_idle_since(&self, since: Option<Instant>) {
-        *self
-            .idle_since
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = since;
+        *self.idle_since.lock() = since;
     }
 }
 

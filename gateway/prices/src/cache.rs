@@ -1,7 +1,7 @@
 //! The last good price list on disk, for starts while its source is unavailable.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use super::list::{PriceList, REDUCED_MAX};
@@ -35,9 +35,5 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Replaces the saved list atomically: a crash leaves either the old or the new one.
 pub fn save(data_dir: &Path, list: &[u8]) -> io::Result<()> {
-    let aside = data_dir.join(format!("{FILE}.{}", std::process::id()));
-    let mut file = File::create(&aside)?;
-    file.write_all(list)?;
-    file.sync_all()?;
-    fs::rename(&aside, data_dir.join(FILE))
+    durable_file::replace_shared_file(&data_dir.join(FILE), list)
 }

@@ -126,9 +126,7 @@ fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
                 `tyr init` writes a file of your own.",
     };
     let path = home.join("tyr.yaml");
-    let new = home.join("tyr.yaml.new");
-    fs::write(&new, starter.to_yaml())?;
-    fs::rename(&new, &path)?;
+    durable_file::replace_shared_file(&path, starter.to_yaml().as_bytes())?;
     let names: Vec<&str> = providers.iter().map(StarterProvider::name).collect();
     let mut text = format!(
         "No configuration was named. Tyr uses the providers whose keys are in the environment: {}.\n\

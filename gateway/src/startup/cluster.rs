@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use ::cluster::view::MemberState;
@@ -16,6 +16,7 @@ use gateway_config::ClusterSettings;
 use gateway_config::file::{self, SecretText};
 use gateway_config::live::LiveConfig;
 use gateway_entities::ClusterNotifier;
+use parking_lot::Mutex;
 use policy::{CounterId, Limit, LimitSource, Timestamp};
 
 /// Builds the cluster settings of the node.
@@ -131,7 +132,7 @@ impl SecretsInUse {
         secrets: &[SecretText],
         take: impl FnOnce(Vec<Vec<u8>>) -> Result<(), KeyError>,
     ) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if *known == secrets {
             return;
         }

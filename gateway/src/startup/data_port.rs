@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -14,6 +14,7 @@ use gateway_net::edge::{
 };
 use gateway_proxy::delays_accept;
 use gateway_telemetry::Metrics;
+use parking_lot::Mutex;
 use pingora_core::listeners::{L4BufferSettings, ListenerConfig};
 use pingora_core::server::Server;
 use pingora_core::server::configuration::ServerConf;
@@ -198,7 +199,7 @@ impl EdgeObserver for Observer {
             }
             _ => return,
         };
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let (last, count) = logged.entry(reason).or_default();
         *count += 1;
         if last.is_none_or(|last| last.elapsed() >= REFUSALS_LOGGED_EVERY) {

@@ -5,8 +5,8 @@
 //! lock.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 
 use crate::factory::MetricFactory;
@@ -45,7 +45,7 @@ impl CredentialMetrics {
 
     fn has_series(&self, provider: &str, credential: &str) -> bool {
         let pair = (provider.to_owned(), credential.to_owned());
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.contains(&pair) {
             return true;
         }

@@ -19,11 +19,12 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use cluster_core::view::ClusterView;
 use cluster_store::RetainedData;
 use gateway_protocol::ApiOperation;
+use parking_lot::{Mutex, MutexGuard};
 use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
 use prometheus::{
     Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
@@ -601,7 +602,7 @@ impl ProcessMetrics {
 
 /// Locks a mutex and ignores poisoning: a panic cannot leave half a change.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Selects a shard by FNV-1a. The maps inside the shards use random keys, so

@@ -5,8 +5,8 @@
 //! counters never fall. Teams beyond the bound share one label, which keeps the sums right.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use policy::{NanoUsd, Usage};
 use prometheus::IntCounterVec;
 
@@ -65,10 +65,7 @@ impl TeamMetrics {
     }
 
     fn label<'a>(&self, team: &'a str, max_teams: usize) -> &'a str {
-        let mut labelled = self
-            .labelled_teams
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut labelled = self.labelled_teams.lock();
         if !labelled.contains(team) {
             if labelled.len() >= max_teams {
                 return OTHER_TEAMS;

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use cluster_core::entity::Change;
 use cluster_store::StoreError;
+use parking_lot::Mutex;
 use policy::Timestamp;
 use serde::Serialize;
 
@@ -100,7 +101,7 @@ impl ToolCallAudit {
 
     /// Writes what is queued, and ends the thread.
     pub fn stop(&self) {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = self.thread.lock();
         if let Some(thread) = thread.take() {
             // The thread takes messages until it ends, so there will be room.
             let _ = self.queue.send(Message::Stop);
@@ -231,7 +232,7 @@ mod tests {
         let (sender, rows) = sync_channel(8);
         let failures = Mutex::new(1);
         let audit = ToolCallAudit::start(move |change| {
-            let mut failures = failures.lock().expect("no panic");
+            let mut failures = failures.lock();
             if *failures > 0 {
                 *failures -= 1;
                 let reason = "away".to_owned();

@@ -8,11 +8,9 @@ use ::http::{HeaderMap, Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
-use outbound::{RootCertificatesError, root_certificates};
+use outbound::{
+    HttpClient, LineError, Lines, RootCertificatesError, http_client, root_certificates,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -51,7 +49,7 @@ pub(super) enum HttpError {
 /// A client for one service.
 #[derive(Clone, Debug)]
 pub(super) struct JsonClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: HttpClient,
     /// Headers of each request.
     headers: HeaderMap,
     timeout: Duration,
@@ -59,10 +57,7 @@ pub(super) struct JsonClient {
 
 /// A reply of one JSON value per line.
 #[derive(Debug)]
-pub(super) struct JsonLines {
-    body: Incoming,
-    received: Vec<u8>,
-}
+pub(super) struct JsonLines(Lines);
 
 impl JsonClient {
     /// Creates a client that trusts the authorities of `ca_pem`, or the public ones without it.
@@ -72,17 +67,8 @@ impl JsonClient {
             .with_safe_default_protocol_versions()?
             .with_root_certificates(root_certificates(ca_pem)?)
             .with_no_client_auth();
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        // It is divided among the addresses of a name, so that a silent one hides no other.
-        tcp.set_connect_timeout(Some(timeout));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(tcp);
         Ok(Self {
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            client: http_client(tls, timeout),
             headers: HeaderMap::new(),
             timeout,
         })
@@ -150,10 +136,7 @@ impl JsonClient {
         body: Bytes,
     ) -> Result<JsonLines, HttpError> {
         let reply = self.send(method, uri, body, Duration::ZERO).await?;
-        Ok(JsonLines {
-            body: reply.into_body(),
-            received: Vec::new(),
-        })
+        Ok(JsonLines(Lines::new(reply.into_body(), LARGEST)))
     }
 
     async fn send(
@@ -215,25 +198,10 @@ impl JsonLines {
         &mut self,
         silence: Duration,
     ) -> Result<Option<T>, HttpError> {
-        loop {
-            if let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.received.drain(..=end).collect();
-                if line.trim_ascii().is_empty() {
-                    continue;
-                }
-                return Ok(Some(serde_json::from_slice(&line)?));
-            }
-            match timeout(silence, self.body.frame()).await {
-                Ok(Some(Ok(frame))) => {
-                    let data = frame.into_data().unwrap_or_default();
-                    if self.received.len() + data.len() > LARGEST {
-                        return Err(HttpError::Body("a line is too long".to_owned()));
-                    }
-                    self.received.extend(&data);
-                }
-                Ok(Some(Err(error))) => return Err(HttpError::Body(error.to_string())),
-                Ok(None) | Err(_) => return Ok(None),
-            }
+        match self.0.next(silence).await {
+            Ok(Some(line)) => Ok(Some(serde_json::from_slice(&line)?)),
+            Ok(None) | Err(LineError::Silent) => Ok(None),
+            Err(error) => Err(HttpError::Body(error.to_string())),
         }
     }
 }

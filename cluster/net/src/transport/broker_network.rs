@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_core::config::BrokerAccess;
 use cluster_core::origin::{NodeKey, Origin};
+use parking_lot::{Mutex, MutexGuard};
 use proto::broker as wire;
 use proto::broker::broker_client::BrokerClient;
 use proto::broker::chunk::Body as ChunkBody;
@@ -253,8 +254,7 @@ impl BrokerNetwork {
     }
 
     fn brokers_now(&self) -> MutexGuard<'_, Vec<Option<AttachedBroker>>> {
-        let brokers = self.shared.brokers.lock();
-        brokers.unwrap_or_else(PoisonError::into_inner)
+        self.shared.brokers.lock()
     }
 
     /// Changes the state of one broker, and publishes the nodes of all.

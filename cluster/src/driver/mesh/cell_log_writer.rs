@@ -1,11 +1,12 @@
 //! Reads and writes the cell log on a blocking thread, so that the event loop does not wait for
 //! the disk.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 use crate::cell_log::CellLog;
@@ -52,6 +53,6 @@ impl CellLogWriter {
 
     fn lock(&self) -> MutexGuard<'_, CellLog> {
         // After a panic the next write replaces the file.
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 }

@@ -17,10 +17,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use cluster_core::entity::{Change, Entity, REVOCATION_KIND};
-use cluster_store::{replace_file, sync_dir};
+use durable_file::{replace_file, sync_dir};
+use parking_lot::Mutex;
 
 pub(super) use self::line::LastGoodLine;
 
@@ -154,7 +154,7 @@ impl LastGoodFile {
         }
         let _lock = self.lock()?;
         self.append_bytes(&bytes)?;
-        let mut count = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.lines.lock();
         count.all += lines.len() as u64;
         if count.all >= SMALL && count.all / 2 >= count.live {
             count.live = self.compact().unwrap_or_else(|error| {
@@ -180,7 +180,7 @@ impl LastGoodFile {
         let _lock = self.lock()?;
         let kept = self.without_entities()?;
         let live = self.write_anew(entities.iter(), seen, &kept.pending)?;
-        let mut count = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.lines.lock();
         *count = Lines { all: live, live };
         Ok(())
     }

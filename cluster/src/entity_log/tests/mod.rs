@@ -101,7 +101,7 @@ fn what_others_wrote_is_told_once_and_nothing_of_ones_own() {
     put(&two, "b", Some("5"));
     assert_eq!(names(one.poll().unwrap()), ["-a", "b"]);
     assert_eq!(names(two.poll().unwrap()), [""; 0], "its own is newer");
-    assert_eq!(lock(&one.shared.seen).own.len(), 0);
+    assert_eq!(one.shared.seen.lock().own.len(), 0);
     assert_eq!(names(bench.open(0).loaded()), ["c", "b"]);
 }
 

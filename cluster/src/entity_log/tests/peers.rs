@@ -76,7 +76,7 @@ fn what_the_store_told_first_is_not_told_again() {
     assert!(!two.offer(missed.0, missed.1));
     assert_eq!(names(two.poll().unwrap()), [""; 0]);
     assert_eq!(
-        lock(&two.shared.peer_changes).take(0),
+        two.shared.peer_changes.lock().take(0),
         None,
         "nothing is kept"
     );
@@ -219,9 +219,9 @@ fn an_adopted_revocation_survives_a_restart_and_comes_to_the_store_once() {
     bench.store.set_down(false);
     let brought = Arc::new(Mutex::new(Vec::new()));
     let told = Arc::clone(&brought);
-    two.on_revocation_stored(move |hash| lock(&told).push(hash.to_owned()));
+    two.on_revocation_stored(move |hash| told.lock().push(hash.to_owned()));
     two.sync_revocations().unwrap();
-    assert_eq!(*lock(&brought), ["00ff"]);
+    assert_eq!(*brought.lock(), ["00ff"]);
     one.sync_revocations().unwrap();
     assert_eq!(bench.audit(), ["key"], "once");
     assert!(one.pending_revocations().is_empty() && two.pending_revocations().is_empty());

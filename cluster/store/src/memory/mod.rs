@@ -4,13 +4,13 @@ mod fleet;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::message::Outcome;
 use cluster_core::origin::{NodeKey, Origin};
+use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 use self::fleet::Term;
@@ -123,7 +123,7 @@ fn totals_of(record: &UsageRecord) -> UsageTotals {
 impl MemoryStore {
     fn tables(&self) -> MutexGuard<'_, Tables> {
         // No call can panic between two changes of the maps.
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 }
 

@@ -10,11 +10,12 @@ use std::error::Error;
 use std::fmt;
 use std::future::{Future, pending, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use outbound::with_tls_advice;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
@@ -172,13 +173,13 @@ impl Connector {
 
     /// Describes why the last connection failed.
     pub(super) fn reason(&self, error: tokio_postgres::Error) -> String {
-        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = self.failures.lock();
         let fault = if failures.len() > 1 {
             format!("no host accepts writes: {}", failures.join("; "))
         } else {
             DatabaseError(error).to_string()
         };
-        match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.unread.lock() {
             Some(unread) => format!("{fault}; cannot read the password: {unread}"),
             None => fault,
         }
@@ -242,7 +243,7 @@ impl Connector {
     }
 
     fn set_failures(&self, failures: Vec<String>) {
-        *self.failures.lock().unwrap_or_else(PoisonError::into_inner) = failures;
+        *self.failures.lock() = failures;
     }
 
     async fn log_in_at(
@@ -268,7 +269,7 @@ impl Connector {
         let source = self.password.clone()?;
         let read = tokio::task::spawn_blocking(move || source.read()).await;
         let read = read.unwrap_or_else(|_| Err("the reader panicked".to_owned()));
-        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = self.unread.lock();
         match read {
             Ok(password) => {
                 *unread = None;

@@ -8,12 +8,13 @@
 //! Every connection of the process has a permit, so there are never more than configured.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_postgres::{
     Manager, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, TimeoutType,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 use tokio_postgres::error::SqlState;
@@ -273,7 +274,7 @@ impl PostgresPool {
 
     fn slot(&self) -> MutexGuard<'_, Option<String>> {
         // Each change is one assignment.
-        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outage.lock()
     }
 }
 

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use rusqlite::Connection;
 
 use super::{create_private, failed, integrity, open_existing, with_suffix};
-use crate::durable_file::sync_dir;
 use crate::error::StoreError;
 
 /// The endings of the files that SQLite keeps beside a database.
@@ -68,7 +67,7 @@ impl TemporaryDatabase {
             // SQLite would apply the WAL of the former file to this one.
             remove_side_files(target)?;
             fs::rename(&self.path, target)?;
-            self.path.parent().map_or(Ok(()), sync_dir)
+            self.path.parent().map_or(Ok(()), durable_file::sync_dir)
         };
         replace().map_err(|error| StoreError::failed("move the copy into place", error))
     }

@@ -8,7 +8,7 @@ use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Timestamp};
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params};
 
-use super::{SqliteStore, bytes, cells, failed, lock, seal, signed, unsigned};
+use super::{SqliteStore, bytes, cells, failed, seal, signed, unsigned};
 use crate::error::StoreError;
 use crate::fleet::{heartbeat_kept_ms, millis};
 use crate::{ClusterStore, WindowSealRequest, WindowSealResult};
@@ -76,7 +76,7 @@ const SELECT_OUTCOMES: &str =
 
 impl ClusterStore for SqliteStore {
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
-        cells::by_origin(&lock(&self.reader), now).map_err(|source| failed("read counters", source))
+        cells::by_origin(&self.reader.lock(), now).map_err(|source| failed("read counters", source))
     }
 
     fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError> {
@@ -106,7 +106,7 @@ impl ClusterStore for SqliteStore {
     }
 
     fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
-        let reader = lock(&self.reader);
+        let reader = self.reader.lock();
         beats(&reader).map_err(|source| failed("read heartbeats", source))
     }
 
@@ -139,7 +139,7 @@ impl ClusterStore for SqliteStore {
     }
 
     fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError> {
-        let reader = lock(&self.reader);
+        let reader = self.reader.lock();
         let term = reader.query_row(SELECT_TERM, [scope, task], |row| row.get(0));
         let term = term.optional();
         term.map(|term| term.map(unsigned))
@@ -166,7 +166,7 @@ impl ClusterStore for SqliteStore {
     }
 
     fn outcomes(&self) -> Result<Vec<Outcome>, StoreError> {
-        let reader = lock(&self.reader);
+        let reader = self.reader.lock();
         outcomes(&reader).map_err(|source| failed("read task results", source))
     }
 
@@ -190,7 +190,7 @@ impl SqliteStore {
         action: &'static str,
         work: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let write = || {
             let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
             let done = work(&transaction)?;

@@ -30,12 +30,12 @@ use std::fs::OpenOptions;
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_core::origin::{NodeKey, Origin};
+use parking_lot::{Mutex, MutexGuard};
 use policy::{NanoUsd, Timestamp, Usage};
 use rusqlite::config::DbConfig;
 use rusqlite::{
@@ -391,7 +391,7 @@ impl Store for SqliteStore {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // After a panic the transaction is rolled back and the connection is still valid.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn prepare(writer: &Connection) -> rusqlite::Result<()> {

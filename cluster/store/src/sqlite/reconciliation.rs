@@ -1,12 +1,11 @@
 //! Reads the totals of counters and the usage records that they are made of, as of one moment.
 
-use std::sync::Mutex;
-
 use cluster_core::origin::NodeKey;
+use parking_lot::Mutex;
 use policy::Timestamp;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, Transaction, params};
 
-use super::{BUSY_TIMEOUT, lock, parsed, signed, unsigned};
+use super::{BUSY_TIMEOUT, parsed, signed, unsigned};
 use crate::reconciliation::{CellRow, RECORD_PAGE, RecordRow};
 use crate::{ReconciliationQuery, StoredUsage, UNKNOWN_NODE};
 
@@ -33,7 +32,7 @@ pub(super) fn read(
     query: &ReconciliationQuery,
 ) -> rusqlite::Result<StoredUsage> {
     // Takes seconds, so other reads do not wait for it. A store that was closed has no path.
-    let path = lock(reader).path().unwrap_or_default().to_owned();
+    let path = reader.lock().path().unwrap_or_default().to_owned();
     let mut connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     let transaction = connection.transaction()?;

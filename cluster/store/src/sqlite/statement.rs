@@ -3,7 +3,7 @@
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Row, ToSql, params_from_iter};
 
-use super::{SqliteStore, failed, lock, read_row};
+use super::{SqliteStore, failed, read_row};
 use crate::error::StoreError;
 use crate::record::UsageRecord;
 use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
@@ -37,8 +37,10 @@ impl SqlStore for SqliteStore {
     }
 
     fn execute(&self, statement: &Statement) -> Result<(), StoreError> {
-        let result =
-            lock(&self.writer).execute(&statement.text, params_from_iter(&statement.values));
+        let result = self
+            .writer
+            .lock()
+            .execute(&statement.text, params_from_iter(&statement.values));
         result
             .map(drop)
             .map_err(|source| failed("write the request log", source))
@@ -51,7 +53,8 @@ impl SqliteStore {
         statement: &Statement,
         read: fn(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, StoreError> {
-        lock(&self.reader)
+        self.reader
+            .lock()
             .prepare(&statement.text)
             .and_then(|mut select| {
                 select

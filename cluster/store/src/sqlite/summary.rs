@@ -1,12 +1,11 @@
 //! Reports from the usage records in SQLite and their sums.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use rusqlite::{Connection, params_from_iter};
 
 use super::fleet::now;
 use super::statement::DIALECT;
-use super::{lock, unsigned};
+use super::unsigned;
 use crate::statement::Statement;
 use crate::summary::{
     INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
@@ -23,11 +22,11 @@ pub(super) fn read(
     let mut summary = UsageSummary::default();
     for period in &query.periods {
         let statement = query.rows_of(period, &summary, DIALECT);
-        let found = rows(&lock(reader), &statement)?;
+        let found = rows(&reader.lock(), &statement)?;
         summary.add_rows(query, period, found);
         if summary.has_more {
             if query.order == SummaryOrder::HighestCost {
-                let total = rows(&lock(reader), &query.total(DIALECT))?;
+                let total = rows(&reader.lock(), &query.total(DIALECT))?;
                 summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
             }
             break;

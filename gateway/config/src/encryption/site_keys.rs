@@ -170,7 +170,7 @@ impl SiteKeys {
         );
         lines.truncate(LINES_MAX);
         let path = data_dir.join(FILE);
-        cluster_store::replace_file(&path, &path.with_extension("new"), |file| {
+        durable_file::replace_file(&path, &path.with_extension("new"), |file| {
             writeln!(file, "{}", lines.join("\n"))
         })
         .map(drop)

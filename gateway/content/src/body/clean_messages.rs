@@ -9,7 +9,9 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::fields::Place;
 use crate::fingerprint::Fingerprint;
@@ -85,9 +87,7 @@ impl CleanMessages {
     }
 
     fn shard(&self, key: MessageKey) -> MutexGuard<'_, Shard> {
-        self.shards[self.hasher.hash_one(key.json) as usize % SHARDS]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shards[self.hasher.hash_one(key.json) as usize % SHARDS].lock()
     }
 }
 

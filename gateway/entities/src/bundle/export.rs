@@ -11,10 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use cluster::hub::{FormerTokens, HubSource, SiteExports, SiteScope, Sites};
 use cluster::site::{BundleEntity, BundlePart, SiteEntities};
+use parking_lot::Mutex;
 use policy::{CounterId, ScopeKind, Snapshot};
 use serde_json::{Value, json};
 
@@ -108,7 +109,7 @@ impl HubSource for SiteExporter {
     }
 
     fn export(&self) -> Option<SiteExports> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let live = self.running.live.load_full();
         if last
             .catalog

@@ -5,8 +5,8 @@
 //! `server.data_dir` until the store has it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -74,13 +74,8 @@ impl FileKeys {
     }
 
     fn save(&self, data_dir: &Path) {
-        let replace = || {
-            let aside = data_dir.join(format!("{FILE}.{}", std::process::id()));
-            let mut file = File::create(&aside)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_all()?;
-            fs::rename(&aside, data_dir.join(FILE))
-        };
+        let replace =
+            || durable_file::replace_shared_file(&data_dir.join(FILE), &serde_json::to_vec(self)?);
         if let Err(error) = replace() {
             tracing::warn!(file = FILE, %error, "cannot save the list of virtual keys to data_dir");
         }

@@ -10,8 +10,7 @@ use super::{JsonIndex, Span};
 const INDEXED_MIN: usize = 32;
 
 /// A part of a document. Strings come with their quotes.
-#[derive(Clone, Copy)]
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum Token<'a> {
     Name(&'a [u8], StringInfo),
     String(&'a [u8], StringInfo),

@@ -10,11 +10,12 @@
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gateway_net::clock::SystemClock;
 use gateway_net::upstream::Secret;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -148,7 +149,7 @@ impl Grants {
             .chain_update(&client.client_id)
             .chain_update([0]);
         let id = hex::encode(id.chain_update(configured.expose()).finalize());
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = self.in_use.lock();
         in_use.retain(|_, grant| grant.strong_count() > 0);
         if let Some(grant) = in_use.get(&id).and_then(Weak::upgrade) {
             return Some(grant);
@@ -304,6 +305,6 @@ impl Grant {
     }
 
     fn local(&self) -> MutexGuard<'_, LocalState> {
-        self.local.lock().unwrap_or_else(PoisonError::into_inner)
+        self.local.lock()
     }
 }

@@ -7,7 +7,7 @@ mod grant;
 mod metadata;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ pub use grant::{GrantRecord, GrantStore, GrantStoreError};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use metadata::TokenEndpoint;
+use parking_lot::{Mutex, MutexGuard};
 use policy::{Clock, Timestamp};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -360,7 +361,7 @@ impl OauthCredential {
     }
 
     fn state(&self) -> MutexGuard<'_, TokenState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -8,8 +8,10 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Number of locks, so that connections of different clients rarely contend.
 const SHARDS: usize = 64;
@@ -130,12 +132,10 @@ impl ConnectionLimiter {
         }
     }
 
-    fn lock(&self, client: &IpAddr) -> std::sync::MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn lock(&self, client: &IpAddr) -> parking_lot::MutexGuard<'_, HashMap<IpAddr, usize>> {
         let shard = self.hasher.hash_one(client) as usize % SHARDS;
         // Each change is a single step, so a panic cannot leave half of one.
-        self.shards[shard]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shards[shard].lock()
     }
 }
 

@@ -6,8 +6,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use policy::Timestamp;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::danger::ClientCertVerifier;
@@ -87,7 +88,7 @@ impl TlsIdentity {
     /// stays in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         let fresh = Arc::new(read(&self.certificate, &self.key, &self.provider)?);
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = fresh;
+        *self.current.lock() = fresh;
         Ok(())
     }
 
@@ -96,7 +97,7 @@ impl TlsIdentity {
     pub fn reload_if_changed(&self) {
         let now = versions(&self.certificate, &self.key);
         {
-            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = self.seen.lock();
             if *seen == now {
                 return;
             }
@@ -119,7 +120,7 @@ impl TlsIdentity {
 
     /// The end of the certificate of new handshakes; `None` if it cannot be read.
     pub fn expires_at(&self) -> Option<Timestamp> {
-        let current = Arc::clone(&self.current.lock().unwrap_or_else(PoisonError::into_inner));
+        let current = Arc::clone(&self.current.lock());
         let (_, certificate) = x509_parser::parse_x509_certificate(current.cert.first()?).ok()?;
         let seconds = certificate.validity().not_after.timestamp();
         Some(Timestamp(
@@ -130,7 +131,7 @@ impl TlsIdentity {
     /// The certificate of new handshakes, in DER.
     #[cfg(test)]
     pub(super) fn certificate(&self) -> CertificateDer<'static> {
-        self.current.lock().unwrap().cert[0].clone()
+        self.current.lock().cert[0].clone()
     }
 
     /// The settings for `EdgeApp::with_tls`.
@@ -155,9 +156,7 @@ impl TlsIdentity {
 
 impl ResolvesServerCert for TlsIdentity {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(
-            &self.current.lock().unwrap_or_else(PoisonError::into_inner),
-        ))
+        Some(Arc::clone(&self.current.lock()))
     }
 }
 

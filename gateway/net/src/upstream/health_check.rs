@@ -7,14 +7,15 @@
 //! A check has the provider's `headers`. It gets a credential only if the server asks for one.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use http::Response;
 use http_body_util::{BodyExt, Limited};
+use parking_lot::Mutex;
 use pingora::lb::discovery::ServiceDiscovery;
 use pingora::lb::health_check::HealthCheck;
 use pingora::lb::{Backend, Backends};

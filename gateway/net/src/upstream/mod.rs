@@ -27,7 +27,7 @@ mod send_progress;
 mod tests;
 
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use capacity::{CachedConversations, EndpointSlot};
@@ -47,6 +47,7 @@ pub use health::{
 pub use health_check::{HealthCheckConfig, HealthChecks};
 use http::HeaderName;
 pub use oauth::{oauth_error_code, oauth_token_request};
+use parking_lot::{Mutex, MutexGuard};
 use policy::RetryPolicy;
 pub use pool::ClientPool;
 pub use renewal::{Renewal, token_seconds};
@@ -307,5 +308,5 @@ impl Upstream {
 
 /// Ignores poisoning: no change under these locks can be left half done.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -7,11 +7,12 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
 use http::uri::PathAndQuery;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Dialect;
 
 use super::client::{Client, ClientKey, ClientTls};

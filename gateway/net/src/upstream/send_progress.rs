@@ -1,7 +1,9 @@
 //! How far the attempts of a request have got, and where they failed.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::client::Address;
 use super::locked;

@@ -10,12 +10,13 @@ mod tests;
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gateway_config::live::RequestBounds;
 use gateway_net::clock;
+use parking_lot::{Mutex, MutexGuard};
 use pingora_core::protocols::http::ServerSession;
 use tokio::sync::oneshot;
 
@@ -174,6 +175,6 @@ impl ThreadQueue {
 
     fn lock(&self) -> MutexGuard<'_, AdmissionQueue<oneshot::Sender<Verdict>>> {
         // The queue is valid after each of its steps.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_store::{StoredObject, UsageRecord};
+use parking_lot::{Mutex, MutexGuard};
 use policy::{Demand, NanoUsd, Reservation, Usage};
 use serde::{Deserialize, Serialize};
 
@@ -225,7 +226,7 @@ impl PendingJobs {
 
     fn lock(&self) -> MutexGuard<'_, JobTable> {
         // Each change is one insertion or removal.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

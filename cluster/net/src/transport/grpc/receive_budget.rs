@@ -6,8 +6,9 @@
 //! frame that it has just read, and a node has at most [`LINKS`] links.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::transport::tls::PeerIdentity;
@@ -71,7 +72,7 @@ impl Default for ReceiveBudget {
 impl ReceiveBudget {
     /// Adds a link of `peer`. Returns `None` if the peer has too many.
     pub(super) fn enter(&self, peer: &PeerIdentity) -> Option<LinkBudget> {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         let known = nodes.get(peer.uri()).and_then(Weak::upgrade);
         let account = known.unwrap_or_else(|| {
             nodes.retain(|_, account| account.strong_count() > 0);
@@ -183,6 +184,6 @@ mod tests {
         drop(links);
         share(&room, "a");
         share(&room, "c");
-        assert_eq!(room.nodes.lock().unwrap().len(), 1);
+        assert_eq!(room.nodes.lock().len(), 1);
     }
 }

@@ -62,7 +62,7 @@ fn nothing_is_kept_for_clients_that_left_or_never_got_in() {
             connections
                 .shards
                 .iter()
-                .all(|shard| shard.lock().unwrap().is_empty())
+                .all(|shard| shard.lock().is_empty())
         );
     }
 }

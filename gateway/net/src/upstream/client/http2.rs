@@ -16,9 +16,9 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use h2::{Ping, PingPong, Reason, SendStream};
 use http::header::{CONNECTION, HeaderName, TE};
 use http::{Request, Version};
 use http_body_util::Full;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connector::Io;

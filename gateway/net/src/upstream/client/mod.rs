@@ -19,7 +19,7 @@ mod tls;
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 pub(super) use addresses::{Address, Resolve};
@@ -37,6 +37,7 @@ use http1::Http1Connection;
 use http2::{Http2Connection, STREAMS_MAX};
 pub(super) use key::ClientKey;
 pub use key::ProxyChoice;
+use parking_lot::Mutex;
 use resolver::SystemResolver;
 pub use tls::{ClientIdentity, ClientTls, trust_cas_in};
 use tokio::runtime;

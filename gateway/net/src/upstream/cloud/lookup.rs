@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
+use parking_lot::Mutex;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, Result, StaticEnv};
 use ring::rand::SystemRandom;
@@ -52,7 +53,7 @@ pub(super) struct FilesRead(Arc<Mutex<BTreeMap<PathBuf, FileVersion>>>);
 impl FilesRead {
     /// Returns true if one of the files is not what it was.
     pub(super) fn have_changed(&self) -> bool {
-        let files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.0.lock();
         let mut files = files.iter();
         files.any(|(path, known)| FileVersion::read(path) != *known)
     }
@@ -60,7 +61,7 @@ impl FilesRead {
     fn read(&self, path: &Path) -> std::io::Result<Vec<u8>> {
         // Taken before reading, so that a change meanwhile is noticed.
         let version = FileVersion::read(path);
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.0.lock();
         files.insert(path.to_path_buf(), version);
         drop(files);
         let mut content = Vec::new();

@@ -14,8 +14,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
@@ -27,6 +27,7 @@ pub use google::GoogleAuth;
 use http::{HeaderName, HeaderValue, Request, header};
 use http_body_util::Full;
 use lookup::FilesRead;
+use parking_lot::{Mutex, MutexGuard};
 use policy::Clock;
 use reqsign_core::StaticEnv;
 
@@ -340,7 +341,7 @@ impl CloudCredential {
     }
 
     fn lookups(&self) -> MutexGuard<'_, Lookups> {
-        self.lookups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lookups.lock()
     }
 }
 

@@ -2,11 +2,12 @@
 //! and a background task turns those into the weight that requests read.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use gateway_protocol::ProviderQuota;
+use parking_lot::Mutex;
 use policy::{FULL_LOAD, HealthState};
 
 use super::report::{HealthCause, HealthReport};

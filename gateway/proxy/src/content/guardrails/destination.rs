@@ -4,11 +4,12 @@
 //! direction. Whoever picks a provider sets it as the destination. Until then, and for MCP servers, all
 //! guardrails apply, so a path that names no destination checks too much and never too little.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use gateway_config::content::Guardrail;
 use gateway_config::file::GuardrailAction;
 use gateway_content::checker::Direction;
+use parking_lot::MutexGuard;
 
 use super::Guardrails;
 use crate::reply::error_reply::ErrorReply;
@@ -123,8 +124,6 @@ impl Guardrails {
     }
 
     fn destination_state(&self) -> MutexGuard<'_, DestinationState> {
-        self.destination
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.destination.lock()
     }
 }

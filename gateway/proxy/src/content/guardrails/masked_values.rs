@@ -1,6 +1,6 @@
 //! The values that the guardrails with `restore` have masked in a request. They end with the request.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use gateway_config::content::Guardrail;
 use gateway_config::live::LiveConfig;
@@ -86,10 +86,7 @@ impl Guardrails {
             guardrail,
             table: table.into(),
         };
-        self.masked_values
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push((values, held));
+        self.masked_values.lock().push((values, held));
         Ok(())
     }
 
@@ -99,10 +96,7 @@ impl Guardrails {
         let mut all = Vec::new();
         for guardrail in self.restoring() {
             let before = all.len();
-            let kept = self
-                .masked_values
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let kept = self.masked_values.lock();
             let kept = kept.iter().map(|(values, _)| values);
             all.extend(
                 kept.filter(|values| values.guardrail.name == guardrail.name)

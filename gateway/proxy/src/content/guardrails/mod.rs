@@ -5,13 +5,14 @@ mod masked_values;
 pub(crate) mod stored_copy;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use gateway_config::content::{Checker, Guardrail};
 use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
 use gateway_content::checker::Direction;
 use gateway_mcp::names;
+use parking_lot::Mutex;
 use policy::{KeyHash, VirtualKey};
 
 use self::destination::DestinationState;
@@ -163,10 +164,7 @@ impl Guardrails {
 
     /// What the finished checks have found, for the usage record.
     pub(crate) fn findings(&self) -> Vec<String> {
-        self.findings
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.findings.lock().clone()
     }
 
     /// `found` has kinds of values, and never the values.
@@ -202,7 +200,7 @@ impl Guardrails {
             found,
             "guardrail"
         );
-        let mut findings = self.findings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut findings = self.findings.lock();
         let finding = format!("{name}: {check} {outcome} ({found})");
         if !findings.contains(&finding) {
             findings.push(finding);

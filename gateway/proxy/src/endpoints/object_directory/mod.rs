@@ -7,12 +7,13 @@
 
 mod recent;
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
 use cluster_store::{StoreError, StoredObject, StoredObjects};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -180,7 +181,7 @@ impl ObjectDirectory {
 fn work(queue: &Mutex<Receiver<Job>>, stored: &StoredObjects) {
     loop {
         // Only these threads share the lock; a panic cannot spoil a receiver.
-        let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = queue.lock().recv();
         let Ok(job) = next else {
             return;
         };

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use cluster_store::StoredObject;
+use parking_lot::Mutex;
 
 /// Parts with a lock of their own. It is held for one lookup or insertion.
 const SHARDS: usize = 64;
@@ -39,7 +40,7 @@ impl RecentObjects {
     /// it; the store has both.
     pub(super) fn get(&self, owner: &str, id: &str) -> Option<Arc<StoredObject>> {
         let shard = self.shard(id).lock();
-        let shard = shard.unwrap_or_else(PoisonError::into_inner);
+        let shard = shard;
         let found = shard.newer.get(id).or_else(|| shard.older.get(id))?;
         (found.owner == owner).then(|| Arc::clone(found))
     }
@@ -47,14 +48,14 @@ impl RecentObjects {
     /// Returns true if another owner had an object with this id last.
     pub(super) fn is_foreign(&self, owner: &str, id: &str) -> bool {
         let shard = self.shard(id).lock();
-        let shard = shard.unwrap_or_else(PoisonError::into_inner);
+        let shard = shard;
         let found = shard.newer.get(id).or_else(|| shard.older.get(id));
         found.is_some_and(|found| found.owner != owner)
     }
 
     pub(super) fn insert(&self, object: Arc<StoredObject>) {
         let shard = self.shard(&object.id).lock();
-        let mut shard = shard.unwrap_or_else(PoisonError::into_inner);
+        let mut shard = shard;
         if shard.newer.len() >= GENERATION_MAX {
             shard.older = std::mem::take(&mut shard.newer);
         }
@@ -100,7 +101,7 @@ mod tests {
             recent.insert(object(id, "ada"));
         }
         let sizes = recent.shards.iter().map(|shard| {
-            let shard = shard.lock().unwrap();
+            let shard = shard.lock();
             shard.newer.len() + shard.older.len()
         });
         assert!(sizes.sum::<usize>() <= 2 * SHARDS * GENERATION_MAX);

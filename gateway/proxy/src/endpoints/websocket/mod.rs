@@ -14,7 +14,7 @@ mod response;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use gateway_protocol::conversation::Caller;
 use gateway_protocol::openai::responses::websocket::{
     ClientMessage, CreateMessage, InvalidMessage, empty_response, error_message, read_message,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use counted_stream::{CountedStream, Traffic};
 pub(crate) use handshake::{Socket, accept};
@@ -365,7 +366,7 @@ impl Connection {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// Answers a message that only announces its input: there is nothing to prepare.

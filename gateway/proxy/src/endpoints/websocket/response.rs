@@ -1,6 +1,6 @@
 //! Answers one message: runs its request, and sends the events of the response as messages.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +12,7 @@ use gateway_protocol::openai::responses::websocket::{
 };
 use http::header::{self, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora_core::protocols::http::subrequest::server::SubrequestHandle;
 use pingora_core::protocols::http::{HttpTask, ServerSession};
@@ -226,7 +227,7 @@ impl ResponseMessages<'_> {
             parts.collect::<Vec<_>>().join(&b","[..]).into()
         });
         let history = self.recipient.history.lock();
-        let mut history = history.unwrap_or_else(PoisonError::into_inner);
+        let mut history = history;
         history.keep(self.recipient.stream_id.clone(), finished.id, items);
     }
 

@@ -7,12 +7,13 @@
 
 mod text;
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tiktoken_rs::tokenizer::{Tokenizer, get_tokenizer};
 use tokio::sync::oneshot;
 
@@ -119,7 +120,7 @@ pub(crate) fn is_exact_for(model: &str) -> bool {
 fn work(queue: &Mutex<Receiver<Job>>) {
     loop {
         // Only these threads share the lock; a panic cannot spoil a receiver.
-        let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = queue.lock().recv();
         let Ok(Job { body, answer }) = next else {
             return;
         };

@@ -14,10 +14,11 @@ mod order;
 mod tests;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use policy::{Reservation, Snapshot, Unit, VirtualKey};
 use tokio::sync::oneshot;
 
@@ -86,7 +87,8 @@ impl WaitQueues {
     fn wake_where(&self, is_polled: bool) {
         // Without a queue, the end of a request costs no more than this.
         if !self.is_empty() {
-            lock(&self.table)
+            self.table
+                .lock()
                 .contended
                 .values_mut()
                 .filter(|queue| queue.is_polled == is_polled)
@@ -105,7 +107,9 @@ impl WaitQueues {
     }
 
     pub(crate) fn count_running(&self, queue: &Arc<str>, caller: QueueCaller) -> RunningRequest {
-        lock(&self.table).update(queue, |queue| queue.add_running(&caller));
+        self.table
+            .lock()
+            .update(queue, |queue| queue.add_running(&caller));
         RunningRequest {
             table: Arc::clone(&self.table),
             queue: Arc::clone(queue),
@@ -136,7 +140,7 @@ impl WaitQueues {
         cause: WaitCause,
     ) -> Option<QueuePlace<'_>> {
         let (sender, turn) = oneshot::channel();
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.last_ticket += 1;
         let ticket = table.last_ticket;
         let has_place = table.update(queue, |queue| {
@@ -152,10 +156,6 @@ impl WaitQueues {
             turn,
         })
     }
-}
-
-fn lock(table: &Mutex<QueueTable>) -> MutexGuard<'_, QueueTable> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl QueueTable {
@@ -184,7 +184,7 @@ impl QueuePlace<'_> {
     pub(super) fn return_turn(&mut self, cause: WaitCause) {
         let (sender, turn) = oneshot::channel();
         self.turn = turn;
-        lock(&self.queues.table).update(&self.queue, |queue| {
+        self.queues.table.lock().update(&self.queue, |queue| {
             queue.return_turn(&self.key, self.ticket, sender, cause)
         });
     }
@@ -192,7 +192,7 @@ impl QueuePlace<'_> {
 
 impl Drop for QueuePlace<'_> {
     fn drop(&mut self) {
-        let mut table = lock(&self.queues.table);
+        let mut table = self.queues.table.lock();
         table.update(&self.queue, |queue| queue.leave(&self.key, self.ticket));
         self.queues
             .waiting
@@ -202,7 +202,9 @@ impl Drop for QueuePlace<'_> {
 
 impl Drop for RunningRequest {
     fn drop(&mut self) {
-        lock(&self.table).update(&self.queue, |queue| queue.remove_running(&self.caller));
+        self.table
+            .lock()
+            .update(&self.queue, |queue| queue.remove_running(&self.caller));
     }
 }
 

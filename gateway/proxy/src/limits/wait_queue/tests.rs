@@ -52,7 +52,7 @@ fn turns_follow_running_requests_and_weights() {
         }
         assert_eq!(order.join(" "), expected);
         drop(running);
-        let table = lock(&queues.table);
+        let table = queues.table.lock();
         assert!(queues.is_empty() && table.contended.is_empty() && table.uncontended.is_empty());
     }
 }

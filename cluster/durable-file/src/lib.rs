@@ -27,6 +27,12 @@ pub fn replace_file(
     Ok(file)
 }
 
+/// The same for a file that two processes may write at once, as during a hot upgrade.
+pub fn replace_shared_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension(std::process::id().to_string());
+    replace_file(path, &temporary, |file| file.write_all(content)).map(drop)
+}
+
 /// Makes created, renamed and removed names in a folder durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
