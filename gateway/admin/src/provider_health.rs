@@ -169,24 +169,27 @@ pub(crate) async fn test(
         .await
 }
 
-/// The state of a provider, which needs both an endpoint and a credential.
-pub(crate) fn state_of(live: &LiveConfig, name: &str, wall: Timestamp) -> Option<&'static str> {
+/// The state of a provider, which needs both an endpoint and a credential, and whether no request has
+/// succeeded there yet. Scripts wait for `healthy` in this place before they send one.
+pub(crate) fn state_of(
+    live: &LiveConfig,
+    name: &str,
+    wall: Timestamp,
+) -> Option<(&'static str, bool)> {
     let upstream = live.upstreams.iter().find(|it| *it.config.name == *name)?;
     let ProviderHealth { state, keys, .. } = health(live, upstream, clock::monotonic(), wall);
+    let is_unreached = state == UNKNOWN;
+    let state = if is_unreached {
+        HealthState::Healthy.as_str()
+    } else {
+        state
+    };
     let rank = |state: &&str| STATES.iter().position(|it| it.as_str() == *state);
-    keys.iter()
-        .map(|it| it.health.state)
-        .min_by_key(rank)
-        .into_iter()
-        .chain([state])
-        .max_by_key(rank)
-        .map(|worst| {
-            if worst == HealthState::Healthy.as_str() {
-                state
-            } else {
-                worst
-            }
-        })
+    let best_key = keys.iter().map(|it| it.health.state).min_by_key(rank);
+    Some((
+        best_key.into_iter().chain([state]).max_by_key(rank)?,
+        is_unreached,
+    ))
 }
 
 /// The providers whose state is unknown.

@@ -5,7 +5,7 @@
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 
 /// Fields that the admin API adds to an entity that is read. A write ignores them.
-pub const READ_ONLY_FIELDS: [&str; 9] = [
+pub const READ_ONLY_FIELDS: [&str; 10] = [
     "source",
     "applied_from",
     "defined_at",
@@ -14,6 +14,7 @@ pub const READ_ONLY_FIELDS: [&str; 9] = [
     "state",
     "applied_on",
     "unpriced",
+    "unreached",
     "warnings",
 ];
 

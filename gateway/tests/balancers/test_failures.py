@@ -9,7 +9,7 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -19,11 +19,12 @@ from programs import ROOT, Balancer, Mock, Node, eventually
 from test_balancers import SAMPLES, Client, serves
 
 ADDRESSES = {f"tyr-{number}": f"127.0.0.1{number}" for number in range(1, 8)}
+Start = Callable[[str, int], tuple[Balancer, list[Node]]]
 THIRD_NODE = r"(?m)^ *server tyr-3.*\n|^ *- endpoint:\n.*tyr-3.*\n.*\n"
 
 
 @pytest.fixture(scope="module", autouse=True)
-def machine(tmp_path_factory):
+def machine(tmp_path_factory: pytest.TempPathFactory) -> None:
     assert os.getpid() == 1, "run it in `unshare --net --mount-proc --pid --fork`"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     hosts = tmp_path_factory.mktemp("etc") / "hosts"
@@ -63,7 +64,7 @@ def power_off(nodes: list[Node]) -> Iterator[None]:
 
 
 @pytest.fixture
-def start(tmp_path_factory):
+def start(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Start]:
     """Starts nodes behind a load balancer, and waits until each has served."""
     with contextlib.ExitStack() as stack:
 
@@ -114,7 +115,9 @@ def is_complete(stream: http.client.HTTPResponse) -> bool:
 
 @pytest.mark.parametrize(("count", "failures"), [(5, 2), (7, 3)])
 @pytest.mark.parametrize("sample", SAMPLES)
-def test_no_new_request_fails_after_nodes_crash(start, sample, count, failures):
+def test_no_new_request_fails_after_nodes_crash(
+    start: Start, sample: str, count: int, failures: int
+) -> None:
     balancer, nodes = start(sample, count)
     streams = open_streams(balancer, 4 * count)
     for node in nodes[:failures]:
@@ -125,7 +128,9 @@ def test_no_new_request_fails_after_nodes_crash(start, sample, count, failures):
 
 
 @pytest.mark.parametrize("sample", SAMPLES)
-def test_streams_end_within_a_minute_after_hosts_lose_power(start, sample):
+def test_streams_end_within_a_minute_after_hosts_lose_power(
+    start: Start, sample: str
+) -> None:
     balancer, nodes = start(sample, 7)
     streams = open_streams(balancer, 28)
     with power_off(nodes[:3]), ThreadPoolExecutor(len(streams)) as pool:

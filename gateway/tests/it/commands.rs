@@ -8,6 +8,22 @@ use crate::harness::conf::{OPENAI_SECRET, provider};
 use crate::harness::{Ask, Conf, Mock, Node, Upstream, eventually, ports};
 
 #[test]
+fn a_debug_build_says_that_it_is_unoptimized() {
+    let program = env!("CARGO_BIN_EXE_tyr");
+    let output = std::process::Command::new(program)
+        .arg("--version")
+        .output()
+        .unwrap();
+    let note = if program.ends_with("/debug/tyr") {
+        " (unoptimized)"
+    } else {
+        ""
+    };
+    let expected = format!("tyr {}{note}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+}
+
+#[test]
 fn a_key_is_created_raised_rotated_and_revoked() {
     let mock = Mock::start();
     let node = Node::start(&Conf {

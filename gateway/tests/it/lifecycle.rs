@@ -233,10 +233,8 @@ fn everything(node: &Node, cases: &[Case]) -> Vec<Value> {
     let shown = cases.iter().map(|case| {
         let mut shown = node.shown(&case.path());
         shown["standing"].take();
-        // The health of a provider is unknown again after a restart.
-        if shown["base_url"].is_string() {
-            shown["state"].take();
-        }
+        // A restart forgets that a provider was reached.
+        shown["unreached"].take();
         shown
     });
     shown.collect()

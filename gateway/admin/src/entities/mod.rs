@@ -373,6 +373,9 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
     let now = shared.state.clock.now();
     let is_unpriced = is_unpriced(&live.policy, &shown);
     let state = state(&live, &shown, now);
+    let is_unreached = shown.kind == EntityKind::Provider
+        && crate::provider_health::state_of(&live, &shown.name, now)
+            .is_some_and(|(_, is_unreached)| is_unreached);
     let mut entity = match shown.body {
         Value::Object(entity) => entity,
         _ => Map::new(),
@@ -391,6 +394,9 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
     entity.insert("revision".to_owned(), json!(shown.revision));
     entity.insert("standing".to_owned(), json!(standing));
     entity.extend(state.map(|it| ("state".to_owned(), it.into())));
+    if is_unreached {
+        entity.insert("unreached".to_owned(), json!(true));
+    }
     if is_unpriced {
         entity.insert("unpriced".to_owned(), json!(true));
     }
@@ -401,7 +407,7 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
 fn state(live: &LiveConfig, shown: &EntityView, now: Timestamp) -> Option<String> {
     let state = match shown.kind {
         EntityKind::VirtualKey => return Some(gateway_proxy::key_state(live, &shown.name, now)),
-        EntityKind::Provider => crate::provider_health::state_of(live, &shown.name, now)?,
+        EntityKind::Provider => crate::provider_health::state_of(live, &shown.name, now)?.0,
         EntityKind::AdminToken => match live.admin.token(&shown.name)? {
             token
                 if live.policy.is_revoked(&token.hash)

@@ -113,6 +113,12 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         schema["properties"]["unpriced"] =
             json!({"type": "boolean", "description": says, "readOnly": true});
     }
+    if T::schema_name() == file::Provider::schema_name() {
+        let says =
+            "True until a request of this node has succeeded, so that `state` is only assumed.";
+        schema["properties"]["unreached"] =
+            json!({"type": "boolean", "description": says, "readOnly": true});
+    }
     let says = "The source of `tyr apply` that it belongs to, if any.";
     schema["properties"]["applied_from"] =
         json!({"type": "string", "description": says, "readOnly": true});

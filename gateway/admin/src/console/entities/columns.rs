@@ -78,7 +78,15 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
         ),
     );
     let customer = link(api, "customers", &at("/customer"));
-    let state = ("State", badge(&at("/state")));
+    let is_assumed = entity["unreached"] == true && entity["state"] == "healthy";
+    let state = (
+        "State",
+        if is_assumed {
+            badge("unknown")
+        } else {
+            badge(&at("/state"))
+        },
+    );
     let expires = ("Expires (UTC)", time(&at("/expires_at")));
     let until = ("Until", time(&at("/until")));
     let limit = ("Own limit", own_limit(kind, entity));

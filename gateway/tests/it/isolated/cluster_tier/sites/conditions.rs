@@ -13,7 +13,7 @@ fn the_hub_names_a_site_whose_model_server_fails() {
     hub.local = Upstream::start(|exchange| exchange.fail(503, &[]));
     let site = hub.site(10, "");
     let node = hub.node();
-    assert_eq!(site.shown("/api/providers/local")["state"], "unknown");
+    assert_eq!(site.shown("/api/providers/local")["unreached"], true);
     within(WHOLE, || {
         assert_ne!(ask(&site, KEY, "small").status(), 200);
         let conditions = node.shown("/api/status")["conditions"].clone();
