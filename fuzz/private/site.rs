@@ -38,7 +38,7 @@ pub fn update(update: wire::Update, directory: &Path, limits: &SiteLimits, now: 
     });
     let table = Arc::new(CounterTable::for_site());
     let mut usage = FleetUsage::new(table, store.clone());
-    usage.raise(update.usage, now);
+    usage.raise(update.usage, now, None);
     usage.restore(now);
     usage.expire(Timestamp::NEVER);
 
