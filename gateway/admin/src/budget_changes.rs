@@ -152,7 +152,9 @@ impl BudgetChanges {
         let shown = self.changes.iter().take(LINES_MAX);
         let mut lines = Vec::from_iter(shown.map(|change| self.line(change, shows_spend)));
         if let more @ 1.. = self.changes.len() - lines.len() {
-            lines.push(format!("and {more} more budgets with the same or less spend"));
+            lines.push(format!(
+                "and {more} more budgets with the same or less spend"
+            ));
         }
         lines
     }
