@@ -1,4 +1,4 @@
-//! The client side of the MCP gateway: connections to upstream MCP servers.
+//! The protocol of the MCP gateway: the [`endpoint`] for clients, and connections to upstream servers.
 //!
 //! [`McpServerPool`] keeps the lists of tools, resources and prompts of each server and sends
 //! the calls of virtual keys. A connection belongs to one caller, so that nothing a server
@@ -7,6 +7,7 @@
 mod config;
 mod connection;
 mod cookies;
+pub mod endpoint;
 mod error;
 mod events;
 mod flow;
@@ -18,6 +19,7 @@ mod oauth;
 mod pool;
 mod program_guard;
 mod progress;
+mod progress_relay;
 mod request;
 mod secrets;
 mod server;

@@ -7,12 +7,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use gateway_net::upstream::{ClientPool, Secret};
 use parking_lot::{Mutex, MutexGuard};
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, ClientRequest, CompleteRequestParams, CompleteResult,
     GetPromptRequestParams, GetPromptResponse, ReadResourceRequestParams, ReadResourceResponse,
-    Request,
+    Request, ServerResult,
 };
 use rmcp::{ErrorData, ServiceError};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -20,11 +21,11 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinHandle};
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Answer, is_outdated, no_response};
+use crate::connection::{Answer, Connection, is_outdated, no_response};
 use crate::http::HttpClient;
 use crate::oauth::{GrantStore, Grants};
 use crate::server::Server;
-use crate::sessions::SessionTable;
+use crate::sessions::{SessionTable, SessionUse};
 use crate::{
     CallOptions, McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists,
     request, stdio,
@@ -205,15 +206,14 @@ impl McpServerPool {
     }
 
     /// The lists on the caller's own connection.
-    async fn session_lists(
+    fn session_lists(
         &self,
         server: Arc<Server>,
         caller: &McpCaller,
-    ) -> Result<Arc<ServerLists>, McpError> {
-        let session = self.sessions.session(&server, caller)?;
+    ) -> BoxFuture<'_, Result<Arc<ServerLists>, McpError>> {
+        let session = self.sessions.session(&server, caller);
         let caller = caller.clone();
-        self.run(async move { session.lists(&server, &caller).await })
-            .await
+        Box::pin(self.run(async move { session?.lists(&server, &caller).await }))
     }
 
     /// Returns true if a call of this name may be sent to the server.
@@ -329,16 +329,10 @@ impl McpServerPool {
         let session = self.sessions.session(server, caller)?;
         let (server, caller) = (Arc::clone(server), caller.clone());
         let call = async move {
-            let connection = session.connection(&server, &caller).await?;
-            let config = server.config();
-            let answer = request::send(&connection, request, &caller.options, config.timeout).await;
-            // Some servers answer 401 for a session that they have forgotten.
-            if matches!(answer, Err(McpError::Unauthorized { .. })) {
-                session.forget(&connection).await;
-            }
+            let (result, connection) = send(&session, &server, &caller, request).await?;
             let answer =
-                T::of(answer?).ok_or_else(|| no_response(ServiceError::UnexpectedResponse))?;
-            match answer.fits(config.max_result) {
+                T::of(result).ok_or_else(|| no_response(ServiceError::UnexpectedResponse))?;
+            match answer.fits(server.config().max_result) {
                 true => answer.masked(connection.secrets()),
                 false => Err(McpError::TooLarge),
             }
@@ -405,6 +399,26 @@ impl Drop for McpServerPool {
             runtime.shutdown_background();
         }
     }
+}
+
+/// Returns the result of a request, and its connection. The future is boxed, because each crate that
+/// awaits an `async fn` compiles all the code behind it again.
+fn send<'a>(
+    session: &'a SessionUse,
+    server: &'a Server,
+    caller: &'a McpCaller,
+    request: ClientRequest,
+) -> BoxFuture<'a, Result<(ServerResult, Arc<Connection>), McpError>> {
+    Box::pin(async move {
+        let connection = session.connection(server, caller).await?;
+        let timeout = server.config().timeout;
+        let result = request::send(&connection, request, &caller.options, timeout).await;
+        // Some servers answer 401 for a session that they have forgotten.
+        if matches!(result, Err(McpError::Unauthorized { .. })) {
+            session.forget(&connection).await;
+        }
+        Ok((result?, connection))
+    })
 }
 
 /// Closes idle connections and renews tokens, until it is dropped.

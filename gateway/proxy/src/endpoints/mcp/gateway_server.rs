@@ -1,30 +1,28 @@
-//! The MCP server that clients see. It serves one request.
+//! Decides what a client of the MCP gateway gets. It serves one request.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
+use async_trait::async_trait;
 use futures_util::future::join_all;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use gateway_content::checker::Direction;
+use gateway_mcp::endpoint::{Backend, Page, Reply};
 use gateway_mcp::{CallOptions, McpCaller, ServerLists, caller_token_header, names};
 use gateway_net::upstream::Secret;
 use http::HeaderMap;
 use policy::NanoUsd;
+use rmcp::ErrorData;
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, CompleteRequestParams, CompleteResult,
-    GetPromptRequestParams, GetPromptResponse, Implementation, ListPromptsResult,
-    ListResourceTemplatesResult, ListResourcesResult, ListToolsResult, PaginatedRequestParams,
-    ReadResourceRequestParams, ReadResourceResponse, Reference, ServerCapabilities, ServerConfig,
-    ServerNotification, SubscriptionFilter, Tool,
+    GetPromptRequestParams, GetPromptResponse, ListPromptsResult, ListResourceTemplatesResult,
+    ListResourcesResult, ListToolsResult, ReadResourceRequestParams, ReadResourceResponse,
+    Reference, Tool,
 };
-use rmcp::service::{RequestContext, SubscriptionContext};
-use rmcp::{ErrorData, RoleServer, ServerHandler};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::changes::ListChanges;
 use super::page::MergedList;
-use super::progress::ProgressRelay;
 use super::server_call::{ServerCall, forbidden, not_approved, refuse};
 use super::{call_error, checked_list};
 use crate::content::guardrails;
@@ -43,7 +41,6 @@ pub(super) struct GatewayServer {
     /// The only server that the client sees, if its path names one.
     only: Option<Box<str>>,
     instructions: Option<String>,
-    options: CallOptions,
 }
 
 /// A server with what it offers.
@@ -56,7 +53,6 @@ impl GatewayServer {
             headers: Arc::new(headers),
             only: None,
             instructions: None,
-            options: CallOptions::default(),
         }
     }
 
@@ -106,60 +102,9 @@ impl GatewayServer {
         Ok(())
     }
 
-    /// Answers a request that goes to a server, with the client's capabilities and the server's progress.
-    async fn forward<T, F: Future<Output = Result<T, ErrorData>>>(
-        &self,
-        context: RequestContext<RoleServer>,
-        request: impl FnOnce(Self) -> F,
-    ) -> Result<T, ErrorData> {
-        let names = self
-            .call
-            .caller
-            .content
-            .as_ref()
-            .map_or(&[][..], |it| &it.guardrails);
-        let is_unchecked = guardrails::resolve(&self.call.live, names).is_ok_and(|all| {
-            all.iter()
-                .all(|it| !it.check.contains(&Direction::Response))
-        });
-        let (progress, relay) = ProgressRelay::new(&context, is_unchecked).unzip();
-        let options = CallOptions {
-            capabilities: context.meta.client_capabilities(),
-            progress,
-        };
-        let call = Box::pin(request(Self {
-            options,
-            ..self.clone()
-        }));
-        let answer = async {
-            match relay {
-                Some(relay) => relay.during(call).await,
-                None => call.await,
-            }
-        };
-        self.answer(context, answer).await
-    }
-
-    /// Answers unless the client leaves. `rmcp` would not answer after a panic.
-    async fn answer<T>(
-        &self,
-        context: RequestContext<RoleServer>,
-        answer: impl Future<Output = Result<T, ErrorData>>,
-    ) -> Result<T, ErrorData> {
-        tokio::select! {
-            answered = AssertUnwindSafe(answer).catch_unwind() => answered.unwrap_or_else(|_| {
-                tracing::error!(request_id = %self.call.origin.request_id, "a request panicked");
-                Err(ErrorData::internal_error("internal error of the gateway", None))
-            }),
-            () = context.ct.cancelled() => {
-                Err(ErrorData::internal_error("the request was cancelled", None))
-            }
-        }
-    }
-
     /// Whom calls to a server are made for. A client sends its own token for a server in a header
     /// `x-mcp-SERVER-authorization`.
-    fn caller(&self, server: &str) -> McpCaller {
+    fn caller(&self, server: &str, options: CallOptions) -> McpCaller {
         let token = self.headers.get(caller_token_header(server));
         let token = token.and_then(|token| token.to_str().ok()).map(|token| {
             let (scheme, rest) = token.split_at_checked(7).unwrap_or_default();
@@ -171,7 +116,7 @@ impl GatewayServer {
         McpCaller {
             virtual_key: self.call.caller.owner().clone(),
             token: token.map(|token| Secret::new(token.to_owned())),
-            options: self.options.clone(),
+            options,
         }
     }
 
@@ -193,7 +138,7 @@ impl GatewayServer {
         let servers = self.call.live.policy.tool_servers();
         let servers = servers.filter(|server| self.shows(&server.name) && wanted(&server.name));
         let offers = servers.map(async |server| {
-            let caller = self.caller(&server.name);
+            let caller = self.caller(&server.name, CallOptions::default());
             let lists = pool.lists_for(&caller, &server.name).await;
             let lists = lists.inspect_err(|error| {
                 tracing::debug!(server = %server.name, %error, "the lists of an MCP server are left out");
@@ -230,9 +175,9 @@ impl GatewayServer {
         &self,
         method: &str,
         all: MergedList<T>,
-        params: Option<PaginatedRequestParams>,
+        page: Page,
     ) -> Result<(Vec<T>, Option<String>), ErrorData> {
-        let (entries, next) = all.page(params.and_then(|it| it.cursor));
+        let (entries, next) = all.page(page.and_then(|it| it.cursor));
         let checked = Box::pin(checked_list::check(&self.call, method, entries)).await;
         Ok((
             checked.map_err(|reply| refuse(&self.call, method, &reply))?,
@@ -292,41 +237,6 @@ impl GatewayServer {
         refuse(&self.call, name, &reply)
     }
 
-    /// Runs a tool within the limits of the caller.
-    pub(super) async fn run_tool(
-        &self,
-        mut params: CallToolRequestParams,
-    ) -> Result<CallToolResponse, ErrorData> {
-        let tools =
-            |lists: &ServerLists| lists.tools.iter().map(|it| it.name.to_string()).collect();
-        let Some((server, tool)) = self.find(&params.name, tools).await else {
-            return Err(self.unknown("tool", &params.name));
-        };
-        let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
-        let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
-        params = call.check_arguments(params).await?;
-        call.keep_arguments(&params.arguments);
-        params.name = tool.into();
-        let pool = &self.call.services.mcp;
-        let result = pool.call_tool(&self.caller(&server), &server, params).await;
-        let result = call.check_result(result).await?;
-        call.finish_tool(result)
-    }
-
-    async fn fill_prompt(
-        &self,
-        mut params: GetPromptRequestParams,
-    ) -> Result<GetPromptResponse, ErrorData> {
-        let (server, prompt) = self.find_prompt(&params.name).await?;
-        let mut call = self.admit(&server, "prompts/get").await?;
-        params = call.check_params(params).await?;
-        params.name = prompt;
-        let pool = &self.call.services.mcp;
-        let result = pool.prompt(&self.caller(&server), &server, params).await;
-        let result = call.check_result(result).await?;
-        call.finish(result)
-    }
-
     async fn find_prompt(&self, name: &str) -> Result<(Arc<str>, String), ErrorData> {
         let prompts =
             |lists: &ServerLists| lists.prompts.iter().map(|it| it.name.clone()).collect();
@@ -337,42 +247,6 @@ impl GatewayServer {
             }
             Some(found) => Ok(found),
         }
-    }
-
-    async fn read(
-        &self,
-        mut params: ReadResourceRequestParams,
-    ) -> Result<ReadResourceResponse, ErrorData> {
-        let server = self.server_of(&params.uri).await?;
-        let mut call = self.admit(&server, "resources/read").await?;
-        params = call.check_params(params).await?;
-        let pool = &self.call.services.mcp;
-        let result = pool
-            .read_resource(&self.caller(&server), &server, params)
-            .await;
-        let result = call.check_result(result).await?;
-        call.finish(result)
-    }
-
-    async fn complete_argument(
-        &self,
-        mut params: CompleteRequestParams,
-    ) -> Result<CompleteResult, ErrorData> {
-        let server = match &mut params.r#ref {
-            Reference::Resource(resource) => self.server_of(&resource.uri).await?,
-            Reference::Prompt(prompt) => {
-                let (server, name) = self.find_prompt(&prompt.name).await?;
-                prompt.name = name;
-                server
-            }
-            _ => return Err(ErrorData::invalid_params("unknown kind of reference", None)),
-        };
-        let mut call = self.admit(&server, "completion/complete").await?;
-        params = call.check_params(params).await?;
-        let pool = &self.call.services.mcp;
-        let result = pool.complete(&self.caller(&server), &server, params).await;
-        let result = call.check_result(result).await?;
-        call.finish(result)
     }
 
     async fn admit(&self, server: &str, method: &str) -> Result<ServerCall, ErrorData> {
@@ -425,186 +299,163 @@ fn has_scheme(lists: &ServerLists, uri: &str) -> bool {
     known.any(|known| known.split(':').next() == uri.split(':').next())
 }
 
-impl ServerHandler for GatewayServer {
-    fn get_info(&self) -> ServerConfig {
-        let capabilities = ServerCapabilities::builder()
-            .enable_tools()
-            .enable_tool_list_changed()
-            .enable_resources()
-            .enable_resources_list_changed()
-            .enable_prompts()
-            .enable_prompts_list_changed()
-            .enable_completions()
-            .build();
-        let mut info = ServerConfig::new(capabilities)
-            .with_server_info(Implementation::new("tyr", env!("CARGO_PKG_VERSION")));
-        info.instructions.clone_from(&self.instructions);
-        info
+#[async_trait]
+impl Backend for GatewayServer {
+    fn request_id(&self) -> &str {
+        &self.call.origin.request_id
     }
 
-    fn get_tool(&self, name: &str) -> Option<Tool> {
+    fn instructions(&self) -> Option<String> {
+        self.instructions.clone()
+    }
+
+    fn passes_progress_texts(&self) -> bool {
+        let content = self.call.caller.content.as_ref();
+        let names = content.map_or(&[][..], |it| &it.guardrails);
+        guardrails::resolve(&self.call.live, names).is_ok_and(|all| {
+            all.iter()
+                .all(|it| !it.check.contains(&Direction::Response))
+        })
+    }
+
+    fn known_tool(&self, name: &str) -> Option<Tool> {
         let (server, tool) = names::split(name)?;
         let lists = self.call.services.mcp.lists(server);
         let found = lists.tools.iter().find(|it| it.name == tool);
         found.filter(|_| self.may_use(server, tool)).cloned()
     }
 
-    async fn list_tools(
-        &self,
-        params: Option<PaginatedRequestParams>,
-        context: RequestContext<RoleServer>,
-    ) -> Result<ListToolsResult, ErrorData> {
-        let answer = async {
-            let (tools, next_cursor) = self.page("tools/list", self.tools().await, params).await?;
-            Ok(ListToolsResult {
-                next_cursor,
-                ..ListToolsResult::with_all_items(tools)
-            })
-        };
-        self.answer(context, answer).await
+    fn list_changes(&self) -> BoxStream<'static, ()> {
+        let changes = ListChanges::new(&self.call.services, &self.call.caller);
+        stream::unfold(changes, async |mut changes| {
+            changes.next().await.then_some(((), changes))
+        })
+        .boxed()
     }
 
+    async fn list_tools(&self, page: Page) -> Reply<ListToolsResult> {
+        let (tools, next_cursor) = self.page("tools/list", self.tools().await, page).await?;
+        Ok(ListToolsResult {
+            next_cursor,
+            ..ListToolsResult::with_all_items(tools)
+        })
+    }
+
+    async fn list_resources(&self, page: Page) -> Reply<ListResourcesResult> {
+        let mut all = MergedList::new();
+        for (_, lists) in self.whole_offers().await {
+            let resources = lists.resources.iter();
+            resources.for_each(|it| all.add(it.uri.clone(), it.clone()));
+        }
+        let (resources, next_cursor) = self.page("resources/list", all, page).await?;
+        Ok(ListResourcesResult {
+            next_cursor,
+            ..ListResourcesResult::with_all_items(resources)
+        })
+    }
+
+    async fn list_resource_templates(&self, page: Page) -> Reply<ListResourceTemplatesResult> {
+        let mut all = MergedList::new();
+        for (_, lists) in self.whole_offers().await {
+            let templates = lists.resource_templates.iter();
+            templates.for_each(|it| all.add(it.uri_template.clone(), it.clone()));
+        }
+        let (templates, next_cursor) = self.page("resources/templates/list", all, page).await?;
+        Ok(ListResourceTemplatesResult {
+            next_cursor,
+            ..ListResourceTemplatesResult::with_all_items(templates)
+        })
+    }
+
+    async fn list_prompts(&self, page: Page) -> Reply<ListPromptsResult> {
+        let mut all = MergedList::new();
+        for (server, lists) in self.whole_offers().await {
+            for prompt in lists.prompts.iter() {
+                let mut prompt = prompt.clone();
+                prompt.name = names::exposed(&server, &prompt.name);
+                all.add(prompt.name.clone(), prompt);
+            }
+        }
+        let (prompts, next_cursor) = self.page("prompts/list", all, page).await?;
+        Ok(ListPromptsResult {
+            next_cursor,
+            ..ListPromptsResult::with_all_items(prompts)
+        })
+    }
+
+    /// Runs a tool within the limits of the caller.
     async fn call_tool(
         &self,
-        params: CallToolRequestParams,
-        context: RequestContext<RoleServer>,
-    ) -> Result<CallToolResponse, ErrorData> {
-        self.forward(
-            context,
-            |server| async move { server.run_tool(params).await },
-        )
-        .await
+        mut params: CallToolRequestParams,
+        options: CallOptions,
+    ) -> Reply<CallToolResponse> {
+        let tools =
+            |lists: &ServerLists| lists.tools.iter().map(|it| it.name.to_string()).collect();
+        let Some((server, tool)) = self.find(&params.name, tools).await else {
+            return Err(self.unknown("tool", &params.name));
+        };
+        let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
+        let mut call = ServerCall::admit(&self.call, &server, &tool, authorize).await?;
+        params = call.check_arguments(params).await?;
+        call.keep_arguments(&params.arguments);
+        params.name = tool.into();
+        let pool = &self.call.services.mcp;
+        let result = pool
+            .call_tool(&self.caller(&server, options), &server, params)
+            .await;
+        let result = call.check_result(result).await?;
+        call.finish_tool(result)
     }
 
-    async fn list_resources(
+    async fn fill_prompt(
         &self,
-        params: Option<PaginatedRequestParams>,
-        context: RequestContext<RoleServer>,
-    ) -> Result<ListResourcesResult, ErrorData> {
-        let answer = async {
-            let mut all = MergedList::new();
-            for (_, lists) in self.whole_offers().await {
-                let resources = lists.resources.iter();
-                resources.for_each(|it| all.add(it.uri.clone(), it.clone()));
-            }
-            let (resources, next_cursor) = self.page("resources/list", all, params).await?;
-            Ok(ListResourcesResult {
-                next_cursor,
-                ..ListResourcesResult::with_all_items(resources)
-            })
-        };
-        self.answer(context, answer).await
-    }
-
-    async fn list_resource_templates(
-        &self,
-        params: Option<PaginatedRequestParams>,
-        context: RequestContext<RoleServer>,
-    ) -> Result<ListResourceTemplatesResult, ErrorData> {
-        let answer = async {
-            let mut all = MergedList::new();
-            for (_, lists) in self.whole_offers().await {
-                let templates = lists.resource_templates.iter();
-                templates.for_each(|it| all.add(it.uri_template.clone(), it.clone()));
-            }
-            let (templates, next_cursor) =
-                self.page("resources/templates/list", all, params).await?;
-            Ok(ListResourceTemplatesResult {
-                next_cursor,
-                ..ListResourceTemplatesResult::with_all_items(templates)
-            })
-        };
-        self.answer(context, answer).await
+        mut params: GetPromptRequestParams,
+        options: CallOptions,
+    ) -> Reply<GetPromptResponse> {
+        let (server, prompt) = self.find_prompt(&params.name).await?;
+        let mut call = self.admit(&server, "prompts/get").await?;
+        params = call.check_params(params).await?;
+        params.name = prompt;
+        let pool = &self.call.services.mcp;
+        let result = pool
+            .prompt(&self.caller(&server, options), &server, params)
+            .await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
     }
 
     async fn read_resource(
         &self,
-        params: ReadResourceRequestParams,
-        context: RequestContext<RoleServer>,
-    ) -> Result<ReadResourceResponse, ErrorData> {
-        self.forward(context, |server| async move { server.read(params).await })
-            .await
+        mut params: ReadResourceRequestParams,
+        options: CallOptions,
+    ) -> Reply<ReadResourceResponse> {
+        let server = self.server_of(&params.uri).await?;
+        let mut call = self.admit(&server, "resources/read").await?;
+        params = call.check_params(params).await?;
+        let pool = &self.call.services.mcp;
+        let result = pool
+            .read_resource(&self.caller(&server, options), &server, params)
+            .await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
     }
 
-    async fn list_prompts(
-        &self,
-        params: Option<PaginatedRequestParams>,
-        context: RequestContext<RoleServer>,
-    ) -> Result<ListPromptsResult, ErrorData> {
-        let answer = async {
-            let mut all = MergedList::new();
-            for (server, lists) in self.whole_offers().await {
-                for prompt in lists.prompts.iter() {
-                    let mut prompt = prompt.clone();
-                    prompt.name = names::exposed(&server, &prompt.name);
-                    all.add(prompt.name.clone(), prompt);
-                }
+    async fn complete(&self, mut params: CompleteRequestParams) -> Reply<CompleteResult> {
+        let server = match &mut params.r#ref {
+            Reference::Resource(resource) => self.server_of(&resource.uri).await?,
+            Reference::Prompt(prompt) => {
+                let (server, name) = self.find_prompt(&prompt.name).await?;
+                prompt.name = name;
+                server
             }
-            let (prompts, next_cursor) = self.page("prompts/list", all, params).await?;
-            Ok(ListPromptsResult {
-                next_cursor,
-                ..ListPromptsResult::with_all_items(prompts)
-            })
+            _ => return Err(ErrorData::invalid_params("unknown kind of reference", None)),
         };
-        self.answer(context, answer).await
-    }
-
-    async fn get_prompt(
-        &self,
-        params: GetPromptRequestParams,
-        context: RequestContext<RoleServer>,
-    ) -> Result<GetPromptResponse, ErrorData> {
-        self.forward(
-            context,
-            |server| async move { server.fill_prompt(params).await },
-        )
-        .await
-    }
-
-    async fn complete(
-        &self,
-        params: CompleteRequestParams,
-        context: RequestContext<RoleServer>,
-    ) -> Result<CompleteResult, ErrorData> {
-        self.answer(context, Box::pin(self.complete_argument(params)))
-            .await
-    }
-
-    fn accepted_subscription_filter(
-        &self,
-        requested: &SubscriptionFilter,
-    ) -> Option<SubscriptionFilter> {
-        let mut accepted = requested.clone();
-        accepted.resource_subscriptions = None;
-        Some(accepted)
-    }
-
-    async fn listen(&self, context: SubscriptionContext) -> Result<(), ErrorData> {
-        let mut changes = ListChanges::new(&self.call.services, &self.call.caller);
-        loop {
-            tokio::select! {
-                changed = changes.next() => if !changed {
-                    return Ok(());
-                },
-                () = context.cancelled() => return Ok(()),
-            }
-            // It is not known which list has changed. Those that were not requested are refused.
-            let sink = context.sink();
-            let _ = sink
-                .send(ServerNotification::ToolListChangedNotification(
-                    Default::default(),
-                ))
-                .await;
-            let _ = sink
-                .send(ServerNotification::ResourceListChangedNotification(
-                    Default::default(),
-                ))
-                .await;
-            let _ = sink
-                .send(ServerNotification::PromptListChangedNotification(
-                    Default::default(),
-                ))
-                .await;
-        }
+        let mut call = self.admit(&server, "completion/complete").await?;
+        params = call.check_params(params).await?;
+        let pool = &self.call.services.mcp;
+        let caller = self.caller(&server, CallOptions::default());
+        let result = pool.complete(&caller, &server, params).await;
+        let result = call.check_result(result).await?;
+        call.finish(result)
     }
 }

@@ -3,6 +3,8 @@
 use std::iter::zip;
 
 use futures_util::future::BoxFuture;
+use gateway_mcp::CallOptions;
+use gateway_mcp::endpoint::Backend;
 use gateway_protocol::conversation::{
     Content, Media, MediaKind, MediaSource, Part, Tool, ToolCall, ToolKind, ToolResult,
 };
@@ -103,7 +105,7 @@ async fn run(server: &GatewayServer, call: &ToolCall) -> Result<CallToolResult, 
     let params = CallToolRequestParams::new(call.name.clone()).with_arguments(arguments);
     let server = server.as_new_request();
     let server = server.ok_or("the virtual key is not valid any more")?;
-    match server.run_tool(params).await {
+    match server.call_tool(params, CallOptions::default()).await {
         Ok(CallToolResponse::Complete(result)) => Ok(result),
         Ok(_) => Err("the tool asks for input, which this request cannot give".to_owned()),
         Err(error) => Err(error.message.into_owned()),

@@ -1,7 +1,7 @@
 //! The MCP gateway at `/mcp`: one server with the tools, resources and prompts that the virtual key
 //! may use of all MCP servers.
 //!
-//! `rmcp` speaks the protocol, in all its versions. Each HTTP request is served on its own, so
+//! `gateway_mcp` speaks the protocol, in all its versions. Each HTTP request is served on its own, so
 //! requests of one client may reach different nodes. `gateway_server` answers, `server_call`
 //! admits and settles what goes to a server.
 
@@ -13,7 +13,6 @@ mod gateway_server;
 mod key_tools;
 mod message_size;
 mod page;
-mod progress;
 mod server_call;
 
 use std::borrow::Cow;
@@ -22,14 +21,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cluster_store::EndReason;
+use gateway_mcp::endpoint;
 use gateway_protocol::{json_view, to_unicode};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body::Body;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use pingora_core::protocols::http::ServerSession;
-use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
-use rmcp::transport::streamable_http_server::{StreamableHttpServerConfig, StreamableHttpService};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -101,16 +99,12 @@ pub(crate) async fn serve(
     if HANDSHAKES.contains(&method.as_str()) {
         Box::pin(server.read_instructions(&method)).await?;
     }
-    let service = StreamableHttpService::new(
-        move || Ok(server.clone()),
-        Arc::new(NeverSessionManager::default()),
-        config(ctx),
-    );
+    let response = endpoint::serve(Arc::new(server), request, ctx.live.bounds.keep_alive);
     let mut cut = ctx.services.cut.clone();
     // Dropping the response cancels the call.
     let response = tokio::select! {
         biased;
-        response = service.handle(request) => response,
+        response = response => response,
         () = client_disconnected(session) => return Err(RequestError::ClientGone),
         () = cut_off(&mut cut) => return Err(RequestError::Abort),
     };
@@ -152,18 +146,6 @@ fn request(session: &ServerSession, body: Bytes) -> Request<Full<Bytes>> {
         request.headers_mut().insert(header::ACCEPT, both);
     }
     request
-}
-
-fn config(ctx: &RequestContext) -> StreamableHttpServerConfig {
-    let mut config = StreamableHttpServerConfig::default()
-        // A virtual key is required, and browsers add none to a request of another site.
-        .disable_allowed_hosts()
-        .with_legacy_session_mode(false)
-        .with_json_response(true);
-    config.sse_keep_alive = Some(ctx.live.bounds.keep_alive);
-    config.sse_retry = None;
-    config.max_request_body_bytes = usize::MAX;
-    config
 }
 
 /// Relays a response: one document, or events as they come.

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 /// A client that falls behind by more notifications than this misses the newest.
 const BACKLOG: usize = 16;
 
-pub(super) struct ProgressRelay {
+pub(crate) struct ProgressRelay {
     steps: mpsc::Receiver<ProgressNotificationParam>,
     client: Peer<RoleServer>,
     token: ProgressToken,
@@ -18,7 +18,7 @@ pub(super) struct ProgressRelay {
 
 impl ProgressRelay {
     /// Returns `None` if the client has not asked for progress.
-    pub(super) fn new(
+    pub(crate) fn new(
         context: &RequestContext<RoleServer>,
         has_texts: bool,
     ) -> Option<(mpsc::Sender<ProgressNotificationParam>, Self)> {
@@ -34,7 +34,7 @@ impl ProgressRelay {
     }
 
     /// Returns the result of a call, after all notifications that came before it.
-    pub(super) async fn during<T>(mut self, call: impl Future<Output = T>) -> T {
+    pub(crate) async fn during<T>(mut self, call: impl Future<Output = T>) -> T {
         let mut call = std::pin::pin!(call);
         let result = loop {
             tokio::select! {
