@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gateway_protocol::bedrock::StreamOperation;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri, header};
@@ -161,15 +162,15 @@ impl Endpoint {
     ///
     /// An HTTP/1 connection returns to the pool when the body has been read to
     /// its end.
-    pub async fn send(
+    pub fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<ResponseBody>, SendError> {
+    ) -> BoxFuture<'_, Result<Response<ResponseBody>, SendError>> {
         // Web application firewalls refuse requests without one.
         let agent = request.headers_mut().entry(header::USER_AGENT);
         agent.or_insert(http::HeaderValue::from_static("tyr"));
         // Boxed: the futures of its callers are large already.
-        Box::pin(self.dispatch(request, &SendProgress::default())).await
+        Box::pin(async { self.dispatch(request, &SendProgress::default()).await })
     }
 
     async fn dispatch(

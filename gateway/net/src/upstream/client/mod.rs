@@ -29,6 +29,7 @@ use bytes::Bytes;
 use connection_pool::{ConnectionPool, Handshake, Pooled, SharedPool, Slot};
 use connector::{Connector, Protocol};
 pub(super) use connector::{Io, Purpose};
+use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderValue, Method, Request, Response};
 use http_body::Body;
@@ -109,12 +110,7 @@ impl Client {
         loop {
             let slot = match self.reuse(&pool, purpose, progress) {
                 Some(slot) => slot,
-                None => {
-                    // Boxed: most requests find a connection.
-                    let slot = self.connect_or_share(&pool, purpose, progress);
-                    let slot = Box::pin(timeout(self.key().connect_timeout, slot)).await;
-                    slot.map_err(|_| SendError::ConnectTimeout)??
-                }
+                None => self.new_slot(&pool, purpose, progress).await?,
             };
             let (Slot::Http1(Pooled { address, .. }) | Slot::Http2(_, address)) = &slot;
             let address = Arc::clone(address);
@@ -168,6 +164,21 @@ impl Client {
     fn reuse(&self, pool: &SharedPool, purpose: Purpose, request: &SendProgress) -> Option<Slot> {
         let addresses = &self.connector.addresses;
         locked(pool).take(|it| purpose == Purpose::Requests && addresses.is_preferred(it, request))
+    }
+
+    /// The future is boxed, because most requests find a connection. That also keeps the crates of the
+    /// callers from compiling TLS and both versions of HTTP again.
+    fn new_slot<'a>(
+        &'a self,
+        pool: &'a SharedPool,
+        purpose: Purpose,
+        request: &'a SendProgress,
+    ) -> BoxFuture<'a, Result<Slot, SendError>> {
+        Box::pin(async move {
+            let slot = self.connect_or_share(pool, purpose, request);
+            let slot = timeout(self.key().connect_timeout, slot).await;
+            Ok(slot.map_err(|_| SendError::ConnectTimeout)??)
+        })
     }
 
     /// A burst of requests opens only as many connections as it needs.
