@@ -1,7 +1,5 @@
 //! Translation between protocols: whatever is read, what is written is JSON, and a stream ends.
 
-use std::collections::BTreeSet;
-
 use serde::de::IgnoredAny;
 
 use crate::ApiOperation;
@@ -57,7 +55,7 @@ pub fn translated_response(bytes: &[u8]) {
                 from,
                 to,
                 caller: Caller::default(),
-                past_calls: BTreeSet::new(),
+                past_calls: Default::default(),
                 stop: StopFilter::default(),
                 notes: Notes::default(),
             };

@@ -12,6 +12,7 @@ pub mod tool_choice;
 use std::sync::LazyLock;
 
 pub use adapt::{adapt_request, can_stream, take_stop_sequences, tool_name_rule};
+use bytes::Bytes;
 pub use foreign_reasoning::{without_foreign_reasoning, without_signed_reasoning};
 use memchr::memmem::Finder;
 pub use response::{ResponseTranslation, StreamTranslator};
@@ -34,13 +35,13 @@ pub fn read_request(
 ) -> Result<Request, TranslationError> {
     let index = JsonIndex::new(body);
     let index = index.map_err(|error| TranslationError::invalid("body", error.to_string()))?;
-    read_indexed_request(endpoint, body, &index, notes)
+    read_indexed_request(endpoint, &Bytes::copy_from_slice(body), &index, notes)
 }
 
-/// The same for a body that has been indexed.
+/// The same for a body that has been indexed. The texts of the result share its buffer.
 pub fn read_indexed_request(
     endpoint: ApiOperation,
-    body: &[u8],
+    body: &Bytes,
     index: &JsonIndex,
     notes: &mut Notes,
 ) -> Result<Request, TranslationError> {
@@ -52,8 +53,8 @@ pub fn read_indexed_request(
     // A replacement has the same length, so the index stays valid.
     let repaired = index
         .has_unpaired
-        .then(|| crate::surrogates::replace_unpaired(body));
-    let body = index.root(repaired.as_deref().unwrap_or(body));
+        .then(|| Bytes::from(crate::surrogates::replace_unpaired(body).into_owned()));
+    let body = index.shared_root(repaired.as_ref().unwrap_or(body));
     let body = body.ok_or_else(|| TranslationError::invalid("body", "it is not JSON"))?;
     let request = match endpoint.counted() {
         ApiOperation::Responses => responses::read_request(body, notes),

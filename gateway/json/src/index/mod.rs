@@ -13,6 +13,7 @@ use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use bytes::Bytes;
 pub use scan::{Token, after_digits};
 use serde::de::{Error as _, IgnoredAny};
 use serde_json::Error;
@@ -65,6 +66,14 @@ impl JsonIndex {
         (text.len() == self.length).then(|| self.root_of_text(text))
     }
 
+    /// The same for a document whose buffer the values can share. See [`RawJson::to_bytes`].
+    pub fn shared_root<'a>(&'a self, document: &'a Bytes) -> Option<RawJson<'a>> {
+        Some(RawJson {
+            buffer: Some(document),
+            ..self.root(document)?
+        })
+    }
+
     /// The size of a document of short values that would take as long to translate. Long strings are
     /// only copied, unless they are in deeply nested schemas, which are read again at each level.
     pub fn structure_bytes(&self) -> usize {
@@ -79,6 +88,7 @@ impl JsonIndex {
             text: text.trim_ascii(),
             start: text.len() - text.trim_ascii_start().len(),
             spans: self.spans.get(1..).unwrap_or_default(),
+            buffer: None,
         }
     }
 }
@@ -99,12 +109,22 @@ pub struct RawJson<'a> {
     start: usize,
     /// Those within it.
     spans: &'a [Span],
+    /// The document, if it can be shared.
+    buffer: Option<&'a Bytes>,
 }
 
 impl<'a> RawJson<'a> {
     /// Its JSON.
     pub fn get(self) -> &'a str {
         self.text
+    }
+
+    /// Its JSON, without a copy if the document can be shared.
+    pub fn to_bytes(self) -> Bytes {
+        match self.buffer {
+            Some(buffer) => buffer.slice(self.range()),
+            None => Bytes::copy_from_slice(self.text.as_bytes()),
+        }
     }
 
     /// Its place in the document.
@@ -116,6 +136,7 @@ impl<'a> RawJson<'a> {
     ///
     /// # Errors
     /// It is no string, or has half a surrogate pair.
+    #[inline]
     pub fn string(self) -> Result<Cow<'a, str>, Error> {
         match self
             .text
@@ -167,8 +188,14 @@ struct Children<'a>(RawJson<'a>);
 impl<'a> Iterator for Children<'a> {
     type Item = RawJson<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<RawJson<'a>> {
-        let RawJson { text, start, spans } = self.0;
+        let RawJson {
+            text,
+            start,
+            spans,
+            buffer,
+        } = self.0;
         let gap = text
             .bytes()
             .position(|it| it > b' ' && it != b',' && it != b':')?;
@@ -185,11 +212,13 @@ impl<'a> Iterator for Children<'a> {
             text: rest,
             start: start + length,
             spans: later,
+            buffer,
         };
         Some(RawJson {
             text,
             start,
             spans: inner,
+            buffer,
         })
     }
 }
@@ -202,5 +231,6 @@ pub fn unindexed(document: &[u8]) -> RawJson<'_> {
         text: value.get(),
         start: 0,
         spans: &[],
+        buffer: None,
     }
 }

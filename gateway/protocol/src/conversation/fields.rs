@@ -1,6 +1,8 @@
 //! Reads JSON objects field by field, so that no field is overlooked.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::rc::Rc;
 
 use serde::de::{Deserialize, IgnoredAny};
 
@@ -14,9 +16,27 @@ const ELIDED: &str = "\"…\"";
 /// The fields of an object that were not read yet.
 #[derive(Debug)]
 pub(crate) struct Fields<'a> {
-    /// Where the object is; empty for the body itself.
-    path: String,
+    path: Path<'a>,
     left: Vec<(Cow<'a, str>, RawJson<'a>)>,
+}
+
+/// Where an object is, such as `messages[3]`; empty for the body itself. It is written out only for
+/// errors and notes, because a long conversation has thousands.
+#[derive(Clone, Debug)]
+struct Path<'a> {
+    parent: Option<Rc<Path<'a>>>,
+    name: Cow<'a, str>,
+    index: Option<usize>,
+}
+
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(parent) = self.parent.as_ref().filter(|it| !it.name.is_empty()) {
+            write!(f, "{parent}.")?;
+        }
+        f.write_str(&self.name)?;
+        self.index.map_or(Ok(()), |index| write!(f, "[{index}]"))
+    }
 }
 
 /// A value that is one thing or a list of things.
@@ -50,6 +70,15 @@ impl FromJson<'_> for Text {
     }
 }
 
+/// A string that is copied only if it has escapes.
+struct Borrowed<'a>(Cow<'a, str>);
+
+impl<'a> FromJson<'a> for Borrowed<'a> {
+    fn from_json(value: RawJson<'a>) -> serde_json::Result<Self> {
+        value.string().map(Borrowed)
+    }
+}
+
 impl<'a> Fields<'a> {
     /// Reads a whole body.
     pub(crate) fn body(body: RawJson<'a>) -> Result<Self, TranslationError> {
@@ -58,28 +87,55 @@ impl<'a> Fields<'a> {
 
     /// Reads the object at `path`.
     pub(crate) fn new(path: String, value: RawJson<'a>) -> Result<Self, TranslationError> {
-        let fields = value
-            .fields()
-            .map(|(name, value)| Some((name.string().ok()?, value)));
-        match fields.collect() {
-            Some(left) if value.get().starts_with('{') => Ok(Fields { path, left }),
-            _ => Err(TranslationError::invalid(path, "expected an object")),
+        let path = Path {
+            parent: None,
+            name: path.into(),
+            index: None,
+        };
+        Self::at(path, value)
+    }
+
+    fn at(path: Path<'a>, value: RawJson<'a>) -> Result<Self, TranslationError> {
+        let not_an_object = || TranslationError::invalid(path.to_string(), "expected an object");
+        if !value.get().starts_with('{') {
+            return Err(not_an_object());
         }
+        let mut left = Vec::new();
+        for (name, value) in value.fields() {
+            left.push((name.string().map_err(|_| not_an_object())?, value));
+        }
+        Ok(Fields { path, left })
     }
 
     /// The path of a field.
     pub(crate) fn path(&self, name: &str) -> String {
-        match self.path.is_empty() {
-            true => name.to_owned(),
-            false => [&self.path, ".", name].concat(),
+        if self.path.name.is_empty() {
+            return name.to_owned();
         }
+        format!("{}.{name}", self.path)
     }
 
     /// Takes a field as it was written. `None` if it is absent or null.
+    #[inline]
     pub(crate) fn raw(&mut self, name: &str) -> Option<RawJson<'a>> {
+        self.entry(name).map(|(_, value)| value)
+    }
+
+    #[inline]
+    fn entry(&mut self, name: &str) -> Option<(Cow<'a, str>, RawJson<'a>)> {
         let at = self.left.iter().position(|(known, _)| known == name)?;
-        let (_, value) = self.left.remove(at);
-        (value.get() != "null").then_some(value)
+        Some(self.left.remove(at)).filter(|(_, value)| value.get() != "null")
+    }
+
+    /// Takes a field that has further fields, with its path.
+    fn nested(&mut self, name: &str) -> Option<(Path<'a>, RawJson<'a>)> {
+        let (name, value) = self.entry(name)?;
+        let path = Path {
+            parent: Some(Rc::new(self.path.clone())),
+            name,
+            index: None,
+        };
+        Some((path, value))
     }
 
     /// Takes a field. `None` if it is absent or null.
@@ -107,11 +163,16 @@ impl<'a> Fields<'a> {
             .ok_or_else(|| TranslationError::invalid(self.path(name), "it is required"))
     }
 
+    /// Takes a string that must be there, such as a type. Most need no copy.
+    pub(crate) fn require_str(&mut self, name: &str) -> Result<Cow<'a, str>, TranslationError> {
+        self.require(name).map(|Borrowed(text)| text)
+    }
+
     /// Takes a field that is an object.
     pub(crate) fn object(&mut self, name: &str) -> Result<Option<Fields<'a>>, TranslationError> {
-        let value = self.raw(name);
-        value
-            .map(|value| Fields::new(self.path(name), value))
+        let nested = self.nested(name);
+        nested
+            .map(|(path, value)| Fields::at(path, value))
             .transpose()
     }
 
@@ -125,15 +186,18 @@ impl<'a> Fields<'a> {
             // The error names the type.
             return self.take::<Vec<IgnoredAny>>(name).map(|_| Vec::new());
         }
-        let path = self.path(name);
-        let values = self
-            .raw(name)
-            .into_iter()
-            .flat_map(RawJson::items)
-            .enumerate();
-        values
-            .map(|(index, value)| Fields::new(format!("{path}[{index}]"), value))
-            .collect()
+        let Some((path, list)) = self.nested(name) else {
+            return Ok(Vec::new());
+        };
+        let mut objects = Vec::new();
+        for (index, value) in list.items().enumerate() {
+            let path = Path {
+                index: Some(index),
+                ..path.clone()
+            };
+            objects.push(Fields::at(path, value)?);
+        }
+        Ok(objects)
     }
 
     /// Takes a field that is a text or a list of objects.
@@ -153,7 +217,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Returns the object as it was written, apart from the fields that were taken.
+    /// Returns true if all fields were taken.
     pub(crate) fn is_empty(&self) -> bool {
         self.left.is_empty()
     }

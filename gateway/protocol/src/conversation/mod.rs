@@ -38,7 +38,7 @@ pub use request::{OutputFormat, Request, Target, Tool, ToolKind};
 pub use response::{Caller, Response, StreamEvent, StreamReader};
 pub(crate) use response::{StopReason, StreamError, StreamWriter};
 pub use sse::Event;
-pub(crate) use sse::{write_event, write_json};
+pub(crate) use sse::{write_event, write_text};
 pub(crate) use stop_filter::StopFilter;
 pub use text::Text;
 pub(crate) use text::write_body;

@@ -24,9 +24,20 @@ pub(crate) fn write_event(out: &mut String, name: Option<&str>, data: &impl Seri
 }
 
 /// Appends a value to a line of data.
-pub(crate) fn write_json(out: &mut String, value: &impl Serialize) {
+fn write_json(out: &mut String, value: &impl Serialize) {
     // Maps have text keys only, so that this cannot fail.
     write_on_one_line(out, &serde_json::to_string(value).unwrap_or_default());
+}
+
+/// The same for a text. Most are a word or two, which need no escapes.
+pub(crate) fn write_text(out: &mut String, text: &str) {
+    let is_plain = |byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\';
+    if !text.bytes().all(is_plain) {
+        return write_json(out, &text);
+    }
+    out.push('"');
+    out.push_str(text);
+    out.push('"');
 }
 
 /// Appends JSON as one line of data, and ends the event.

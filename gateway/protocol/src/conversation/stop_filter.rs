@@ -47,6 +47,11 @@ impl StopFilter {
         TranslationError::unsupported("stop", "it takes at most 16 stop sequences of 256 bytes")
     }
 
+    /// Returns true if it changes nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sequences.is_empty()
+    }
+
     /// Appends what the client gets of an event to `out`.
     pub(crate) fn push(&mut self, event: StreamEvent, out: &mut Vec<StreamEvent>) {
         match (event, &self.found) {

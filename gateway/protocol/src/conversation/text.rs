@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::{fmt, io};
 
+use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 
@@ -15,8 +16,8 @@ use crate::json_index::RawJson;
 /// is decoded only when something reads it as a `str`.
 #[derive(Clone, Default)]
 pub struct Text {
-    /// A valid JSON string, with its quotes.
-    literal: Option<Arc<str>>,
+    /// A valid JSON string, with its quotes. It is a slice of the client's body.
+    literal: Option<Bytes>,
     decoded: OnceLock<String>,
 }
 
@@ -24,7 +25,7 @@ impl Text {
     /// `None` if the value is no string. It must not have half a surrogate pair.
     pub(crate) fn undecoded(value: RawJson<'_>) -> Option<Self> {
         value.get().starts_with('"').then(|| Text {
-            literal: Some(value.get().into()),
+            literal: Some(value.to_bytes()),
             decoded: OnceLock::new(),
         })
     }
@@ -35,14 +36,8 @@ impl Text {
 
     /// Returns true if it has only white space.
     pub(crate) fn is_blank(&self) -> bool {
-        let written = self
-            .literal
-            .as_deref()
-            .unwrap_or("\\")
-            .trim_start_matches('"');
-        let is_certain = written
-            .trim_start()
-            .starts_with(|it| it != '\\' && it != '"');
+        let written = self.written_start().trim_start();
+        let is_certain = written.starts_with(|it| it != '\\' && it != '"');
         !is_certain && self.trim().is_empty()
     }
 
@@ -72,11 +67,18 @@ impl Text {
 
     /// About how many bytes it takes in a body.
     pub(crate) fn written_len(&self) -> usize {
-        self.literal.as_deref().unwrap_or_else(|| self).len()
+        self.literal.as_ref().map_or_else(|| self.len(), Bytes::len)
+    }
+
+    /// The first characters of the literal, after its quote.
+    fn written_start(&self) -> &str {
+        let literal = self.literal.as_deref().unwrap_or_default();
+        let start = literal.get(1..literal.len().min(16)).unwrap_or_default();
+        start.utf8_chunks().next().map_or("", |chunk| chunk.valid())
     }
 
     fn first_char(&self) -> Option<char> {
-        match self.literal.as_ref().and_then(|it| it.chars().nth(1)) {
+        match self.written_start().chars().next() {
             None | Some('\\' | '"') => self.chars().next(),
             plain => plain,
         }
@@ -86,7 +88,7 @@ impl Text {
         let decoded = self
             .literal
             .as_ref()
-            .and_then(|it| serde_json::from_str(it).ok());
+            .and_then(|it| serde_json::from_slice(it).ok());
         decoded.unwrap_or_default()
     }
 }
@@ -119,7 +121,7 @@ pub(crate) fn write_body(
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.literal {
-            Some(literal) => serializer.serialize_bytes(literal.as_bytes()),
+            Some(literal) => serializer.serialize_bytes(literal),
             None => serializer.serialize_str(self),
         }
     }
@@ -188,7 +190,7 @@ mod tests {
     proptest! {
         #[test]
         fn it_reads_as_its_text_and_is_written_as_it_came(
-            literal in r#""( |\u{a0}|a|é|\\n|\\"|\\\\|\\u0020|\\u0061){0,4}""#,
+            literal in r#""( |\u{a0}|a|é|\\n|\\"|\\\\|\\u0020|\\u0061){0,12}""#,
         ) {
             let plain: String = serde_json::from_str(&literal).unwrap();
             let mut text = Text::undecoded(unindexed(literal.as_bytes())).unwrap();

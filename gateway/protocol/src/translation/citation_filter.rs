@@ -23,7 +23,7 @@ impl CitationFilter {
                 StreamEvent::Begin(content) => {
                     self.is_in_text = matches!(content, Content::Text(_))
                 }
-                StreamEvent::Append(text) if self.is_in_text => self.length += text.chars().count(),
+                StreamEvent::Append(text) => self.count_text(text),
                 StreamEvent::Cite(citation) => {
                     self.cite(citation.clone(), &mut out);
                     continue;
@@ -44,6 +44,13 @@ impl CitationFilter {
             out.push(event);
         }
         out
+    }
+
+    /// Notes that the client gets more of the current part.
+    pub(super) fn count_text(&mut self, text: &str) {
+        if self.is_in_text {
+            self.length += text.chars().count();
+        }
     }
 
     fn cite(&mut self, citation: Citation, out: &mut Vec<StreamEvent>) {

@@ -1,10 +1,9 @@
 //! Translates a provider's response for the client, whole or as a stream.
 
-use std::collections::BTreeSet;
-
 use super::response_editor::ResponseEditor;
 use super::{read_response, stream_reader, stream_writer, write_response};
 use crate::ApiOperation;
+use crate::conversation::call_ids::PastCalls;
 use crate::conversation::{
     Caller, Event, Notes, Response, StopFilter, StreamError, StreamEvent, StreamReader,
     StreamWriter,
@@ -20,7 +19,7 @@ pub struct ResponseTranslation {
     /// The request, as far as the response repeats it.
     pub caller: Caller,
     /// The ids of the calls in the request.
-    pub past_calls: BTreeSet<String>,
+    pub past_calls: PastCalls,
     /// The stop sequences that the provider does not apply.
     pub stop: StopFilter,
     /// What was left out of the request.
@@ -35,12 +34,8 @@ impl ResponseTranslation {
             tool_names,
             ..
         } = &self.caller;
-        let kept = self
-            .past_calls
-            .iter()
-            .chain(custom_tools)
-            .chain(tool_names.values());
-        kept.map(String::len).sum()
+        let names = custom_tools.iter().chain(tool_names.values());
+        names.map(String::len).sum::<usize>() + self.past_calls.bytes()
     }
 
     /// Translates a complete response. `None`: the provider's is not valid.
@@ -93,6 +88,8 @@ pub struct StreamTranslator {
     reader: Box<dyn StreamReader>,
     writer: Box<dyn StreamWriter>,
     editor: ResponseEditor,
+    /// What the reader has found in the current event. Its room is kept for the next one.
+    events: Vec<StreamEvent>,
     /// The client has the end of the response or an error.
     has_ended: bool,
     has_failed: bool,
@@ -104,6 +101,7 @@ impl StreamTranslator {
             reader: stream_reader(translation.from),
             writer: stream_writer(translation.to, translation.caller.clone()),
             editor: ResponseEditor::new(translation),
+            events: Vec::new(),
             has_ended: false,
             has_failed: false,
         }
@@ -111,8 +109,17 @@ impl StreamTranslator {
 
     /// Translates an event and appends the result to `out`.
     pub fn push(&mut self, event: &Event<'_>, out: &mut String) {
-        let mut events = Vec::new();
-        self.reader.read(event, &mut events);
+        self.reader.read(event, &mut self.events);
+        // Nearly all events only add text.
+        if let [StreamEvent::Append(text)] = &mut self.events[..]
+            && !self.has_ended
+            && self.editor.passes_unchanged(text)
+        {
+            self.writer
+                .write(StreamEvent::Append(std::mem::take(text)), out);
+            return self.events.clear();
+        }
+        let events = std::mem::take(&mut self.events);
         self.write(events, out);
     }
 

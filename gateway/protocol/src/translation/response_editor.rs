@@ -1,10 +1,9 @@
 //! Changes the events of a translated response to what its client expects.
 
-use std::collections::BTreeSet;
-
 use super::ResponseTranslation;
 use super::citation_filter::CitationFilter;
 use super::code_fence::CodeFenceFilter;
+use crate::conversation::call_ids::PastCalls;
 use crate::conversation::{
     Caller, Content, Signature, SignatureOrigin, StopFilter, StreamEvent, call_ids,
 };
@@ -13,7 +12,7 @@ use crate::{ApiOperation, gemini};
 /// The state of one response.
 pub(super) struct ResponseEditor {
     caller: Caller,
-    past_calls: BTreeSet<String>,
+    past_calls: PastCalls,
     stop: StopFilter,
     fence: CodeFenceFilter,
     citations: CitationFilter,
@@ -75,6 +74,16 @@ impl ResponseEditor {
             true => self.fence.filter(edited),
             false => edited,
         })
+    }
+
+    /// Takes more text of the current part, if no filter could change it. Otherwise it is for `edit`.
+    pub(super) fn passes_unchanged(&mut self, text: &str) -> bool {
+        let is_unfiltered = self.stop.is_empty() && !self.caller.wants_json;
+        if is_unfiltered {
+            self.unsigned = self.unsigned.map(|has_text| has_text || !text.is_empty());
+            self.citations.count_text(text);
+        }
+        is_unfiltered
     }
 
     fn ends_unsigned_reasoning(&mut self, event: &StreamEvent) -> bool {

@@ -11,7 +11,6 @@ mod responses;
 mod signed_reasoning;
 mod unknown_fields;
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
@@ -91,7 +90,7 @@ fn between(from: ApiOperation, to: ApiOperation) -> ResponseTranslation {
         from,
         to,
         caller: Caller::default(),
-        past_calls: BTreeSet::new(),
+        past_calls: Default::default(),
         stop: StopFilter::default(),
         notes: Notes::default(),
     }
@@ -141,7 +140,7 @@ fn translated(from: ApiOperation, to: ApiOperation) -> String {
         from: to,
         to: from,
         caller: caller(&request),
-        past_calls: BTreeSet::new(),
+        past_calls: Default::default(),
         stop: StopFilter::default(),
         notes,
     };

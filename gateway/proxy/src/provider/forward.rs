@@ -7,7 +7,7 @@ use crate::endpoints::websocket;
 use crate::intake::auth;
 use crate::intake::headers::ATTEMPTS_HEADER;
 use crate::provider::attempt;
-use crate::provider::translate::{OutgoingRequest, ParsedRequest};
+use crate::provider::translate::OutgoingRequest;
 use crate::provider::upstream_response::UpstreamResponse;
 use crate::reply::error_reply::ErrorReply;
 use crate::reply::relay;
@@ -76,7 +76,7 @@ async fn send(
         plan: request.plan.as_ref().ok_or_else(ErrorReply::internal)?,
         held_at: request.holder.as_ref().map(|holder| holder.object.endpoint),
         conversation: request.affinity.get().copied().flatten(),
-        parsed: ParsedRequest::new(&ctx.live.bounds),
+        max_json_values: ctx.live.bounds.max_json_values,
     };
     attempt::send_with_failover(session, ctx, account, &outgoing).await
 }

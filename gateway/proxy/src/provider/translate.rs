@@ -7,10 +7,10 @@
 //! Token counts and embeddings differ: their attempts already return the client's format.
 
 use std::borrow::Cow;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_config::live::{Destination, RequestBounds};
+use gateway_config::live::Destination;
 use gateway_net::upstream::Upstream;
 use gateway_protocol::conversation::{
     Caller, MediaKind, MediaSource, Notes, OutputFormat, Request, Target, TranslationError,
@@ -39,7 +39,7 @@ use crate::state::offload::Offload;
 static TRANSLATORS: Offload = Offload::new();
 
 /// A request in the neutral model, and what it has lost on the way there.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct NeutralRequest {
     request: Request,
     notes: Notes,
@@ -71,7 +71,8 @@ pub(crate) struct OutgoingRequest<'a> {
     /// The provider's address that has the objects which the request refers to.
     pub held_at: Option<u64>,
     pub conversation: Option<crate::routing::affinity::Conversation>,
-    pub parsed: ParsedRequest,
+    /// `server.max_json_values`.
+    pub max_json_values: usize,
 }
 
 /// How an attempt gets the response to a request.
@@ -109,23 +110,6 @@ pub(crate) struct ProviderRequest {
     pub(crate) hides_usage: bool,
     /// How to translate the response; `None` if it passes unmodified.
     pub(crate) translation: Option<Arc<ResponseTranslation>>,
-}
-
-/// The caller's request, read once for all providers that it is translated for.
-#[derive(Debug)]
-pub(crate) struct ParsedRequest {
-    max_values: usize,
-    read: OnceLock<Result<Arc<NeutralRequest>, TranslationError>>,
-}
-
-impl ParsedRequest {
-    /// Reads nothing yet.
-    pub(crate) fn new(bounds: &RequestBounds) -> Self {
-        ParsedRequest {
-            max_values: bounds.max_json_values,
-            read: OnceLock::new(),
-        }
-    }
 }
 
 /// Returns true if a prompt of this length should go to another choice than `model`.
@@ -373,7 +357,7 @@ impl OutgoingRequest<'_> {
             profile,
             ..
         } = destination;
-        let parsed = self.parsed().await?;
+        let parsed = self.parse().await?;
         let request = &parsed.request;
         check_capabilities(request, destination)?;
         // The owners of files are checked only in OpenAI's protocols.
@@ -395,7 +379,7 @@ impl OutgoingRequest<'_> {
         };
         TRANSLATORS
             .run_if_large(self.facts.index.structure_bytes(), move || {
-                writer.write(&parsed)
+                writer.write(parsed)
             })
             .await
     }
@@ -437,7 +421,7 @@ impl OutgoingRequest<'_> {
             return Ok(());
         }
         // The provider may understand what cannot be translated.
-        let Ok(parsed) = Box::pin(self.parsed()).await else {
+        let Ok(parsed) = Box::pin(self.parse()).await else {
             return Ok(());
         };
         check_capabilities(&parsed.request, to)
@@ -491,17 +475,16 @@ impl OutgoingRequest<'_> {
             let cleaned = translation::without_foreign_citations(self.endpoint, &body);
             return Ok(cleaned.map_or(body, Bytes::from));
         }
-        let adapted = chat::with_accepted_history(profile, base, &body, self.parsed.max_values);
+        let adapted = chat::with_accepted_history(profile, base, &body, self.max_json_values);
         Ok(adapted.map_or(body, Bytes::from))
     }
 
-    async fn parsed(&self) -> Result<Arc<NeutralRequest>, TranslationError> {
-        if let Some(parsed) = self.parsed.read.get() {
-            return parsed.clone();
-        }
+    /// Reads the caller's request. Each attempt does, because it edits the result, and a copy would cost
+    /// nearly as much.
+    async fn parse(&self) -> Result<NeutralRequest, TranslationError> {
         let endpoint = self.endpoint;
         let body = self.body.clone();
-        let (index, max_values) = (self.facts.index.clone(), self.parsed.max_values);
+        let (index, max_values) = (self.facts.index.clone(), self.max_json_values);
         let stream = self.facts.stream;
         let read = move || {
             limits::check_body(&index, max_values)?;
@@ -509,12 +492,11 @@ impl OutgoingRequest<'_> {
             let mut request =
                 translation::read_indexed_request(endpoint, &body, &index, &mut notes)?;
             request.stream = stream;
-            Ok(Arc::new(NeutralRequest { request, notes }))
+            Ok(NeutralRequest { request, notes })
         };
-        let parsed = TRANSLATORS
+        TRANSLATORS
             .run_if_large(self.facts.index.structure_bytes(), read)
-            .await;
-        self.parsed.read.get_or_init(|| parsed).clone()
+            .await
     }
 }
 
@@ -533,11 +515,11 @@ struct RequestWriter {
 }
 
 impl RequestWriter {
-    fn write(self, parsed: &NeutralRequest) -> Result<ProviderRequest, TranslationError> {
+    fn write(self, parsed: NeutralRequest) -> Result<ProviderRequest, TranslationError> {
         let NeutralRequest {
             mut request,
             mut notes,
-        } = parsed.clone();
+        } = parsed;
         for parameter in &self.omitted.parameters {
             parameter.remove_from(&mut request);
             notes.ignore(parameter.name());
@@ -559,7 +541,7 @@ impl RequestWriter {
         };
         let stop = translation::take_stop_sequences(endpoint, &mut request, target);
         let stream = request.stream && translation::can_stream(endpoint, &request, target);
-        let past_calls = call_ids::all(&request);
+        let past_calls = call_ids::PastCalls::of(&request);
         translation::adapt_request(endpoint, &mut request, target, &mut notes);
         let body = match (self.from, endpoint) {
             (ApiOperation::ChatCompletions, ApiOperation::Responses) => {

@@ -74,7 +74,7 @@ impl<'a> ContentReader<'a> {
     ) -> Result<(), TranslationError> {
         let cache = cache_lifetime(&mut block)?;
         let before = parts.len();
-        let kind: String = block.require("type")?;
+        let kind = block.require_str("type")?;
         match &*kind {
             "text" => parts.push(Content::Text(block.require("text")?).into()),
             "thinking" | "redacted_thinking" => parts.extend(reasoning(&mut block)?),
@@ -196,7 +196,7 @@ impl<'a> ContentReader<'a> {
         let mut content = self.parts(block, "content")?;
         content.retain(|part| matches!(part.content, Content::Text(_) | Content::Media(_)));
         Ok(ToolResult {
-            call_id: block.require("tool_use_id")?,
+            call_id: block.require_str("tool_use_id")?.into_owned(),
             content,
             is_error: is_error.unwrap_or(false) || status.as_deref() == Some("failed"),
         })
@@ -272,8 +272,8 @@ fn tool_call(block: &mut Fields<'_>) -> Result<Content, TranslationError> {
     block.raw("caller");
     let arguments = block.raw("input").map(|input| input.get().to_owned());
     Ok(Content::ToolCall(ToolCall {
-        id: block.require("id")?,
-        name: block.require("name")?,
+        id: block.require_str("id")?.into_owned(),
+        name: block.require_str("name")?.into_owned(),
         arguments: arguments.unwrap_or_else(|| "{}".to_owned()),
         is_custom: false,
     }))

@@ -104,7 +104,7 @@ fn read_messages(
     }
     let mut passing = Vec::new();
     for mut message in messages {
-        let role: String = message.require("role")?;
+        let role = message.require_str("role")?;
         let role = match &*role {
             "user" => Role::User,
             "assistant" => Role::Assistant,

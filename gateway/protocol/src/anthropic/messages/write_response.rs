@@ -1,7 +1,5 @@
 //! Writes responses, complete and streamed.
 
-use std::fmt::Write;
-
 use policy::Usage;
 use serde_json::{Value, json};
 
@@ -9,7 +7,7 @@ use super::citations;
 use crate::anthropic::error_body;
 use crate::conversation::{
     Caller, Citation, CitationsByPart, Content, Media, MediaSource, Response, SignatureOrigin,
-    StopReason, StreamError, StreamEvent, StreamWriter, ToolCall, write_event, write_json,
+    StopReason, StreamError, StreamEvent, StreamWriter, ToolCall, write_event, write_text,
 };
 use crate::{ErrorBody, JsonObject};
 
@@ -162,6 +160,8 @@ pub(crate) struct Writer {
     /// The index of the current or next block.
     index: u64,
     block: Block,
+    /// What the deltas of the open block have before their text.
+    delta_start: String,
     /// The index of the last block of text.
     text_index: Option<u64>,
     has_calls: bool,
@@ -184,6 +184,7 @@ impl Writer {
             caller,
             index: 0,
             block: Block::None,
+            delta_start: String::new(),
             text_index: None,
             has_calls: false,
         }
@@ -197,6 +198,7 @@ impl Writer {
         });
         write_event(out, Some("content_block_start"), &data);
         self.block = Block::Open(field);
+        self.delta_start = self.delta_start(field);
         if field == "text" {
             self.text_index = Some(self.index);
         }
@@ -218,29 +220,23 @@ impl Writer {
         }
     }
 
-    /// Nearly all events are these, so they are written without a `Value`.
-    fn delta(&self, kind: &str, field: &str, text: &str, out: &mut String) {
-        out.push_str("event: content_block_delta\ndata: ");
-        // Writing to a string cannot fail.
-        let _ = write!(
-            out,
-            r#"{{"type":"content_block_delta","index":{}"#,
+    /// Nearly all events are deltas, so they are written without a `Value`.
+    fn delta_start(&self, field: &str) -> String {
+        let kind = if field == "partial_json" {
+            "input_json"
+        } else {
+            field
+        };
+        format!(
+            "event: content_block_delta\ndata: {{\"type\":\"content_block_delta\",\"index\":{},\
+             \"delta\":{{\"type\":\"{kind}_delta\",\"{field}\":",
             self.index
-        );
-        out.extend([r#","delta":{"type":""#, kind, r#"",""#, field, r#"":"#]);
-        write_json(out, &text);
-        out.push_str("}}\n\n");
+        )
     }
 
     fn append(&mut self, text: &str, out: &mut String) {
-        let kind = match self.field(out) {
-            Some("text") => "text_delta",
-            Some("thinking") => "thinking_delta",
-            Some("partial_json") => "input_json_delta",
-            _ => return,
-        };
-        if let Block::Open(field) = self.block {
-            self.delta(kind, field, text, out);
+        if self.field(out).is_some() {
+            write_delta(&self.delta_start, text, out);
         }
     }
 
@@ -297,6 +293,12 @@ impl Writer {
     }
 }
 
+fn write_delta(start: &str, text: &str, out: &mut String) {
+    out.push_str(start);
+    write_text(out, text);
+    out.push_str("}}\n\n");
+}
+
 impl StreamWriter for Writer {
     fn write(&mut self, event: StreamEvent, out: &mut String) {
         match event {
@@ -311,7 +313,7 @@ impl StreamWriter for Writer {
             StreamEvent::Sign(signature) => {
                 if self.field(out) == Some("thinking") {
                     let text = signature.to_text(SignatureOrigin::Thinking);
-                    self.delta("signature_delta", "signature", &text, out);
+                    write_delta(&self.delta_start("signature"), &text, out);
                 }
             }
             StreamEvent::Cite(citation) => self.cite(&citation, out),

@@ -318,7 +318,7 @@ fn received(to: ApiOperation, message: &Value, request_id: &str) -> Value {
             request_id: request_id.to_owned(),
             ..Caller::default()
         },
-        past_calls: ["call_0".to_owned()].into(),
+        past_calls: ["call_0"].into_iter().collect(),
         stop: StopFilter::default(),
         notes: Notes::default(),
     };

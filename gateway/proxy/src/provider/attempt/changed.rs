@@ -5,7 +5,7 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::{AttemptError, AttemptResult, ChoiceTarget};
 use crate::provider::parameters;
-use crate::provider::translate::{OutgoingRequest, ParsedRequest};
+use crate::provider::translate::OutgoingRequest;
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
@@ -37,7 +37,7 @@ pub(super) async fn try_choice(
             &OutgoingRequest {
                 body: &it.body,
                 facts: &it.facts,
-                parsed: ParsedRequest::new(&ctx.live.bounds),
+                max_json_values: ctx.live.bounds.max_json_values,
                 ..*outgoing
             }
         }

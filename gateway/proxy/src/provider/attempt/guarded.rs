@@ -9,7 +9,7 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::{AttemptError, AttemptResult, ChoiceTarget, changed};
 use crate::intake::body;
-use crate::provider::translate::{OutgoingRequest, ParsedRequest};
+use crate::provider::translate::OutgoingRequest;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
@@ -68,7 +68,7 @@ pub(super) async fn try_choice(
             &OutgoingRequest {
                 body,
                 facts: &facts,
-                parsed: ParsedRequest::new(&ctx.live.bounds),
+                max_json_values: ctx.live.bounds.max_json_values,
                 ..*outgoing
             }
         }

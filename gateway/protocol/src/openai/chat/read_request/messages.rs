@@ -48,7 +48,7 @@ struct OpenCall {
 
 impl Conversation {
     fn read(&mut self, mut message: Fields<'_>, notes: &mut Notes) -> Result<(), TranslationError> {
-        let role: String = message.require("role")?;
+        let role = message.require_str("role")?;
         let cache = cache(&mut message)?;
         let (role, mut parts) = match &*role {
             "system" | "developer" => (Role::System, parts::read(&mut message, notes)?),

@@ -30,7 +30,7 @@ pub(super) fn read(
 }
 
 fn content(part: &mut Fields<'_>) -> Result<Content, TranslationError> {
-    let kind: String = part.require("type")?;
+    let kind = part.require_str("type")?;
     let media = match &*kind {
         "text" => return part.require("text").map(Content::Text),
         "refusal" => return part.require("refusal").map(Content::Refusal),
