@@ -34,7 +34,7 @@ pub use operator::{
 };
 pub use provider::parameters::RefusedParameters;
 pub use routing::affinity::ConversationRates;
-pub use service::{Proxy, proxy_service, send_on_behalf_of};
+pub use service::{Proxy, add_data_service, proxy_service, send_on_behalf_of};
 pub use settlement::jobs::watch_jobs;
 pub use settlement::opening_balance::book_opening_balance;
 pub use settlement::pending_jobs::PendingJobs;

@@ -17,13 +17,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use gateway_net::edge::EdgeBounds;
+use gateway_net::edge::{DataService, EdgeBounds};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use pingora_core::modules::http::HttpModules;
 use pingora_core::protocols::http::ServerSession;
+use pingora_core::server::Server;
 use pingora_core::server::configuration::ServerConf;
 use pingora_core::upstreams::peer::HttpPeer;
 use pingora_core::{Error, ErrorType, Result};
@@ -135,6 +136,13 @@ pub fn proxy_service(
     proxy.server_options = Some(bounds.server_options());
     proxy.h2_options = Some(bounds.h2_options());
     proxy
+}
+
+/// Adds the service of the data port to the server. The crate that does this compiles Pingora's generic
+/// code, which must be optimized for speed.
+#[inline(never)]
+pub fn add_data_service(server: &mut Server, service: DataService<HttpProxy<Proxy>>) {
+    server.add_service(service);
 }
 
 /// Runs the same phases for a WebSocket message or a round of a tool loop. The future is boxed,

@@ -49,10 +49,10 @@ def reasons() -> set[str]:
     patterns = {
         "gateway/telemetry/src/readiness.rs": r'Degraded::\w+ => "(\w+)"|\(.+, "(\w+)"\),',
         "cluster/store/src/site_overview.rs": r"(?s)fn reason.*?\n    }",
-        "gateway/src/conditions/providers.rs": r'\("\w+"(?=, "[\w ]+"\))|"provider_down"',
+        "gateway/app/src/conditions/providers.rs": r'\("\w+"(?=, "[\w ]+"\))|"provider_down"',
         "gateway/admin/src/conditions/*.rs": named + r'|(?<!REGION): &str = "(\w+)"',
         "gateway/admin/src/watch/mod.rs": named,
-        "gateway/src/conditions/expiry.rs": named,
+        "gateway/app/src/conditions/expiry.rs": named,
     }
     found = set[str]()
     for files, pattern in patterns.items():

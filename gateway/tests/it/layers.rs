@@ -20,7 +20,7 @@ const LARGEST_CYCLE: [(&str, usize); 11] = [
     // Tool loops and WebSockets send subrequests through the service that calls them.
     ("gateway/proxy", 5),
     ("gateway/admin", 0),
-    ("gateway", 0),
+    ("gateway/app", 0),
 ];
 
 /// The directories of `gateway/proxy` that only group modules. Each module in them counts separately,

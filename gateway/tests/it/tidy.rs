@@ -218,7 +218,7 @@ fn accessors_have_no_get_prefix() {
         "gateway/net/src/edge/stream.rs",
         "gateway/mcp/src/connection.rs",
         "gateway/mcp/src/streamable.rs",
-        "gateway/proxy/src/endpoints/mcp/gateway_server.rs",
+        "gateway/mcp/src/endpoint.rs",
     ];
     for source in product_files()
         .iter()
@@ -241,9 +241,12 @@ fn accessors_have_no_get_prefix() {
 fn environment_is_read_in_few_places() {
     let allowed = [
         ("gateway/config/src/", "resolves env. references"),
-        ("gateway/src/main.rs", "the command line and its variables"),
-        ("gateway/src/startup/", "wiring"),
-        ("gateway/build.rs", "cargo's variables"),
+        (
+            "gateway/app/src/cli.rs",
+            "the command line and its variables",
+        ),
+        ("gateway/app/src/startup/", "wiring"),
+        ("gateway/app/build.rs", "cargo's variables"),
         ("gateway/telemetry/src/lib.rs", "the filter of the log"),
         ("loadtest/", "a tool of its own"),
         ("cluster/examples/", "tools of the load tests"),
@@ -303,11 +306,14 @@ fn sql_stays_in_the_store() {
 fn libraries_do_not_print() {
     let allowed = [
         (
-            "gateway/src/main.rs",
+            "gateway/app/src/cli.rs",
             "prints the findings of check and the schema",
         ),
-        ("gateway/src/startup/", "says why the node does not start"),
-        ("gateway/build.rs", "instructs cargo"),
+        (
+            "gateway/app/src/startup/",
+            "says why the node does not start",
+        ),
+        ("gateway/app/build.rs", "instructs cargo"),
         ("loadtest/", "a command line tool"),
         ("cluster/examples/", "tools of the load tests"),
         ("gateway/content/examples/", "a benchmark"),
@@ -361,7 +367,6 @@ fn every_file_is_a_part_of_its_crate() {
 fn every_module_says_what_it_promises() {
     let findings = product_files()
         .iter()
-        .filter(|source| source.path != "gateway/src/main.rs" || source.lines().count() > 10)
         .filter(|source| {
             !source
                 .lines()

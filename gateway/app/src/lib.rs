@@ -3,7 +3,9 @@
 //! The crates in the directories beside this one do the work. `startup` connects them.
 
 mod alerts;
+mod arguments;
 mod budget_warnings;
+mod cli;
 pub mod commands;
 mod conditions;
 pub mod config_watcher;
@@ -11,3 +13,5 @@ pub mod hot_upgrade;
 mod model_discovery;
 pub mod shutdown;
 pub mod startup;
+
+pub use cli::run;

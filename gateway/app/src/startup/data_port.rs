@@ -162,7 +162,7 @@ fn data_port(
         sockets: service.sockets(),
         failure: service.failure(),
     };
-    server.add_service(service);
+    gateway_proxy::add_data_service(&mut server, service);
     Ok((server, data))
 }
 

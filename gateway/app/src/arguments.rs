@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use gateway::commands;
+
+use crate::commands;
 
 /// A gateway for LLM traffic.
 #[derive(Parser)]
@@ -56,7 +57,7 @@ pub(crate) enum Command {
     #[command(flatten)]
     Admin(commands::AdminCommand),
     /// Explain what would happen to a request; needs TYR_ADMIN_TOKEN.
-    Explain(gateway::commands::explain::Arguments),
+    Explain(commands::explain::Arguments),
     /// Sign in with your account in a browser, and get a virtual key of your own.
     Login(commands::LoginArguments),
     /// Revoke the key of `tyr login`, and remove it from this machine.
