@@ -11,25 +11,25 @@ list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
 
 run: ## builds and starts tyr beside mock-llm without any API key, prints what to try
-	@exec scripts/run
+	@exec scripts/dev/run
 
 package: ## builds a release: a tarball, a Debian package, an SBOM and checksums in target/package
-	@exec scripts/package
+	@exec scripts/release/package
 
 cluster: ## starts Postgres, three nodes on 127.0.0.1 to 127.0.0.3 and mock-llm; prints how to see one limit shared by them
-	@exec scripts/cluster
+	@exec scripts/dev/cluster
 
 test: ## unit tests, the binary on SQLite and some simulated clusters; needs only the build tools
-	@exec scripts/test
+	@exec scripts/test/default
 
 test-cluster: ## tests Postgres, fleets, edge sites, combinations of features and the whole simulation
-	@exec scripts/test-cluster
+	@exec scripts/test/cluster
 
 test-clients: ## tests the official SDKs and the commands of the manual
-	@exec scripts/test-clients
+	@exec scripts/test/clients
 
 test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers, coding agents and timing (needs root)
-	@exec scripts/test-system
+	@exec scripts/test/system
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning
 
@@ -55,25 +55,25 @@ doc: setup ## documentation with warnings as errors
 reference: setup ## regenerates conf/tyr.schema.json and the generated pages in docs/reference
 	scripts/setup-python
 	UPDATE_EXPECT=1 cargo test --workspace --tests --locked -- the_schema_is_committed the_reference_is_current
-	.cache/venv/bin/python scripts/reference
+	.cache/venv/bin/python scripts/generate/reference
 
 deny: ## licences, sources, duplicates and advisories of the dependencies (installs cargo-deny when missing)
 	@exec scripts/deny
 
 bench: ## CPU time and latency of HTTPS traffic, beside nginx, Pingora and LiteLLM (loadtest/README.md)
-	@exec scripts/bench
+	@exec scripts/load/bench
 
 k6: ## installs k6 and runs all its scenarios against three local nodes (docs/load-testing.md)
-	@exec scripts/k6
+	@exec scripts/load/k6
 
 fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); installs cargo-fuzz when missing
-	@exec scripts/fuzz
+	@exec scripts/test/fuzz
 
 prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (loadtest/README.md)
-	@exec scripts/prove-limits
+	@exec scripts/load/prove-limits
 
 soak: ## the tests of outages and fleets at full length, hours (result: target/soak.md)
-	@exec scripts/soak
+	@exec scripts/test/full-length
 
 setup: ## installs what a build needs and a Rust toolchain lacks
 	@scripts/setup-build

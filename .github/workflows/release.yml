@@ -29,12 +29,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: scripts/release check "$GITHUB_REF_NAME"
-      - run: scripts/package
+      - run: scripts/release/publish check "$GITHUB_REF_NAME"
+      - run: scripts/release/package
         env:
           # docs/deployment.md promises this version.
           OLDEST_GLIBC: "2.34"
-      - run: scripts/release image
+      - run: scripts/release/publish image
       - uses: actions/upload-artifact@v5
         with:
           name: ${{ matrix.runner }}
@@ -63,6 +63,6 @@ jobs:
       - uses: sigstore/cosign-installer@v4.0.0
       # Buildah, Helm and cosign all read the credentials of Docker.
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-      - run: scripts/release push "ghcr.io/$GITHUB_REPOSITORY_OWNER"
-      - run: scripts/release sign
-      - run: scripts/release announce
+      - run: scripts/release/publish push "ghcr.io/$GITHUB_REPOSITORY_OWNER"
+      - run: scripts/release/publish sign
+      - run: scripts/release/publish announce

@@ -38,7 +38,7 @@ virtual_keys:
     rate_limits: [{requests: 9, every: 1m}]
 ";
 
-/// The directory of this process. `scripts/fuzz` removes it.
+/// The directory of this process. `scripts/test/fuzz` removes it.
 pub static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
     let path = std::env::temp_dir().join(format!("tyr-fuzz-{}", std::process::id()));
     fs::create_dir_all(&path).expect("the temporary directory is writable");

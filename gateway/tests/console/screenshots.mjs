@@ -1,4 +1,4 @@
-// Takes pictures of every page, from a node with a month of invented usage. scripts/screenshots runs it.
+// Takes pictures of every page, from a node with a month of invented usage. scripts/generate/screenshots runs it.
 
 import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";

@@ -142,7 +142,7 @@ start_postgres() {
 make() {
     case $1 in
         run) mock-llm --listen 127.0.0.1:9001 && tyr serve --conf conf/quickstart.yaml ;;
-        cluster) stop tyr && stop mock-llm && start cluster 'Three nodes share one limit' scripts/cluster ;;
+        cluster) stop tyr && stop mock-llm && start cluster 'Three nodes share one limit' scripts/dev/cluster ;;
     esac
 }
 

@@ -480,7 +480,7 @@ def test_other_files_name_existing_pages() -> None:
 
 
 def test_the_reference_is_current(tmp_path: Path) -> None:
-    subprocess.run([sys.executable, ROOT / "scripts/reference", tmp_path], check=True)
+    subprocess.run([sys.executable, ROOT / "scripts/generate/reference", tmp_path], check=True)
     generated = {page.name: page.read_text() for page in tmp_path.iterdir()}
     assert generated
     for name, text in generated.items():

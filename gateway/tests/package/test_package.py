@@ -37,7 +37,7 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     # Compression takes minutes and changes nothing else.
     deb = ["DPKG_DEB_COMPRESSOR_TYPE=zstd", "DPKG_DEB_COMPRESSOR_LEVEL=1"]
     variables = [f"TYR_BIN={binary}", f"CARGO_TARGET_DIR={folder}", "GZIP=-1", *deb]
-    run("env", *variables, "scripts/package")
+    run("env", *variables, "scripts/release/package")
     return folder / "package"
 
 
@@ -66,7 +66,7 @@ def test_the_bill_of_materials_has_the_locked_crates_of_the_binary(
 @pytest.fixture(scope="module")
 def notices(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("notices")
-    run("scripts/notices", folder)
+    run("scripts/release/notices", folder)
     return folder
 
 
@@ -106,7 +106,7 @@ def test_the_notices_cover_crates_bundled_libraries_and_data(
 def test_a_crate_without_a_licence_text_is_an_error(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    script = runpy.run_path(str(ROOT / "scripts/notices"))
+    script = runpy.run_path(str(ROOT / "scripts/release/notices"))
     monkeypatch.setitem(script["EXTRA"], "crates", {})
     monkeypatch.setattr("sys.argv", ["notices", str(tmp_path)])
     with pytest.raises(SystemExit, match="ships no licence file"):
@@ -126,7 +126,7 @@ def test_the_debian_package_depends_on_the_glibc_of_its_symbols(
 
     variables = [f"TYR_BIN={tyr}", f"CARGO_TARGET_DIR={tmp_path}", "OLDEST_GLIBC=2.17"]
     with pytest.raises(AssertionError, match=f"the programs need glibc 2.{minor}"):
-        run("env", *variables, "scripts/package")
+        run("env", *variables, "scripts/release/package")
 
 
 def test_the_manual_names_the_glibc_that_releases_check() -> None:

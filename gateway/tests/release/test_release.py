@@ -1,4 +1,4 @@
-"""The steps of scripts/release, against a real registry. A key stands in for the identity of keyless signatures."""
+"""The steps of scripts/release/publish, against a real registry. A key stands in for the identity of keyless signatures."""
 
 import json
 import os
@@ -13,7 +13,7 @@ REGISTRY = "127.0.0.1:5000"
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"][
     "version"
 ]
-RELEASE = ROOT / "scripts/release"
+RELEASE = ROOT / "scripts/release/publish"
 
 
 def sh(command: str, succeeds: bool = True) -> str:
@@ -66,7 +66,7 @@ def test_a_release_can_be_pulled_and_verified(
         f"buildah --storage-driver=vfs --root={tmp_path}/store --runroot={tmp_path}/run"
     )
     # An empty image takes the place of the one from the other runner.
-    sh(f"{ROOT}/scripts/package && {RELEASE} image")
+    sh(f"{ROOT}/scripts/release/package && {RELEASE} image")
     sh(f"{buildah} from --name other scratch && {buildah} config --arch riscv64 other")
     sh(f"{buildah} commit other oci-archive:package/tyr-other.oci.tar")
     sh(f"{RELEASE} push {REGISTRY}/Acme")

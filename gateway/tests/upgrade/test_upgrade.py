@@ -36,7 +36,7 @@ def run_apart(program: str, folder: Path) -> None:
 def build_packages(folder: Path) -> None:
     """Builds old.deb, and the same files as a later version."""
     run(
-        "scripts/package",
+        "scripts/release/package",
         TYR_BIN=str(binary("TYR_BIN", "tyr")),
         CARGO_TARGET_DIR=str(folder),
         # Compression takes minutes and changes nothing else.

@@ -131,7 +131,7 @@ impl Check {
         }
     }
 
-    /// Prints a row of what was measured beside what is promised; `scripts/soak` collects these.
+    /// Prints a row of what was measured beside what is promised; `scripts/test/full-length` collects these.
     pub fn measured(&self, measured: impl Display, promised: impl Display) {
         let seconds = self.begun.elapsed().as_secs();
         println!(
