@@ -1,4 +1,4 @@
-//! Fills a SQLite store with virtual keys as the admin API makes them, for `loadtest/many-keys`.
+//! Fills a SQLite store with virtual keys as the admin API makes them, for `loadtest/benchmarks/many-keys`.
 //!
 //! `many_keys FILE COUNT`: keys `key-0000000` and up, each with the value
 //! `sk-tyr-many-0000000`, a team `many`, a provider `openai`, two rate limits and a budget; with

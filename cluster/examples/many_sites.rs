@@ -1,4 +1,4 @@
-//! Connects many idle sites to a hub, for `loadtest/many-sites`. Each has its own connection and makes the
+//! Connects many idle sites to a hub, for `loadtest/benchmarks/many-sites`. Each has its own connection and makes the
 //! calls of a real site, but stores nothing.
 //!
 //! Usage: `many_sites URL CA_FILE TOKEN_PREFIX COUNT DAYS`. Prints a line whenever a site has leased the

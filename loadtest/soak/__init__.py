@@ -1,1 +1,1 @@
-"""The parts of `loadtest/soak-fleet`."""
+"""The parts of `loadtest/soak/run`."""

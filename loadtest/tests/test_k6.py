@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).parents[1] / "lib"))
 import fleet
 import harness
 
@@ -66,7 +66,7 @@ def k6(nodes, tmp_path):
             "--quiet",
             "--no-usage-report",
             "--address=",
-            harness.HERE / f"k6/{scenario}.js",
+            harness.K6 / f"{scenario}.js",
         ]
         command += [f"--env={name}={it}" for name, it in (defaults | variables).items()]
         done = subprocess.run(
@@ -183,7 +183,7 @@ def test_no_conversation_repeats_within_a_run_or_in_the_next(
 
 
 def test_a_shipped_trace_is_replayed(k6):
-    rows = (harness.HERE / "k6/traces/azure-conv.csv").read_text().split()[1:]
+    rows = (harness.K6 / "traces/azure-conv.csv").read_text().split()[1:]
     times = [float(row.split(",")[0]) for row in rows]
     summary = k6("replay", SECONDS=4)
     assert figure(summary, "Served") == sum(it - times[0] < 4 for it in times) > 5

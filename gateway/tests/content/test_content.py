@@ -18,7 +18,7 @@ import pytest
 from google import genai
 
 ROOT = Path(__file__).resolve().parents[3]
-sys.path += [str(ROOT / "loadtest"), str(ROOT / "gateway/tests/sdk")]
+sys.path += [str(ROOT / "loadtest/lib"), str(ROOT / "gateway/tests/sdk")]
 
 import fleet
 import harness

@@ -122,20 +122,22 @@ def none(findings: Iterable[str]) -> None:
 # Sessions of readers
 
 
+def link_or_stub(source: str, destination: str) -> None:
+    os.symlink("/bin/true" if os.access(source, os.X_OK) else source, destination)
+
+
 def lay_out(folder: Path) -> None:
     """The checkout that a reader works in. Its programs do not run, but those that `commands.sh` starts."""
     for entry in ROOT.iterdir():
         if entry.name not in {"conf", "loadtest", "data", "target", ".git", ".cache"}:
             (folder / entry.name).symlink_to(entry)
     (folder / "node_modules").symlink_to(ROOT / "gateway/tests/sdk/js/node_modules")
-    for kept in ("conf", "loadtest", ".state"):
+    for kept in ("conf", ".state"):
         (folder / kept).mkdir()
     for sample in SAMPLES:
         shutil.copy(ROOT / sample, folder / sample)
     shutil.copy(folder / "conf/quickstart.yaml", folder / "tyr.yaml")
-    for entry in (ROOT / "loadtest").iterdir():
-        program = entry.is_file() and os.access(entry, os.X_OK)
-        (folder / "loadtest" / entry.name).symlink_to("/bin/true" if program else entry)
+    shutil.copytree(ROOT / "loadtest", folder / "loadtest", copy_function=link_or_stub)
 
 
 def session(page: str, folder: Path) -> tuple[str, list[tuple[Path, Block]]]:
@@ -480,7 +482,9 @@ def test_other_files_name_existing_pages() -> None:
 
 
 def test_the_reference_is_current(tmp_path: Path) -> None:
-    subprocess.run([sys.executable, ROOT / "scripts/generate/reference", tmp_path], check=True)
+    subprocess.run(
+        [sys.executable, ROOT / "scripts/generate/reference", tmp_path], check=True
+    )
     generated = {page.name: page.read_text() for page in tmp_path.iterdir()}
     assert generated
     for name, text in generated.items():

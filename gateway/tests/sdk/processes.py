@@ -17,7 +17,7 @@ from pathlib import Path
 import httpx2
 
 ROOT = Path(__file__).resolve().parents[3]
-sys.path.append(str(ROOT / "loadtest"))
+sys.path.append(str(ROOT / "loadtest/lib"))
 from ports import free_port  # noqa: E402
 
 KEY = "sk-tyr-sdk-000000000000000001"

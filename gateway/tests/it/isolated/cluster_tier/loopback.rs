@@ -224,7 +224,7 @@ fn who_does_not_answer_is_told(nodes: &[Node]) {
 }
 
 /// A key that is revoked while Postgres is down is refused by all nodes, and stored later.
-/// `loadtest/cluster-figures` measures how long a revocation takes.
+/// `loadtest/benchmarks/cluster-figures` measures how long a revocation takes.
 fn a_revocation_needs_no_store(few: &mut Few) {
     few.database.server.crash();
     let nodes = &few.nodes;

@@ -16,8 +16,7 @@ from pathlib import Path
 
 import pytest
 
-LOADTEST = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(LOADTEST), str(LOADTEST / "strict_limits")]
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 import harness
 from faulty_provider import OUTPUT, completion, filter_port

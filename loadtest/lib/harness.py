@@ -1,4 +1,4 @@
-"""What the programs of this folder share: free ports, started processes, tyr's configuration, CPU time.
+"""What the load tests share: free ports, started processes, tyr's configuration, CPU time.
 
 Everything is on the loopback interface; every process is stopped by its own pid.
 """
@@ -17,8 +17,8 @@ import ports
 
 free_port = ports.free_port
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+K6 = ROOT / "loadtest/k6"
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 TICKS = os.sysconf("SC_CLK_TCK")
 
