@@ -5,10 +5,10 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test test-cluster test-clients test-system check lint doc fmt deny bench k6 soak setup prove-limits reference
+.PHONY: fuzz list run package cluster test test-cluster test-clients test-system test-full-length check lint doc fmt deny bench k6 soak setup prove-limits reference
 
 list: ## lists the targets
-	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
+	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
 
 run: ## builds and starts tyr beside mock-llm without any API key, prints what to try
 	@exec scripts/dev/run
@@ -30,6 +30,12 @@ test-clients: ## tests the official SDKs and the commands of the manual
 
 test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrades, load balancers, browsers, coding agents and timing (needs root)
 	@exec scripts/test/system
+
+test-full-length: ## the tests of outages and fleets at full length, hours (result: target/full-length.md)
+	@exec scripts/test/full-length
+
+# The former name of that target. The soak test is loadtest/soak/run.
+soak: test-full-length
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning
 
@@ -71,9 +77,6 @@ fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); install
 
 prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (loadtest/README.md)
 	@exec scripts/load/prove-limits
-
-soak: ## the tests of outages and fleets at full length, hours (result: target/soak.md)
-	@exec scripts/test/full-length
 
 setup: ## installs what a build needs and a Rust toolchain lacks
 	@scripts/setup-build

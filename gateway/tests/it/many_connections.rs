@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::harness::client::{chat, find};
 use crate::harness::conf::{OPENAI_SECRET, model, provider};
 use crate::harness::pressure::{Pressure, count, failures, p99};
-use crate::harness::soak::{Check, scale};
+use crate::harness::scale::{Check, scale};
 use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::tls::runtime;
 use crate::harness::wait::{SOON, within};

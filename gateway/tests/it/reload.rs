@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::harness::conf::{KEY, OPENAI_SECRET, OTHER_KEY, key};
 use crate::harness::events::Events;
 use crate::harness::node::number;
-use crate::harness::soak::{Check, scale};
+use crate::harness::scale::{Check, scale};
 use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually, ports, tyr_binary};
 
 const CHAT: &str = "/v1/chat/completions";

@@ -15,7 +15,7 @@ use crate::harness::events::{End, Events};
 use crate::harness::node::number;
 use crate::harness::pressure::{Pressure, count, failures};
 use crate::harness::process::Process;
-use crate::harness::soak::{Check, scale};
+use crate::harness::scale::{Check, scale};
 use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
 use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually};
 

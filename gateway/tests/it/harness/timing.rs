@@ -1,11 +1,11 @@
 //! Assertions about time and throughput, which a slow or busy machine would fail.
 //!
 //! A test makes them with `assert_timing!`, and its own tier skips them. `also_timed!` adds a second
-//! run to `make test-system`, which checks them. So does `make soak`.
+//! run to `make test-system`, which checks them. So does `make test-full-length`.
 
 use std::cell::Cell;
 
-use super::soak::is_soak;
+use super::scale::is_full_length;
 
 thread_local! {
     /// In a timed run, the number of its timed assertions so far.
@@ -15,7 +15,7 @@ thread_local! {
 /// Returns true if this run judges timing. Call it on the test's own thread.
 pub fn is_timed() -> bool {
     CHECKED.set(CHECKED.get().map(|count| count + 1));
-    CHECKED.get().is_some() || is_soak()
+    CHECKED.get().is_some() || is_full_length()
 }
 
 pub fn run_timed(test: fn()) {

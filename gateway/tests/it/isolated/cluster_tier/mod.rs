@@ -45,7 +45,7 @@ mod tools;
 mod windows;
 
 use crate::harness::Node;
-use crate::harness::soak::{Check, Scale, scale};
+use crate::harness::scale::{Check, Scale, scale};
 
 /// A short limit for all nodes.
 pub fn limits() -> String {

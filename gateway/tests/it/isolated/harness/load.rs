@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::harness::client::{Ask, Connection};
-use crate::harness::soak::is_soak;
+use crate::harness::scale::is_full_length;
 use crate::harness::wait::look_for;
 
 /// One good answer.
@@ -76,8 +76,8 @@ impl Signs {
         let mut diary = Diary::default();
         let mut connection = None;
         while !self.stop.load(Ordering::SeqCst) {
-            // Other fleets run beside this one, except in a soak.
-            if !is_soak() {
+            // Other fleets run beside this one, except at full length.
+            if !is_full_length() {
                 look_for(Duration::from_millis(20), || {});
             }
             match call(&mut connection, to, ask) {

@@ -1,6 +1,6 @@
 //! The size of tests that exist in two lengths, and their figures.
 //!
-//! Their tiers run them with short times and low rates. `TYR_SOAK=1` runs them at full length.
+//! Their tiers run them with short times and low rates. `TYR_FULL_LENGTH=1` runs them at full length.
 
 // Figures of a run at full length are read off its output.
 #![allow(clippy::print_stdout)]
@@ -8,7 +8,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// All times and rates of the tests that `make soak` runs.
+/// All times and rates of the tests that `make test-full-length` runs.
 pub struct Scale {
     /// Length of a short limit, as YAML.
     pub window: &'static str,
@@ -109,12 +109,12 @@ const FULL: Scale = Scale {
     patience: 1,
 };
 
-pub fn is_soak() -> bool {
-    std::env::var_os("TYR_SOAK").is_some()
+pub fn is_full_length() -> bool {
+    std::env::var_os("TYR_FULL_LENGTH").is_some()
 }
 
 pub fn scale() -> &'static Scale {
-    if is_soak() { &FULL } else { &SHORT }
+    if is_full_length() { &FULL } else { &SHORT }
 }
 
 /// One of the checks that are promised.
