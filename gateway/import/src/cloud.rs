@@ -4,7 +4,7 @@ use gateway_config::prices::{ModelMode, builtin};
 use gateway_net::upstream::cloud::is_region;
 
 use crate::address::Layout;
-use crate::secret::{Secrets, variable};
+use crate::secret::{reference, variable};
 use crate::source::{Notes, SourceNode, Value};
 use crate::vendor::Vendor;
 
@@ -306,11 +306,11 @@ impl<'a> SignIn<'a> {
     }
 
     /// Replaces the secrets by references.
-    pub(crate) fn write(&self, secrets: &mut Secrets, notes: &mut Notes, owner: &str) -> CloudAuth {
+    pub(crate) fn write(&self, notes: &mut Notes, owner: &str) -> CloudAuth {
         let fields = self.fields.iter().map(|(name, given)| {
             let text = match given {
                 Given::Text(text) => text.clone(),
-                Given::Secret(node) => secrets.reference(notes, node, &[owner, name]),
+                Given::Secret(node) => notes.secret(node, &[owner, name]),
             };
             (*name, text)
         });
@@ -332,9 +332,8 @@ impl<'a> SignIn<'a> {
 
 /// Returns a text, or a reference to the variable that has it; `None` if it is empty.
 pub(crate) fn text_or_reference(node: &SourceNode) -> Option<String> {
-    if let Some(name) = variable(node) {
-        node.mark_all_read();
-        return Some(format!("env.{name}"));
+    if let Some(reference) = reference(node) {
+        return Some(reference);
     }
     let text = node.as_text()?.trim();
     (!text.is_empty()).then(|| text.to_owned())

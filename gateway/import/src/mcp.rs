@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::address::{has_password, is_private};
-use crate::secret::{Secrets, variable};
+use crate::secret::variable;
 use crate::source::{Notes, SourceNode};
 use crate::yaml::{Block, YamlValue, plain, text};
 
@@ -71,18 +71,12 @@ impl McpServer {
     }
 
     /// A server at a URL. Hosted servers often have a secret in its path or query.
-    pub(crate) fn remote(
-        name: &str,
-        transport: &str,
-        url: &SourceNode,
-        secrets: &mut Secrets,
-        notes: &mut Notes,
-    ) -> Self {
+    pub(crate) fn remote(name: &str, transport: &str, url: &SourceNode, notes: &mut Notes) -> Self {
         let mut server = Self::new(name, if transport == "sse" { "sse" } else { "http" });
         let written = url.as_text().filter(|_| variable(url).is_none());
         let value = match written.filter(|it| !may_be_secret(it)) {
             Some(public) => public.to_owned(),
-            None => secrets.reference(notes, url, &[name, "url"]),
+            None => notes.secret(url, &[name, "url"]),
         };
         server.fields.put("url", text(value));
         if written.is_none_or(is_private) {

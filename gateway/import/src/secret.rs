@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::{Notes, SourceNode, Value};
 
-/// Allocates names of environment variables.
+/// The environment variables that the notes ask the operator to set.
 #[derive(Debug, Default)]
-pub(crate) struct Secrets {
+pub(crate) struct EnvVariables {
     names: BTreeSet<String>,
     /// Variables for addresses that the source contains only in part.
     addresses: BTreeMap<String, String>,
@@ -14,47 +14,39 @@ pub(crate) struct Secrets {
     headers: BTreeMap<String, String>,
 }
 
-impl Secrets {
+impl Notes {
     /// Returns the reference for a secret. If the source has no reference to a
     /// variable, a new one is named after `hint`, and a note asks to set it.
-    pub(crate) fn reference(
-        &mut self,
-        notes: &mut Notes,
-        node: &SourceNode,
-        hint: &[&str],
-    ) -> String {
-        if let Some(variable) = variable(node) {
-            node.mark_all_read();
-            return format!("env.{variable}");
+    pub(crate) fn secret(&mut self, node: &SourceNode, hint: &[&str]) -> String {
+        if let Some(reference) = reference(node) {
+            return reference;
         }
-        let name = self.name(hint);
+        let name = self.new_variable(hint);
         let why = match &node.value {
             Value::Text(text) if text.starts_with("vault.") => {
                 format!("set the environment variable {name}: Tyr does not read vault references")
             }
             _ => format!("set the environment variable {name} to this value"),
         };
-        notes.add(node, why);
+        self.add(node, why);
         format!("env.{name}")
     }
 
     /// Returns the fields of a mapping of headers or variables. Any of its values may be a secret.
-    pub(crate) fn references(
+    pub(crate) fn secrets(
         &mut self,
-        notes: &mut Notes,
         entries: &[(String, SourceNode)],
         owner: &str,
     ) -> Vec<(String, String)> {
         let entries = entries.iter();
         entries
-            .map(|(name, node)| (name.clone(), self.reference(notes, node, &[owner, name])))
+            .map(|(name, node)| (name.clone(), self.secret(node, &[owner, name])))
             .collect()
     }
 
     /// Returns the headers for a provider. Those that Tyr would refuse stay unread.
     pub(crate) fn headers(
         &mut self,
-        notes: &mut Notes,
         entries: &[(String, SourceNode)],
         owner: &str,
     ) -> Vec<(String, String)> {
@@ -74,9 +66,9 @@ impl Secrets {
             if is_plain && !may_be_secret(&name, text) {
                 return Some((name, text.to_owned()));
             }
-            let known = self.headers.get(text).cloned();
-            let reference = known.unwrap_or_else(|| self.reference(notes, node, &[owner, &name]));
-            self.headers.insert(text.to_owned(), reference.clone());
+            let known = self.env.headers.get(text).cloned();
+            let reference = known.unwrap_or_else(|| self.secret(node, &[owner, &name]));
+            self.env.headers.insert(text.to_owned(), reference.clone());
             Some((name, reference))
         };
         BTreeMap::from_iter(entries.iter().filter_map(header))
@@ -85,42 +77,45 @@ impl Secrets {
     }
 
     /// Returns a reference to a new variable for a secret that the source lacks.
-    pub(crate) fn missing(
-        &mut self,
-        notes: &mut Notes,
-        node: &SourceNode,
-        hint: &[&str],
-        why: &str,
-    ) -> String {
-        let name = self.name(hint);
-        notes.at(
+    pub(crate) fn missing_secret(&mut self, node: &SourceNode, hint: &[&str], why: &str) -> String {
+        let name = self.new_variable(hint);
+        self.at(
             &node.at,
             format!("set the environment variable {name}: {why}"),
         );
         format!("env.{name}")
     }
 
+    /// Returns an address as text or as a reference to a variable. An address with a
+    /// password is treated as a secret.
+    pub(crate) fn address(&mut self, node: &SourceNode, hint: &[&str]) -> Option<String> {
+        let text = reference(node).or_else(|| node.as_text().map(str::to_owned))?;
+        if crate::address::has_password(&text) || text.starts_with("file.") {
+            return Some(self.secret(node, hint));
+        }
+        Some(text)
+    }
+
     /// Returns a reference to the variable for an address with a part that only the
     /// environment has, written as `$NAME`.
-    pub(crate) fn address(
+    pub(crate) fn address_variable(
         &mut self,
-        notes: &mut Notes,
         node: &SourceNode,
         hint: &[&str],
         address: &str,
     ) -> String {
-        if let Some(known) = self.addresses.get(address) {
+        if let Some(known) = self.env.addresses.get(address) {
             return format!("env.{known}");
         }
-        let name = self.name(hint);
+        let name = self.new_variable(hint);
         let why = format!("set the environment variable {name} to {address}");
-        notes.at(&node.at, why);
-        self.addresses.insert(address.to_owned(), name.clone());
+        self.at(&node.at, why);
+        self.env.addresses.insert(address.to_owned(), name.clone());
         format!("env.{name}")
     }
 
     /// Returns a name such as `TYR_OPENAI_MAIN_KEY`, with a number if it is in use.
-    fn name(&mut self, hint: &[&str]) -> String {
+    fn new_variable(&mut self, hint: &[&str]) -> String {
         let word = |c: char| {
             if c.is_ascii_alphanumeric() {
                 c.to_ascii_uppercase()
@@ -133,7 +128,7 @@ impl Secrets {
         let stem = format!("TYR_{}", stem.trim_matches('_'));
         let mut name = stem.clone();
         let mut number = 1;
-        while !self.names.insert(name.clone()) {
+        while !self.env.names.insert(name.clone()) {
             number += 1;
             name = format!("{stem}_{number}");
         }
@@ -166,6 +161,13 @@ pub(crate) fn variable(node: &SourceNode) -> Option<String> {
     is_name(name)
 }
 
+/// Returns Tyr's reference to the variable that a value refers to, and marks the value as read.
+pub(crate) fn reference(node: &SourceNode) -> Option<String> {
+    let name = variable(node)?;
+    node.mark_all_read();
+    Some(format!("env.{name}"))
+}
+
 /// Returns true if a field must not be written into the result as it is.
 pub(crate) fn may_be_secret(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase().replace("tokens", "");
@@ -190,23 +192,4 @@ fn is_name(name: &str) -> Option<String> {
     let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     (starts && plain).then(|| name.to_owned())
-}
-
-/// Returns an address as text or as a reference to a variable. An address with a
-/// password is treated as a secret.
-pub(crate) fn address(
-    secrets: &mut Secrets,
-    notes: &mut Notes,
-    node: &SourceNode,
-    hint: &[&str],
-) -> Option<String> {
-    if let Some(variable) = variable(node) {
-        node.mark_all_read();
-        return Some(format!("env.{variable}"));
-    }
-    let text = node.as_text()?;
-    if crate::address::has_password(text) || text.starts_with("file.") {
-        return Some(secrets.reference(notes, node, hint));
-    }
-    Some(text.to_owned())
 }

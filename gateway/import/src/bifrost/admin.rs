@@ -86,17 +86,14 @@ impl BifrostImport<'_> {
         let literal = |name| config.field(name).filter(|it| variable(it).is_none());
         let client_id = literal("clientId")?;
         let url = match config.field("issuerUrl") {
-            Some(node) => self.address(node, &["oidc_issuer"])?,
+            Some(node) => self.notes.address(node, &["oidc_issuer"])?,
             None => format!(
                 "https://login.microsoftonline.com/{}/v2.0",
                 literal("tenantId")?.as_text()?
             ),
         };
         let secret = config.field("clientSecret");
-        let secret = secret.map(|it| {
-            self.secrets
-                .reference(self.notes, it, &["oidc_client_secret"])
-        });
+        let secret = secret.map(|it| self.notes.secret(it, &["oidc_client_secret"]));
         // Tyr reads one claim.
         let mappings = config.items("attributeRoleMappings");
         let claim = mappings.first().and_then(|it| it.peek("attribute"));

@@ -48,7 +48,7 @@ impl<'a> BifrostImport<'a> {
                     (None, Some(name)) => {
                         let address = bedrock_url(cloud.vendor().layout, &format!("${{{name}}}"));
                         let hint = [cloud.name(), "url"];
-                        self.secrets.address(self.notes, config, &hint, &address)
+                        self.notes.address_variable(config, &hint, &address)
                     }
                 };
                 Some((url, sign_in))
@@ -76,7 +76,7 @@ impl<'a> BifrostImport<'a> {
             return Some(url);
         }
         let hint = [Cloud::Vertex.name(), "url"];
-        Some(self.secrets.address(self.notes, config, &hint, &url))
+        Some(self.notes.address_variable(config, &hint, &url))
     }
 
     /// Returns why Tyr cannot reach a model at a provider in a cloud.

@@ -19,9 +19,7 @@ impl<'a> BifrostImport<'a> {
         }
         if let Some(kind) = node.text("type").filter(|kind| *kind != "mesh") {
             let why = "32 or more characters, which encrypt what the broker carries";
-            let secret = self
-                .secrets
-                .missing(self.notes, node, &["cluster_secret"], why);
+            let secret = self.notes.missing_secret(node, &["cluster_secret"], why);
             block.put("type", text(kind)).put("secret", text(secret));
             if let Some(broker) = node.field("broker") {
                 block.put_block("broker", &self.broker(broker));
@@ -32,7 +30,7 @@ impl<'a> BifrostImport<'a> {
         }
         let mut peers = Vec::new();
         for peer in node.items("peers") {
-            peers.extend(self.address(peer, &["cluster", "peer"]).map(text));
+            peers.extend(self.notes.address(peer, &["cluster", "peer"]).map(text));
         }
         if !peers.is_empty() {
             block.put("peers", YamlValue::Line(peers));
@@ -68,15 +66,13 @@ impl<'a> BifrostImport<'a> {
         );
         let address = node
             .field("address")
-            .and_then(|it| self.address(it, &["broker"]));
+            .and_then(|it| self.notes.address(it, &["broker"]));
         let token = match node.field("auth_token") {
-            Some(token) => self.secrets.reference(self.notes, token, &["broker_token"]),
-            None => self.secrets.missing(
-                self.notes,
-                node,
-                &["broker_token"],
-                "Tyr's broker needs a token",
-            ),
+            Some(token) => self.notes.secret(token, &["broker_token"]),
+            None => {
+                self.notes
+                    .missing_secret(node, &["broker_token"], "Tyr's broker needs a token")
+            }
         };
         let mut ours = Block::default();
         ours.put_some("address", address.map(text))

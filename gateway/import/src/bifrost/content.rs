@@ -100,8 +100,7 @@ impl<'a> BifrostImport<'a> {
             it.flag("disable_content_logging") == Some(false)
                 && it.flag("enable_logging") != Some(false)
         }) {
-            self.plan
-                .log_content_of_all_keys(&mut self.secrets, self.notes, client);
+            self.plan.log_content_of_all_keys(self.notes, client);
         }
     }
 

@@ -81,10 +81,8 @@ impl BifrostImport<'_> {
             server
         } else {
             let url = node.field("connection_string").ok_or(LeftOut::NoAddress)?;
-            let mut server = McpServer::remote(name, transport, url, &mut self.secrets, self.notes);
-            let headers = self
-                .secrets
-                .references(self.notes, node.entries("headers"), name);
+            let mut server = McpServer::remote(name, transport, url, self.notes);
+            let headers = self.notes.secrets(node.entries("headers"), name);
             server.fields.put_map("headers", &headers);
             server
         };
@@ -98,9 +96,9 @@ impl BifrostImport<'_> {
         let Some((name, _)) = text.split_once('=') else {
             return Some((text.to_owned(), format!("env.{text}")));
         };
-        let reference =
-            self.secrets
-                .missing(self.notes, node, &[server, name], "the value after `=`");
+        let reference = self
+            .notes
+            .missing_secret(node, &[server, name], "the value after `=`");
         Some((name.to_owned(), reference))
     }
 

@@ -32,14 +32,12 @@ use split::Split;
 use crate::amount::is_amount;
 use crate::names::{INVALID_MODEL, NameAllocator, is_model};
 use crate::plan::{ImportPlan, Model};
-use crate::secret::{Secrets, address};
 use crate::source::{Notes, SourceNode};
 use crate::yaml::plain;
 
 /// State of an import.
 struct BifrostImport<'a> {
     notes: &'a mut Notes,
-    secrets: Secrets,
     plan: ImportPlan,
     /// True if absent and empty model lists allow all models (`version: 1`).
     empty_is_all: bool,
@@ -69,7 +67,6 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     let list = |name| governance.map_or(&[][..], |governance: &SourceNode| governance.items(name));
     let mut import = BifrostImport {
         notes,
-        secrets: Secrets::default(),
         plan: ImportPlan::default(),
         empty_is_all: root.whole("version") == Some(1),
         provider_names: NameAllocator::default(),
@@ -113,9 +110,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
     import.without_models(root);
     import.mcp(root);
     if import.plan.keys.is_empty() {
-        let key = import
-            .plan
-            .default_key(&mut import.secrets, import.notes, root);
+        let key = import.plan.default_key(import.notes, root);
         import.plan.keys.push(key);
     }
     import.tools_in_chats(root);
@@ -146,7 +141,7 @@ impl<'a> BifrostImport<'a> {
             let why = "must have 32 or more characters; Tyr does not read data that Bifrost \
                        encrypted with it";
             self.notes.at(&key.at, why);
-            let value = self.secrets.reference(self.notes, key, &["encryption_key"]);
+            let value = self.notes.secret(key, &["encryption_key"]);
             self.plan.encryption_keys.push(value);
         }
         let governance = root.field("governance");
@@ -156,9 +151,7 @@ impl<'a> BifrostImport<'a> {
         {
             let why = "becomes a bearer token of the admin API and must have 16 or more characters";
             self.notes.at(&password.at, why);
-            let value = self
-                .secrets
-                .reference(self.notes, password, &["admin_token"]);
+            let value = self.notes.secret(password, &["admin_token"]);
             self.plan.admin_tokens.push(("admin".to_owned(), value));
         }
     }
@@ -296,9 +289,5 @@ impl<'a> BifrostImport<'a> {
                 .add_invalid(field, "a number that is not negative", "the weight is 1");
         }
         number.unwrap_or("1").to_owned()
-    }
-
-    fn address(&mut self, node: &SourceNode, hint: &[&str]) -> Option<String> {
-        address(&mut self.secrets, self.notes, node, hint)
     }
 }

@@ -47,7 +47,7 @@ impl<'a> BifrostImport<'a> {
         let path = node.as_text().and_then(|url| url.strip_prefix("file://"));
         let Some(source) = path
             .map(str::to_owned)
-            .or_else(|| self.address(node, &["pricing_url"]))
+            .or_else(|| self.notes.address(node, &["pricing_url"]))
         else {
             return;
         };
@@ -78,16 +78,13 @@ impl<'a> BifrostImport<'a> {
         for (theirs, ours) in [("host", "host"), ("user", "user"), ("db_name", "database")] {
             let value = config
                 .field(theirs)
-                .and_then(|it| self.address(it, &["database", ours]));
+                .and_then(|it| self.notes.address(it, &["database", ours]));
             self.plan.store.put_some(ours, value.map(text));
         }
         let password = config
             .field("password")
             .filter(|it| it.as_text() != Some(""));
-        let password = password.map(|it| {
-            self.secrets
-                .reference(self.notes, it, &["database_password"])
-        });
+        let password = password.map(|it| self.notes.secret(it, &["database_password"]));
         let mode = config
             .field("ssl_mode")
             .filter(|it| variable(it).is_none())
@@ -113,7 +110,7 @@ impl<'a> BifrostImport<'a> {
         let Some(node) = config.field("collector_url") else {
             return;
         };
-        let Some(url) = self.address(node, &["collector_url"]) else {
+        let Some(url) = self.notes.address(node, &["collector_url"]) else {
             return;
         };
         let endpoint = if url.starts_with("env.") {
@@ -127,9 +124,7 @@ impl<'a> BifrostImport<'a> {
         } else {
             format!("http://{url}")
         };
-        let headers = self
-            .secrets
-            .references(self.notes, config.entries("headers"), "otlp");
+        let headers = self.notes.secrets(config.entries("headers"), "otlp");
         self.plan
             .otlp
             .put("endpoint", text(endpoint))

@@ -62,7 +62,7 @@ impl<'a> BifrostImport<'a> {
             // The CA of a proxy that inspects TLS.
             network.ca = network
                 .ca
-                .or_else(|| self.address(proxy.field("ca_cert_pem")?, &["ca"]));
+                .or_else(|| self.notes.address(proxy.field("ca_cert_pem")?, &["ca"]));
         }
         let template = Template {
             source: name,
@@ -169,7 +169,7 @@ impl<'a> BifrostImport<'a> {
             retries: retries.map(|most| most.min(10)),
             backoff_min: node.whole("retry_backoff_initial"),
             backoff_max: node.whole("retry_backoff_max"),
-            ca: ca.and_then(|ca| self.address(ca, &["ca"])),
+            ca: ca.and_then(|ca| self.notes.address(ca, &["ca"])),
             ..Network::default()
         }
     }
@@ -228,7 +228,7 @@ impl<'a> BifrostImport<'a> {
         let (value, comment) = match node.field("value") {
             Some(value) if value.as_text() != Some("") => {
                 let hint = [template.source, &name, "key"];
-                (self.secrets.reference(self.notes, value, &hint), "")
+                (self.notes.secret(value, &hint), "")
             }
             _ => ("none".to_owned(), "the server asks for no key"),
         };
@@ -280,7 +280,7 @@ impl<'a> BifrostImport<'a> {
             false => String::new(),
         };
         let index = self.plan.providers.len();
-        let auth = sign_in.map(|it| it.write(&mut self.secrets, self.notes, &name));
+        let auth = sign_in.map(|it| it.write(self.notes, &name));
         self.plan.providers.push(Provider {
             name,
             auth,

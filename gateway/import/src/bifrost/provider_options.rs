@@ -71,9 +71,7 @@ impl BifrostImport<'_> {
     pub(super) fn provider_options(&mut self, node: &SourceNode, index: usize) {
         let provider = &mut self.plan.providers[index];
         if let Some(headers) = node.find("network_config.extra_headers") {
-            provider.network.headers =
-                self.secrets
-                    .headers(self.notes, headers.as_entries(), &provider.name);
+            provider.network.headers = self.notes.headers(headers.as_entries(), &provider.name);
         }
         let options = &mut provider.network.options;
         if node

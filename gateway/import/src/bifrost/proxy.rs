@@ -38,12 +38,9 @@ impl BifrostImport<'_> {
             {
                 node.mark_read(&["url", "username", "password"]);
                 let why = "this proxy, as `http://USER:PASSWORD@HOST:PORT`";
-                return Some(
-                    self.secrets
-                        .missing(self.notes, node, &[owner, "proxy"], why),
-                );
+                return Some(self.notes.missing_secret(node, &[owner, "proxy"], why));
             }
-            "http" => return self.address(node.field("url")?, &[owner, "proxy"]),
+            "http" => return self.notes.address(node.field("url")?, &[owner, "proxy"]),
             "environment" => {
                 if self.plan.outbound_proxy == Default::default() {
                     self.plan

@@ -30,10 +30,10 @@ impl<'a> BifrostImport<'a> {
             let id = node.text("id").unwrap_or(wanted);
             self.owners.insert(("virtual_key", id), name.clone());
             let value = match node.field("value") {
-                Some(value) => self.secrets.reference(self.notes, value, &["key", &name]),
+                Some(value) => self.notes.secret(value, &["key", &name]),
                 None => {
                     let why = "the value of this virtual key is only in Bifrost's database";
-                    self.secrets.missing(self.notes, node, &["key", &name], why)
+                    self.notes.missing_secret(node, &["key", &name], why)
                 }
             };
             let aligned = node.flag("calendar_aligned").unwrap_or(false);

@@ -95,8 +95,7 @@ impl<'a> LiteLlmImport<'a> {
                     Some(name) => {
                         let address = bedrock_url(layout, &format!("${{{name}}}"));
                         let hint = [cloud.name(), "url"];
-                        self.secrets
-                            .address(self.notes, entry.node, &hint, &address)
+                        self.notes.address_variable(entry.node, &hint, &address)
                     }
                 };
                 (url, false)
@@ -257,7 +256,7 @@ impl<'a> LiteLlmImport<'a> {
         match url.contains('$') {
             true => {
                 let hint = [Cloud::Vertex.name(), "url"];
-                self.secrets.address(self.notes, entry.node, &hint, &url)
+                self.notes.address_variable(entry.node, &hint, &url)
             }
             false => url,
         }

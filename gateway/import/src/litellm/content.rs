@@ -8,7 +8,7 @@ use super::entry::{ModelListEntry, has_pattern};
 use crate::address::is_private;
 use crate::names::{Alphabet, NameAllocator};
 use crate::plan::Network;
-use crate::secret::{address, may_be_secret};
+use crate::secret::may_be_secret;
 use crate::source::SourceNode;
 use crate::yaml::{Block, YamlValue, plain, text};
 
@@ -74,9 +74,7 @@ impl<'a> LiteLlmImport<'a> {
             .field("extra_headers")
             .or_else(|| entry.field("headers"))
         {
-            network.headers = self
-                .secrets
-                .headers(self.notes, headers.as_entries(), source);
+            network.headers = self.notes.headers(headers.as_entries(), source);
         }
         let drops = self
             .settings
@@ -116,8 +114,7 @@ impl<'a> LiteLlmImport<'a> {
             .field("general_settings")
             .filter(|it| it.flag("store_prompts_in_spend_logs") == Some(true))
         {
-            self.plan
-                .log_content_of_all_keys(&mut self.secrets, self.notes, general);
+            self.plan.log_content_of_all_keys(self.notes, general);
         }
     }
 
@@ -197,24 +194,20 @@ impl<'a> LiteLlmImport<'a> {
         options: &'a SourceNode,
         name: &str,
     ) -> Option<Vec<(&'static str, YamlValue)>> {
-        let url = address(
-            &mut self.secrets,
-            self.notes,
-            options.field("api_base")?,
-            &[name, "url"],
-        )?;
+        let url = self
+            .notes
+            .address(options.field("api_base")?, &[name, "url"])?;
         (url.starts_with("http") || url.starts_with("env.")).then_some(())?;
         let mut fields = vec![("type", plain("generic")), ("url", text(&url))];
         fields.extend(
             (url.starts_with("env.") || is_private(&url))
                 .then(|| ("allow_private_addresses", plain(true))),
         );
-        fields.extend(options.field("api_key").map(|it| {
-            (
-                "api_key",
-                text(self.secrets.reference(self.notes, it, &[name, "key"])),
-            )
-        }));
+        fields.extend(
+            options
+                .field("api_key")
+                .map(|it| ("api_key", text(self.notes.secret(it, &[name, "key"])))),
+        );
         fields.extend(
             (options.text("unreachable_fallback") == Some("fail_open"))
                 .then(|| ("fail_open", plain(true))),

@@ -157,7 +157,7 @@ impl<'a> LiteLlmImport<'a> {
     /// Adds a provider for a target, and returns its index.
     fn add_provider(&mut self, name: String, target: &Target<'a>, network: Network) -> usize {
         let auth = target.sign_in.as_ref();
-        let auth = auth.map(|sign_in| sign_in.write(&mut self.secrets, self.notes, &name));
+        let auth = auth.map(|sign_in| sign_in.write(self.notes, &name));
         let is_translated = target.vendor.base_url == Some(target.url.as_str());
         let is_openai = target.vendor.kind() == "openai" && target.source != "openai";
         self.plan.providers.push(Provider {
@@ -237,7 +237,7 @@ impl<'a> LiteLlmImport<'a> {
         let (value, comment) = match field {
             Some(field) => {
                 let hint = [self.plan.providers[provider].name.as_str(), "key"];
-                (self.secrets.reference(self.notes, field, &hint), "")
+                (self.notes.secret(field, &hint), "")
             }
             None if !target.vendor.has_keys => ("none".to_owned(), "the server asks for no key"),
             None => (format!("env.{usual}"), "the variable that LiteLLM reads"),

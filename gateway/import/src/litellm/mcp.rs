@@ -5,7 +5,6 @@ use crate::amount::{dollars, seconds};
 use crate::mcp::{LeftOut, McpServer};
 use crate::names::{Alphabet, NameAllocator};
 use crate::plan::Limits;
-use crate::secret::address;
 use crate::source::SourceNode;
 use crate::yaml::{Block, plain, text};
 
@@ -51,14 +50,12 @@ impl LiteLlmImport<'_> {
         }
         let transport = node.text("transport").unwrap_or("http");
         let mut server = if let Some(url) = node.field("url").filter(|_| transport != "stdio") {
-            let mut server = McpServer::remote(name, transport, url, &mut self.secrets, self.notes);
+            let mut server = McpServer::remote(name, transport, url, self.notes);
             self.mcp_sign_in(node, &mut server)?;
             server
         } else {
             let mut server = McpServer::program(name, node, self.notes)?;
-            let env = self
-                .secrets
-                .references(self.notes, node.entries("env"), name);
+            let env = self.notes.secrets(node.entries("env"), name);
             server.fields.put_map("env", &env);
             server
         };
@@ -92,7 +89,7 @@ impl LiteLlmImport<'_> {
     }
 
     fn mcp_sign_in(&mut self, node: &SourceNode, server: &mut McpServer) -> Result<(), LeftOut> {
-        let (secrets, notes, name) = (&mut self.secrets, &mut *self.notes, &*server.name);
+        let (notes, name) = (&mut *self.notes, &*server.name);
         let kind = node.text("auth_type").unwrap_or("none");
         let fixed = FIXED_HEADERS.iter().find(|(known, ..)| *known == kind);
         let value = node
@@ -105,8 +102,8 @@ impl LiteLlmImport<'_> {
             (Some(((_, header, form), value)), _) => {
                 value.mark_all_read();
                 let reference = match form {
-                    Some(form) => secrets.missing(notes, value, &[name, header], form),
-                    None => secrets.reference(notes, value, &[name, header]),
+                    Some(form) => notes.missing_secret(value, &[name, header], form),
+                    None => notes.secret(value, &[name, header]),
                 };
                 headers.push(((*header).to_owned(), reference));
             }
@@ -115,19 +112,19 @@ impl LiteLlmImport<'_> {
                 for field in ["client_id", "token_url"] {
                     let value = node
                         .field(field)
-                        .and_then(|it| address(secrets, notes, it, &[name, field]));
+                        .and_then(|it| notes.address(it, &[name, field]));
                     auth.put_some(field, value.map(text));
                 }
                 auth.put(
                     "client_secret",
-                    text(secrets.reference(notes, secret, &[name, "client_secret"])),
+                    text(notes.secret(secret, &[name, "client_secret"])),
                 );
                 auth.put_line("scopes", &node.texts("scopes").unwrap_or_default());
             }
             _ if kind == "none" => {}
             _ => return Err(LeftOut::SignIn),
         }
-        headers.extend(secrets.references(notes, node.entries("static_headers"), name));
+        headers.extend(notes.secrets(node.entries("static_headers"), name));
         server
             .fields
             .put_map("headers", &headers)

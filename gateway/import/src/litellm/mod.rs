@@ -35,13 +35,11 @@ use wildcard::Wildcard;
 
 use crate::names::{Alphabet, NameAllocator};
 use crate::plan::{ImportPlan, Network};
-use crate::secret::Secrets;
 use crate::source::{Notes, SourceNode};
 
 /// State of an import.
 struct LiteLlmImport<'a> {
     notes: &'a mut Notes,
-    secrets: Secrets,
     plan: ImportPlan,
     provider_names: NameAllocator,
     /// The origin of each provider of the plan, by index.
@@ -118,7 +116,6 @@ fn convert<'a>(root: &'a SourceNode, notes: &'a mut Notes) -> LiteLlmImport<'a> 
     let router = root.field("router_settings");
     let mut import = LiteLlmImport {
         notes,
-        secrets: Secrets::default(),
         plan: ImportPlan::default(),
         provider_names: NameAllocator::default(),
         places: Vec::new(),
@@ -191,7 +188,7 @@ impl<'a> LiteLlmImport<'a> {
 
     /// Adds a virtual key, because the file has none and Tyr requires one.
     fn default_key(&mut self, root: &SourceNode) {
-        let mut key = self.plan.default_key(&mut self.secrets, self.notes, root);
+        let mut key = self.plan.default_key(self.notes, root);
         let general = root.field("general_settings");
         if let Some(most) = general.and_then(|it| it.whole("max_parallel_requests")) {
             key.limits.rate_of("concurrent", most, None);

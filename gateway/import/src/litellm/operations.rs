@@ -25,7 +25,7 @@ impl<'a> LiteLlmImport<'a> {
         let proxies = general.texts("trusted_proxy_ranges").unwrap_or_default();
         self.plan.server.put_line("trusted_proxies", &proxies);
         if let Some(node) = general.field("database_url") {
-            let url = self.secrets.reference(self.notes, node, &["database_url"]);
+            let url = self.notes.secret(node, &["database_url"]);
             let pool = general.whole("database_connection_pool_limit");
             let store = self.plan.share_postgres(self.notes, &node.at);
             store

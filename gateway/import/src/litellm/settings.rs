@@ -57,7 +57,7 @@ impl<'a> LiteLlmImport<'a> {
             let why = "becomes a bearer token of the admin API and must have 16 or more \
                        characters; clients need virtual keys";
             self.notes.at(&key.at, why);
-            let value = self.secrets.reference(self.notes, key, &["admin_token"]);
+            let value = self.notes.secret(key, &["admin_token"]);
             self.plan.admin_tokens.push(("master".to_owned(), value));
         }
         if let Some(megabytes) = general.whole("max_request_size_mb") {

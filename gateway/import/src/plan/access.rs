@@ -4,17 +4,11 @@ use policy::name_matches;
 
 use super::{Grant, ImportPlan, Limits, Provider, VirtualKey};
 use crate::Unusable;
-use crate::secret::Secrets;
 use crate::source::{Notes, SourceNode};
 
 impl ImportPlan {
     /// Returns a virtual key for all providers and tools. Tyr serves no request without a key.
-    pub(crate) fn default_key(
-        &self,
-        secrets: &mut Secrets,
-        notes: &mut Notes,
-        root: &SourceNode,
-    ) -> VirtualKey {
+    pub(crate) fn default_key(&self, notes: &mut Notes, root: &SourceNode) -> VirtualKey {
         let why = "the file has no virtual keys, so the import adds `default`; create one for each \
                    client";
         let grant = |provider: &Provider| Grant {
@@ -26,7 +20,7 @@ impl ImportPlan {
         VirtualKey {
             name: "default".to_owned(),
             comment: "Shared by all clients. Replace it by one key for each client.".to_owned(),
-            value: secrets.missing(notes, root, &["default_key"], why),
+            value: notes.missing_secret(root, &["default_key"], why),
             active: true,
             grants: self.providers.iter().map(grant).collect(),
             tools: self

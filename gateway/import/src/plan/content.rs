@@ -1,7 +1,6 @@
 //! Guardrails, the cache and the content log, as both sources have them.
 
 use super::ImportPlan;
-use crate::secret::Secrets;
 use crate::source::{Notes, SourceNode};
 use crate::yaml::{Block, YamlValue, plain, text};
 
@@ -56,17 +55,12 @@ impl ImportPlan {
             .for_each(|key| key.cache_ttl = Some(ttl.to_owned()));
     }
 
-    pub(crate) fn log_content_of_all_keys(
-        &mut self,
-        secrets: &mut Secrets,
-        notes: &mut Notes,
-        node: &SourceNode,
-    ) {
+    pub(crate) fn log_content_of_all_keys(&mut self, notes: &mut Notes, node: &SourceNode) {
         self.keys.iter_mut().for_each(|key| key.log_content = true);
         if self.encryption_keys.is_empty() {
             let why = "32 or more random characters, which encrypt the content log";
             self.encryption_keys
-                .push(secrets.missing(notes, node, &["encryption_key"], why));
+                .push(notes.missing_secret(node, &["encryption_key"], why));
         }
     }
 }

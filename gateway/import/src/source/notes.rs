@@ -2,11 +2,15 @@
 
 use super::{SourceNode, SourcePosition};
 use crate::Note;
-use crate::secret::variable;
+use crate::secret::{EnvVariables, variable};
 
-/// Notes with the numbers of their files and values.
+/// The notes for the operator, including the environment variables to set.
 #[derive(Debug, Default)]
-pub(crate) struct Notes(Vec<((Option<usize>, usize), Note)>);
+pub(crate) struct Notes {
+    /// Each note with the numbers of its file and value.
+    all: Vec<((Option<usize>, usize), Note)>,
+    pub(crate) env: EnvVariables,
+}
 
 /// Note for a value without a specific reason.
 const NONE: &str = "not imported: Tyr has no such setting";
@@ -43,8 +47,8 @@ impl Notes {
                 why,
             },
         );
-        if !self.0.contains(&note) {
-            self.0.push(note);
+        if !self.all.contains(&note) {
+            self.all.push(note);
         }
     }
 
@@ -81,7 +85,7 @@ impl Notes {
     }
 
     pub(crate) fn in_order(mut self) -> Vec<Note> {
-        self.0.sort_by_key(|(order, _)| *order);
-        self.0.into_iter().map(|(_, note)| note).collect()
+        self.all.sort_by_key(|(order, _)| *order);
+        self.all.into_iter().map(|(_, note)| note).collect()
     }
 }
