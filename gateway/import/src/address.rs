@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use gateway_net::upstream::EgressRule;
 use gateway_protocol::vendor;
 
+use crate::secret::variable;
 use crate::source::{Notes, SourceNode};
 use crate::vendor::vendor_at;
 
@@ -102,6 +103,16 @@ pub(crate) fn condition(layout: Layout) -> Option<&'static str> {
             Some("must be the resource's address without a path, or end in `/openai/v1`")
         }
     }
+}
+
+/// Returns the reference for an address in an environment variable, and notes its condition.
+pub(crate) fn in_variable(notes: &mut Notes, node: &SourceNode, layout: Layout) -> Option<String> {
+    let name = variable(node)?;
+    node.mark_all_read();
+    if let Some(condition) = condition(layout) {
+        notes.at(&node.at, format!("the value of {name} {condition}"));
+    }
+    Some(format!("env.{name}"))
 }
 
 /// Adds notes where Tyr treats an address differently from the source gateway.

@@ -107,8 +107,44 @@ impl Cloud {
     }
 }
 
+/// Returns the `base_url` of Bedrock in a region, which may be a reference to a variable.
+pub(crate) fn bedrock_address(
+    notes: &mut Notes,
+    node: &SourceNode,
+    cloud: Cloud,
+    layout: Layout,
+    region: &str,
+    has_auth: bool,
+) -> String {
+    let url = bedrock_url(layout, &in_shell(region));
+    if !region.starts_with("env.") {
+        url
+    } else if layout == Layout::Bedrock && has_auth {
+        // It follows from the region in `auth`.
+        String::new()
+    } else {
+        notes.address_variable(node, &[cloud.name(), "url"], &url)
+    }
+}
+
+/// Returns the `base_url` for an address of Vertex AI, which may contain variables.
+pub(crate) fn vertex_address(notes: &mut Notes, node: &SourceNode, url: String) -> String {
+    match url.contains('$') {
+        true => notes.address_variable(node, &[Cloud::Vertex.name(), "url"], &url),
+        false => url,
+    }
+}
+
+/// Writes a part of an address as `${NAME}` if it is a reference to a variable.
+fn in_shell(part: &str) -> String {
+    match part.strip_prefix("env.") {
+        Some(name) => format!("${{{name}}}"),
+        None => part.to_owned(),
+    }
+}
+
 /// Returns the address of Bedrock in a region.
-pub(crate) fn bedrock_url(layout: Layout, region: &str) -> String {
+fn bedrock_url(layout: Layout, region: &str) -> String {
     let path = match layout {
         Layout::Bedrock => return format!("https://bedrock-runtime.{region}.amazonaws.com"),
         Layout::Anthropic => "anthropic",
@@ -153,7 +189,8 @@ impl VertexEndpoint {
 
     /// Returns its address. `location`: a region, `global`, `us` or `eu`.
     pub(crate) fn url(self, project: &str, location: &str) -> String {
-        let host = match location {
+        let (project, location) = (in_shell(project), in_shell(location));
+        let host = match location.as_str() {
             "global" => "aiplatform.googleapis.com".to_owned(),
             "us" | "eu" => format!("aiplatform.{location}.rep.googleapis.com"),
             region => format!("{region}-aiplatform.googleapis.com"),

@@ -2,7 +2,8 @@
 
 use super::BifrostImport;
 use crate::cloud::{
-    Cloud, SignIn, VertexEndpoint, bedrock_url, not_in_converse, text_or_reference,
+    Cloud, SignIn, VertexEndpoint, bedrock_address, not_in_converse, text_or_reference,
+    vertex_address,
 };
 use crate::source::SourceNode;
 
@@ -38,18 +39,10 @@ impl<'a> BifrostImport<'a> {
                 let config = config.or_else(|| node.field("bedrock_mantle_key_config"))?;
                 let region = text_or_reference(config.field("region")?)?;
                 let sign_in = (!has_value).then(|| aws(config, &region));
-                let url = match (given, region.strip_prefix("env.")) {
-                    (Some(given), _) => given.to_owned(),
-                    (None, None) => bedrock_url(cloud.vendor().layout, &region),
-                    // It follows from the region in `auth`.
-                    (None, Some(_)) if cloud == Cloud::Bedrock && sign_in.is_some() => {
-                        String::new()
-                    }
-                    (None, Some(name)) => {
-                        let address = bedrock_url(cloud.vendor().layout, &format!("${{{name}}}"));
-                        let hint = [cloud.name(), "url"];
-                        self.notes.address_variable(config, &hint, &address)
-                    }
+                let (layout, has_auth) = (cloud.vendor().layout, sign_in.is_some());
+                let url = match given {
+                    Some(given) => given.to_owned(),
+                    None => bedrock_address(self.notes, config, cloud, layout, &region, has_auth),
                 };
                 Some((url, sign_in))
             }
@@ -57,13 +50,7 @@ impl<'a> BifrostImport<'a> {
     }
 
     fn vertex_url(&mut self, config: &'a SourceNode, given: Option<&str>) -> Option<String> {
-        let part = |name: &str| {
-            let text = text_or_reference(config.field(name)?)?;
-            Some(match text.strip_prefix("env.") {
-                Some(name) => format!("${{{name}}}"),
-                None => text,
-            })
-        };
+        let part = |name: &str| text_or_reference(config.field(name)?);
         let url = VertexEndpoint::Gemini.url(&part("project_id")?, &part("region")?);
         let url = match given {
             Some(given) => {
@@ -72,11 +59,7 @@ impl<'a> BifrostImport<'a> {
             }
             None => url,
         };
-        if !url.contains('$') {
-            return Some(url);
-        }
-        let hint = [Cloud::Vertex.name(), "url"];
-        Some(self.notes.address_variable(config, &hint, &url))
+        Some(vertex_address(self.notes, config, url))
     }
 
     /// Returns why Tyr cannot reach a model at a provider in a cloud.

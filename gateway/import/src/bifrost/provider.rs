@@ -13,7 +13,6 @@ use crate::amount::shares;
 use crate::cloud::Cloud;
 use crate::names::{Alphabet, NameAllocator, is_model};
 use crate::plan::{Credential, Network, Provider, find_listed};
-use crate::secret::variable;
 use crate::source::SourceNode;
 use crate::vendor::{Vendor, speaks_another_protocol, unlisted, vendor};
 
@@ -132,13 +131,8 @@ impl<'a> BifrostImport<'a> {
             Layout::OpenAi => Layout::Versioned,
             layout => layout,
         };
-        if let Some(name) = variable(node) {
-            node.mark_all_read();
-            if let Some(condition) = address::condition(layout) {
-                self.notes
-                    .at(&node.at, format!("the value of {name} {condition}"));
-            }
-            return Some(format!("env.{name}"));
+        if let Some(reference) = address::in_variable(self.notes, node, layout) {
+            return Some(reference);
         }
         let text = node.as_text()?;
         let plain = base_url(text, Layout::OpenAi)?;

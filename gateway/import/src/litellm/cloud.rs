@@ -4,7 +4,8 @@ use super::LiteLlmImport;
 use super::entry::{LeftOut, ModelListEntry, Target, has_pattern};
 use crate::address::Layout;
 use crate::cloud::{
-    BedrockModel, Cloud, SignIn, VertexEndpoint, bedrock_url, not_in_converse, text_or_reference,
+    BedrockModel, Cloud, SignIn, VertexEndpoint, bedrock_address, not_in_converse,
+    text_or_reference, vertex_address,
 };
 use crate::names::{INVALID_MODEL, is_model};
 use crate::secret::variable;
@@ -88,16 +89,7 @@ impl<'a> LiteLlmImport<'a> {
         let (url, is_private) = match own.or_else(|| entry.address()) {
             Some(own) => self.given(own, cloud.name(), &vendor)?,
             None => {
-                let url = match region.strip_prefix("env.") {
-                    None => bedrock_url(layout, &region),
-                    // It follows from the region in `auth`.
-                    Some(_) if layout == Layout::Bedrock && sign_in.is_some() => String::new(),
-                    Some(name) => {
-                        let address = bedrock_url(layout, &format!("${{{name}}}"));
-                        let hint = [cloud.name(), "url"];
-                        self.notes.address_variable(entry.node, &hint, &address)
-                    }
-                };
+                let url = bedrock_address(self.notes, entry.node, cloud, layout, &region, !has_key);
                 (url, false)
             }
         };
@@ -248,18 +240,7 @@ impl<'a> LiteLlmImport<'a> {
             usual.to_owned()
         });
         let project = project.unwrap_or_else(|| format!("env.{PROJECT}"));
-        let in_shell = |part: &str| match part.strip_prefix("env.") {
-            Some(name) => format!("${{{name}}}"),
-            None => part.to_owned(),
-        };
-        let url = endpoint.url(&in_shell(&project), &in_shell(&location));
-        match url.contains('$') {
-            true => {
-                let hint = [Cloud::Vertex.name(), "url"];
-                self.notes.address_variable(entry.node, &hint, &url)
-            }
-            false => url,
-        }
+        vertex_address(self.notes, entry.node, endpoint.url(&project, &location))
     }
 
     /// Returns a variable that the file itself sets.

@@ -335,13 +335,8 @@ impl<'a> LiteLlmImport<'a> {
         source: &str,
         vendor: &Vendor,
     ) -> Result<(String, bool), LeftOut<'a>> {
-        if let Some(name) = variable(node) {
-            node.mark_all_read();
-            if let Some(condition) = address::condition(vendor.layout) {
-                self.notes
-                    .at(&node.at, format!("the value of {name} {condition}"));
-            }
-            return Ok((format!("env.{name}"), vendor.layout != Layout::Azure));
+        if let Some(reference) = address::in_variable(self.notes, node, vendor.layout) {
+            return Ok((reference, vendor.layout != Layout::Azure));
         }
         let text = node.as_text().unwrap_or_default();
         let layout = match vendor.layout {
