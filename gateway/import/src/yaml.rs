@@ -50,6 +50,14 @@ pub(crate) fn line<'a>(texts: impl IntoIterator<Item = &'a String>) -> YamlValue
     YamlValue::Line(texts.into_iter().map(text).collect())
 }
 
+/// Returns the fields that have a value.
+pub(crate) fn present(
+    fields: impl IntoIterator<Item = (&'static str, Option<YamlValue>)>,
+) -> Vec<(&'static str, YamlValue)> {
+    let with_value = |(name, value): (&'static str, Option<YamlValue>)| Some((name, value?));
+    fields.into_iter().filter_map(with_value).collect()
+}
+
 impl Block {
     pub(crate) fn put(&mut self, key: &'static str, value: YamlValue) -> &mut Self {
         let (above, beside) = (Vec::new(), String::new());
@@ -97,6 +105,15 @@ impl Block {
             key,
             (!pairs.is_empty()).then(|| YamlValue::Map(pairs.to_vec())),
         )
+    }
+
+    /// Like `put_map`, for fields of Tyr.
+    pub(crate) fn put_pairs(
+        &mut self,
+        key: &'static str,
+        pairs: Vec<(&'static str, YamlValue)>,
+    ) -> &mut Self {
+        self.put_some(key, (!pairs.is_empty()).then_some(YamlValue::Pairs(pairs)))
     }
 
     /// Adds a comment at the end of the last field's line.

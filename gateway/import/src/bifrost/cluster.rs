@@ -2,7 +2,7 @@
 
 use super::BifrostImport;
 use crate::source::SourceNode;
-use crate::yaml::{Block, YamlValue, plain, text};
+use crate::yaml::{Block, YamlValue, plain, present, text};
 
 impl<'a> BifrostImport<'a> {
     pub(super) fn cluster(&mut self, node: &'a SourceNode) {
@@ -30,27 +30,20 @@ impl<'a> BifrostImport<'a> {
         }
         let mut peers = Vec::new();
         for peer in node.items("peers") {
-            peers.extend(self.notes.address(peer, &["cluster", "peer"]).map(text));
+            peers.extend(self.notes.address(peer, &["cluster", "peer"]));
         }
-        if !peers.is_empty() {
-            block.put("peers", YamlValue::Line(peers));
-        }
+        block.put_line("peers", &peers);
         if let Some(gossip) = node.field("gossip") {
             let mut ours = Block::default();
             ours.put_some("port", gossip.whole("port").map(plain));
-            let timing = gossip.field("config").map(|config| {
+            if let Some(config) = gossip.field("config") {
                 let fields = ["timeout_seconds", "failure_threshold"];
-                let value = |name| Some((name, plain(config.whole(name)?)));
-                fields.into_iter().filter_map(value).collect::<Vec<_>>()
-            });
-            let timing = timing.filter(|pairs| !pairs.is_empty());
-            ours.put_some("config", timing.map(YamlValue::Pairs));
+                ours.put_pairs("config", numbers(config, fields));
+            }
             block.put("gossip", YamlValue::Block(ours));
         }
         if let Some(grpc) = node.field("grpc") {
-            let fields = ["port", "dial_timeout_seconds"];
-            let value = |name| Some((name, plain(grpc.whole(name)?)));
-            let pairs: Vec<_> = fields.into_iter().filter_map(value).collect();
+            let pairs = numbers(grpc, ["port", "dial_timeout_seconds"]);
             block.put("grpc", YamlValue::Pairs(pairs));
         }
         if let Some(discovery) = node.field("discovery") {
@@ -83,6 +76,11 @@ impl<'a> BifrostImport<'a> {
     }
 }
 
+/// Copies the fields that are whole numbers.
+fn numbers(node: &SourceNode, names: [&'static str; 2]) -> Vec<(&'static str, YamlValue)> {
+    present(names.map(|name| (name, node.whole(name).map(plain))))
+}
+
 /// Copies the common fields, and those of the method.
 fn imported_discovery(node: &SourceNode) -> Block {
     let mut ours = Block::default();
@@ -105,15 +103,7 @@ fn imported_discovery(node: &SourceNode) -> Block {
         ours.put_some(name, node.text(name).map(text));
     }
     for name in lists.iter().chain(&["allowed_address_space"]) {
-        let items: Vec<_> = node
-            .items(name)
-            .iter()
-            .filter_map(|item| item.as_text())
-            .map(text)
-            .collect();
-        if !items.is_empty() {
-            ours.put(name, YamlValue::Line(items));
-        }
+        ours.put_line(name, &node.texts(name).unwrap_or_default());
     }
     if method == Some("udp") {
         let port = node.whole("udp_broadcast_port");

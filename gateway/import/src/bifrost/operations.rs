@@ -3,7 +3,7 @@
 use super::BifrostImport;
 use crate::secret::variable;
 use crate::source::SourceNode;
-use crate::yaml::{Block, YamlValue, plain, text};
+use crate::yaml::{Block, plain, present, text};
 
 impl<'a> BifrostImport<'a> {
     pub(super) fn operations(&mut self, root: &'a SourceNode) {
@@ -93,10 +93,7 @@ impl<'a> BifrostImport<'a> {
             .store
             .put_some("port", config.whole("port").map(plain))
             .put_some("password", password.map(text))
-            .put_some(
-                "tls",
-                mode.map(|mode| YamlValue::Pairs(vec![("mode", text(mode))])),
-            )
+            .put_pairs("tls", present([("mode", mode.map(text))]))
             .put_some(
                 "pool",
                 config

@@ -10,7 +10,7 @@ use crate::names::{Alphabet, NameAllocator};
 use crate::plan::Network;
 use crate::secret::may_be_secret;
 use crate::source::SourceNode;
-use crate::yaml::{Block, YamlValue, plain, text};
+use crate::yaml::{Block, YamlValue, plain, present, text};
 
 /// The settings of an entry that LiteLLM sends to the provider unless the client sets them.
 const PARAMETERS: [&str; 19] = [
@@ -198,26 +198,23 @@ impl<'a> LiteLlmImport<'a> {
             .notes
             .address(options.field("api_base")?, &[name, "url"])?;
         (url.starts_with("http") || url.starts_with("env.")).then_some(())?;
-        let mut fields = vec![("type", plain("generic")), ("url", text(&url))];
-        fields.extend(
-            (url.starts_with("env.") || is_private(&url))
-                .then(|| ("allow_private_addresses", plain(true))),
-        );
-        fields.extend(
-            options
-                .field("api_key")
-                .map(|it| ("api_key", text(self.notes.secret(it, &[name, "key"])))),
-        );
-        fields.extend(
-            (options.text("unreachable_fallback") == Some("fail_open"))
-                .then(|| ("fail_open", plain(true))),
-        );
+        let may_be_private = url.starts_with("env.") || is_private(&url);
+        let api_key = options.field("api_key");
+        let api_key = api_key.map(|it| self.notes.secret(it, &[name, "key"]));
+        let fails_open = options.text("unreachable_fallback") == Some("fail_open");
         let own = options
             .entries("additional_provider_specific_params")
             .iter()
             .map(|(name, node)| (&**name, node));
-        fields.extend(values(own, |_| true).map(|it| ("parameters", it)));
-        Some(fields)
+        let flag = |is_set: bool| is_set.then(|| plain(true));
+        Some(present([
+            ("type", Some(plain("generic"))),
+            ("url", Some(text(url))),
+            ("allow_private_addresses", flag(may_be_private)),
+            ("api_key", api_key.map(text)),
+            ("fail_open", flag(fails_open)),
+            ("parameters", values(own, |_| true)),
+        ]))
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     VirtualKey,
 };
 use crate::mcp;
-use crate::yaml::{Block, YamlValue, line, plain, text};
+use crate::yaml::{Block, YamlValue, line, plain, present, text};
 
 impl Limits {
     pub(crate) fn write(&self, block: &mut Block) {
@@ -111,39 +111,26 @@ impl ImportPlan {
         let mut admin = self.admin.clone();
         admin.put_items("tokens", self.admin_tokens.iter().map(token).collect());
         root.put_block("admin", &admin);
-        if !self.encryption_keys.is_empty() {
-            let keys = self
-                .encryption_keys
-                .iter()
-                .enumerate()
-                .map(|(index, value)| {
-                    YamlValue::Pairs(vec![
-                        ("id", plain(format!("k{}", index + 1))),
-                        ("value", text(value)),
-                    ])
-                });
-            let mut encryption = Block::default();
-            encryption.put_items("keys", keys.collect());
-            root.put("encryption", YamlValue::Block(encryption));
-        }
+        let key = |(index, value): (usize, &String)| {
+            let id = plain(format!("k{}", index + 1));
+            YamlValue::Pairs(vec![("id", id), ("value", text(value))])
+        };
+        let keys = self.encryption_keys.iter().enumerate().map(key).collect();
+        root.put_block("encryption", Block::default().put_items("keys", keys));
     }
 
     fn write_governance(&self, root: &mut Block) {
         let mut governance = Block::default();
-        if !self.global.is_empty() {
-            let mut global = Block::default();
-            self.global.write(&mut global);
-            governance.put("global", YamlValue::Block(global));
-        }
+        let mut global = Block::default();
+        self.global.write(&mut global);
+        governance.put_block("global", &global);
         let models = self.model_limits.iter().map(|(name, limits)| {
             let mut block = Block::default();
             block.put("name", text(name));
             limits.write(&mut block);
             YamlValue::Block(block)
         });
-        let models: Vec<_> = models.collect();
-        let empty = self.global.is_empty() && models.is_empty() && self.users.is_none();
-        governance.put_items("models", models);
+        governance.put_items("models", models.collect());
         if let Some(users) = &self.users {
             let mut block = Block::default();
             if let Some((first, others)) = users.headers.split_first() {
@@ -160,9 +147,7 @@ impl ImportPlan {
             users.limits.write(&mut block);
             governance.put("users", YamlValue::Block(block));
         }
-        if !empty {
-            root.put("governance", YamlValue::Block(governance));
-        }
+        root.put_block("governance", &governance);
     }
 }
 
@@ -218,9 +203,7 @@ impl Provider {
                 block.put_items("keys", self.keys.iter().map(Credential::write).collect());
             }
         }
-        if !self.models.is_empty() {
-            block.put("models", line(&self.models));
-        }
+        block.put_line("models", &self.models);
         self.network.write(&mut block);
         self.limits.write(&mut block);
         YamlValue::Block(block)
@@ -236,21 +219,13 @@ impl Network {
     fn write(&self, block: &mut Block) {
         let stream = self.stream_first_byte.as_deref();
         let any = self.first_byte.as_deref();
-        let lengths = [
-            ("first_byte", stream.or(any)),
-            (
-                "first_byte_unary",
-                stream.and(any.or(Some(FIRST_BYTE_UNARY))),
-            ),
-            ("idle", self.idle.as_deref()),
-        ];
-        let timeouts: Vec<_> = lengths
-            .into_iter()
-            .filter_map(|(name, length)| Some((name, plain(length?))))
-            .collect();
-        if !timeouts.is_empty() {
-            block.put("timeouts", YamlValue::Pairs(timeouts));
-        }
+        let unary = stream.and(any.or(Some(FIRST_BYTE_UNARY)));
+        let timeouts = present([
+            ("first_byte", stream.or(any).map(plain)),
+            ("first_byte_unary", unary.map(plain)),
+            ("idle", self.idle.as_ref().map(plain)),
+        ]);
+        block.put_pairs("timeouts", timeouts);
         let mut retries = Vec::new();
         retries.extend(self.retries.map(|most| ("max", plain(most))));
         if self.backoff_min.is_some() || self.backoff_max.is_some() {
@@ -268,19 +243,15 @@ impl Network {
                 "retries",
                 section.put_items("rules", self.retry_rules.clone()),
             );
-        } else if !retries.is_empty() {
-            block.put("retries", YamlValue::Pairs(retries));
+        } else {
+            block.put_pairs("retries", retries);
         }
-        let tls = [
-            ("ca", &self.ca),
-            ("cert", &self.identity),
-            ("key", &self.identity),
-        ];
-        let tls = tls
-            .into_iter()
-            .filter_map(|(name, pem)| Some((name, text(pem.as_ref()?))));
-        let tls: Vec<_> = tls.collect();
-        block.put_some("tls", (!tls.is_empty()).then_some(YamlValue::Pairs(tls)));
+        let tls = present([
+            ("ca", self.ca.as_ref().map(text)),
+            ("cert", self.identity.as_ref().map(text)),
+            ("key", self.identity.as_ref().map(text)),
+        ]);
+        block.put_pairs("tls", tls);
         block.put_some("proxy", self.proxy.as_ref().map(text));
         block
             .put_map("headers", &self.headers)
@@ -361,25 +332,16 @@ impl VirtualKey {
         }
         block.put_some("expires_at", self.expires_at.as_ref().map(text));
         block.put_some("access_profile", self.access_profile.as_ref().map(text));
-        block.put_some(
-            "cache",
-            self.cache_ttl
-                .as_ref()
-                .map(|ttl| YamlValue::Pairs(vec![("ttl", plain(ttl))])),
-        );
+        let ttl = self.cache_ttl.as_ref().map(plain);
+        block.put_pairs("cache", present([("ttl", ttl)]));
         block.put_line("guardrails", &self.guardrails);
         block.put_some("log_content", self.log_content.then(|| plain(true)));
         block.put_items("providers", self.grants.iter().map(Grant::write).collect());
         if !self.tools.is_empty() {
-            let chat = |rounds| {
-                (
-                    "chat",
-                    YamlValue::Pairs(vec![("max_rounds", plain(rounds))]),
-                )
-            };
+            let chat = |rounds| YamlValue::Pairs(vec![("max_rounds", plain(rounds))]);
             let mut fields = vec![("tools", line(&self.tools))];
-            fields.extend(self.tool_rounds.map(chat));
-            block.put("mcp", YamlValue::Pairs(fields));
+            fields.extend(self.tool_rounds.map(|rounds| ("chat", chat(rounds))));
+            block.put_pairs("mcp", fields);
         }
         self.limits.write(&mut block);
         YamlValue::Block(block)
@@ -410,22 +372,15 @@ impl Rule {
         block.put("priority", plain(self.priority));
         block.put("when", YamlValue::Text(self.when.clone()));
         let target = |target: &Target| {
-            let mut pairs = Vec::new();
-            pairs.extend(
-                target
-                    .provider
-                    .as_ref()
-                    .map(|name| ("provider", text(name))),
-            );
-            pairs.extend(target.model.as_ref().map(|name| ("model", text(name))));
-            pairs.extend(target.key.as_ref().map(|name| ("key", text(name))));
-            pairs.push(("weight", plain(target.weight)));
-            YamlValue::Pairs(pairs)
+            YamlValue::Pairs(present([
+                ("provider", target.provider.as_ref().map(text)),
+                ("model", target.model.as_ref().map(text)),
+                ("key", target.key.as_ref().map(text)),
+                ("weight", Some(plain(target.weight))),
+            ]))
         };
         block.put_items("targets", self.targets.iter().map(target).collect());
-        if !self.fallbacks.is_empty() {
-            block.put("fallbacks", line(&self.fallbacks));
-        }
+        block.put_line("fallbacks", &self.fallbacks);
         if self.chain {
             block.put("chain", plain(true));
         }
