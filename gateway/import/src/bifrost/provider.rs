@@ -114,13 +114,8 @@ impl<'a> BifrostImport<'a> {
             && (is_keyless || !template.vendor.has_keys)
             && let Some(provider) = self.at_address(template, addresses, node, "key")
         {
-            self.plan.providers[provider].keys.push(Credential {
-                name: "none".to_owned(),
-                value: "none".to_owned(),
-                weight: 1,
-                models: None,
-                comment: "the server asks for no key".to_owned(),
-            });
+            let key = Credential::new("none", "none", "the server asks for no key");
+            self.plan.providers[provider].keys.push(key);
         }
     }
 
@@ -227,11 +222,8 @@ impl<'a> BifrostImport<'a> {
             _ => ("none".to_owned(), "the server asks for no key"),
         };
         self.plan.providers[provider].keys.push(Credential {
-            name,
-            value,
             weight,
-            models: None,
-            comment: comment.to_owned(),
+            ..Credential::new(&name, &value, comment)
         });
     }
 

@@ -105,12 +105,7 @@ impl<'a> BifrostImport<'a> {
             others.sort_unstable();
             for provider in others {
                 drafts.push(GrantDraft {
-                    grant: Grant {
-                        provider: self.plan.providers[provider].name.clone(),
-                        models: None,
-                        weight,
-                        limits: plan::Limits::default(),
-                    },
+                    grant: Grant::new(&self.plan.providers[provider].name),
                     rights: None,
                     weight,
                     part: (1, 1),
@@ -209,10 +204,8 @@ impl<'a> BifrostImport<'a> {
                 _ => plan::Limits::default(),
             };
             let grant = Grant {
-                provider: name,
-                models: None,
-                weight: 1,
                 limits,
+                ..Grant::new(&name)
             };
             drafts.push(GrantDraft {
                 grant,

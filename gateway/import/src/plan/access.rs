@@ -2,7 +2,7 @@
 
 use policy::name_matches;
 
-use super::{Grant, ImportPlan, Limits, Provider, VirtualKey};
+use super::{Grant, ImportPlan, Provider, VirtualKey};
 use crate::Unusable;
 use crate::source::{Notes, SourceNode};
 
@@ -11,12 +11,7 @@ impl ImportPlan {
     pub(crate) fn default_key(&self, notes: &mut Notes, root: &SourceNode) -> VirtualKey {
         let why = "the file has no virtual keys, so the import adds `default`; create one for each \
                    client";
-        let grant = |provider: &Provider| Grant {
-            provider: provider.name.clone(),
-            models: None,
-            weight: 1,
-            limits: Limits::default(),
-        };
+        let grant = |provider: &Provider| Grant::new(&provider.name);
         VirtualKey {
             name: "default".to_owned(),
             comment: "Shared by all clients. Replace it by one key for each client.".to_owned(),

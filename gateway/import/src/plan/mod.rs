@@ -121,15 +121,20 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
-    /// What Tyr calls the credential of a provider with `auth`.
-    pub(crate) fn of_cloud(auth: &CloudAuth) -> Self {
+    /// A credential for all models, with weight 1.
+    pub(crate) fn new(name: &str, value: &str, comment: &str) -> Self {
         Credential {
-            name: auth.kind.to_owned(),
-            value: String::new(),
+            name: name.to_owned(),
+            value: value.to_owned(),
             weight: 1,
             models: None,
-            comment: String::new(),
+            comment: comment.to_owned(),
         }
+    }
+
+    /// What Tyr calls the credential of a provider with `auth`.
+    pub(crate) fn of_cloud(auth: &CloudAuth) -> Self {
+        Self::new(auth.kind, "", "")
     }
 }
 
@@ -211,6 +216,18 @@ pub(crate) struct Grant {
     pub(crate) models: Option<Vec<String>>,
     pub(crate) weight: u64,
     pub(crate) limits: Limits,
+}
+
+impl Grant {
+    /// Allows all models of a provider, with weight 1 and without limits.
+    pub(crate) fn new(provider: &str) -> Self {
+        Grant {
+            provider: provider.to_owned(),
+            models: None,
+            weight: 1,
+            limits: Limits::default(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
