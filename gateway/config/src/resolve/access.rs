@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use policy::{ModelRestriction, ScopeKind, ToolList};
 
-use super::limit::{ScopePlan, check_models, scope};
+use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
 use super::provider::allow_list;
@@ -40,17 +40,10 @@ pub(super) fn customers(
     for (index, customer) in file.customers.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "customer", &customer.name, &at.key("name"));
-        check_models(checks, names, &at, &customer.rate_limits, &customer.budgets);
-        let kind = ScopeKind::Customer;
+        let limits = LimitFields(&customer.rate_limits, &customer.budgets);
+        check_models(checks, names, &at, limits);
         plans.push(CustomerPlan {
-            scope: scope(
-                checks,
-                &at,
-                kind,
-                &customer.name,
-                &customer.rate_limits,
-                &customer.budgets,
-            ),
+            scope: scope(checks, &at, ScopeKind::Customer, &customer.name, limits),
             tools: tool_restriction(checks, names, &at, customer.mcp.as_ref()),
             models: model_restriction(checks, names, &at, customer.providers.as_deref()),
         });
@@ -73,18 +66,12 @@ pub(super) fn teams(
             // Its customer is missing.
             continue;
         }
-        check_models(checks, names, &at, &team.rate_limits, &team.budgets);
+        let limits = LimitFields(&team.rate_limits, &team.budgets);
+        check_models(checks, names, &at, limits);
         plans.push(TeamPlan {
             weight: team.weight.unwrap_or(1),
             customer: team.customer.as_deref().map(Arc::from),
-            scope: scope(
-                checks,
-                &at,
-                ScopeKind::Team,
-                &team.name,
-                &team.rate_limits,
-                &team.budgets,
-            ),
+            scope: scope(checks, &at, ScopeKind::Team, &team.name, limits),
             tools: tool_restriction(checks, names, &at, team.mcp.as_ref()),
             models: model_restriction(checks, names, &at, team.providers.as_deref()),
         });

@@ -10,7 +10,7 @@ use policy::ScopeKind;
 use serde_json::json;
 
 use super::key::{KeyPlan, grants};
-use super::limit::{check_models, scope};
+use super::limit::{LimitFields, check_models, scope};
 use super::mcp_access::tool_list;
 use super::{Checks, EntityNames, unknown};
 use crate::file::ConfigFile;
@@ -23,16 +23,10 @@ pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &Con
         let at = FieldPath::root().key("access_profiles").index(index);
         checks.once(&mut seen, "access profile", &profile.name, &at.key("name"));
         grants(checks, names, &at, &profile.name, &profile.providers);
-        check_models(checks, names, &at, &profile.rate_limits, &profile.budgets);
+        let limits = LimitFields(&profile.rate_limits, &profile.budgets);
+        check_models(checks, names, &at, limits);
         tool_list(checks, names, &at, profile.mcp.as_ref());
-        scope(
-            checks,
-            &at,
-            ScopeKind::VirtualKey,
-            &profile.name,
-            &profile.rate_limits,
-            &profile.budgets,
-        );
+        scope(checks, &at, ScopeKind::VirtualKey, &profile.name, limits);
     }
 }
 
@@ -56,15 +50,8 @@ pub(super) fn inherit(
     let mut inherited = grants(quiet, names, at, &key.name, &profile.providers);
     inherited.retain(|grant| key.grants.iter().all(|own| own.provider != grant.provider));
     key.grants.extend(inherited);
-    let mut limits = scope(
-        quiet,
-        at,
-        ScopeKind::VirtualKey,
-        &key.name,
-        &profile.rate_limits,
-        &profile.budgets,
-    )
-    .limits;
+    let written = LimitFields(&profile.rate_limits, &profile.budgets);
+    let mut limits = scope(quiet, at, ScopeKind::VirtualKey, &key.name, written).limits;
     limits.retain(|limit| key.scope.limits.iter().all(|own| own.id != limit.id));
     key.scope.limits.extend(limits);
     if key.tools.is_none() {

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use policy::ScopeKind;
 
 use super::identity::{IssuerPlan, issuers};
-use super::limit::{ScopePlan, check_models, scope};
+use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::url::parse_url;
 use super::{Checks, unknown};
@@ -69,20 +69,15 @@ pub(super) fn governance(
     let at = FieldPath::root().key("governance");
     let governance = &file.governance;
     let global = &governance.global;
-    check_models(
-        checks,
-        names,
-        &at.key("global"),
-        &global.rate_limits,
-        &global.budgets,
-    );
+    let limits = LimitFields(&global.rate_limits, &global.budgets);
+    let at_global = at.key("global");
+    check_models(checks, names, &at_global, limits);
     let mut global = scope(
         checks,
-        &at.key("global"),
+        &at_global,
         ScopeKind::Global,
         GlobalLimits::NAME,
-        &global.rate_limits,
-        &global.budgets,
+        limits,
     );
     global
         .limits
@@ -122,14 +117,8 @@ fn models(
             };
             checks.missing(&at.key("name"), &model.name, message);
         }
-        plans.push(scope(
-            checks,
-            &at,
-            ScopeKind::Model,
-            &model.name,
-            &model.rate_limits,
-            &model.budgets,
-        ));
+        let limits = LimitFields(&model.rate_limits, &model.budgets);
+        plans.push(scope(checks, &at, ScopeKind::Model, &model.name, limits));
     }
     plans
 }
@@ -144,6 +133,7 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
     } else if users.from_body && users.trusted_from.is_empty() {
         checks.warning(&at.key("from_body"), "has no effect without `trusted_from`");
     }
+    let limits = LimitFields(&users.rate_limits, &users.budgets);
     let additional = at.key("additional_headers");
     UsersPlan {
         header: header(checks, &at.key("header"), &users.header),
@@ -161,14 +151,7 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
             .jwt
             .as_ref()
             .map(|jwt| token(checks, &at.key("jwt"), jwt)),
-        scope: scope(
-            checks,
-            at,
-            ScopeKind::User,
-            EACH,
-            &users.rate_limits,
-            &users.budgets,
-        ),
+        scope: scope(checks, at, ScopeKind::User, EACH, limits),
     }
 }
 

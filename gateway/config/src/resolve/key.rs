@@ -8,7 +8,7 @@ use policy::{AllowList, KeyHash, KeyOptions, ScopeKind, Timestamp, ToolList};
 
 use super::content::{ContentFields, settings};
 use super::identity::{check_duplicates, identities};
-use super::limit::{ScopePlan, check_models, scope};
+use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
 use super::provider::allow_list;
@@ -107,15 +107,9 @@ pub(crate) fn plan(
     key: &VirtualKey,
 ) -> KeyPlan {
     let hash = hash(checks, at, key);
-    let scope = scope(
-        checks,
-        at,
-        ScopeKind::VirtualKey,
-        &key.name,
-        &key.rate_limits,
-        &key.budgets,
-    );
-    check_models(checks, names, at, &key.rate_limits, &key.budgets);
+    let limits = LimitFields(&key.rate_limits, &key.budgets);
+    let scope = scope(checks, at, ScopeKind::VirtualKey, &key.name, limits);
+    check_models(checks, names, at, limits);
     check_owner(checks, names, at, key);
     let not_before = moment(checks, &at.key("not_before"), key.not_before.as_ref());
     let expires_at = moment(checks, &at.key("expires_at"), key.expires_at.as_ref());
@@ -292,19 +286,13 @@ pub(super) fn grants(
             checks.missing_provider(names, &at.key("name"), &grant.name, message);
         }
         let entity = format!("{key}/{}", grant.name);
-        check_models(checks, names, &at, &grant.rate_limits, &grant.budgets);
+        let limits = LimitFields(&grant.rate_limits, &grant.budgets);
+        check_models(checks, names, &at, limits);
         grants.push(GrantPlan {
             provider: grant.name.as_str().into(),
             models,
             weight: grant.weight,
-            scope: scope(
-                checks,
-                &at,
-                ScopeKind::VirtualKeyProvider,
-                &entity,
-                &grant.rate_limits,
-                &grant.budgets,
-            ),
+            scope: scope(checks, &at, ScopeKind::VirtualKeyProvider, &entity, limits),
         });
     }
     grants

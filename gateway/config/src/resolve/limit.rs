@@ -39,14 +39,17 @@ pub(super) struct ScopePlan {
     pub(super) limits: Vec<LimitPlan>,
 }
 
+/// `rate_limits` and `budgets` of one entity.
+#[derive(Clone, Copy)]
+pub(super) struct LimitFields<'a>(pub(super) &'a [RateLimit], pub(super) &'a [Budget]);
+
 /// Resolves the limits of an entity: rate limits, then budgets, each in the order written.
 pub(super) fn scope(
     checks: &mut Checks<'_>,
     at: &FieldPath,
     kind: ScopeKind,
     entity: &str,
-    rate_limits: &[RateLimit],
-    budgets: &[Budget],
+    LimitFields(rate_limits, budgets): LimitFields<'_>,
 ) -> ScopePlan {
     let entity: Arc<str> = entity.into();
     let mut scope = ScopePlan {
@@ -76,8 +79,7 @@ pub(super) fn check_models(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     at: &FieldPath,
-    rate_limits: &[RateLimit],
-    budgets: &[Budget],
+    LimitFields(rate_limits, budgets): LimitFields<'_>,
 ) {
     let mut check = |list: &'static str, index: usize, models: &[String]| {
         for (position, pattern) in models.iter().enumerate() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gateway_mcp::ToolRedaction;
 use policy::{ChatTools, NanoUsd, ScopeKind, ToolList, ToolPattern, ToolServer};
 
-use super::limit::{ScopePlan, scope};
+use super::limit::{LimitFields, ScopePlan, scope};
 use super::names::EntityNames;
 use super::{Checks, unknown};
 use crate::file::{self, ConfigFile, McpAccess, Money};
@@ -132,15 +132,9 @@ fn server(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> 
             .map(Into::into)
             .collect(),
     };
+    let limits = LimitFields(&server.rate_limits, &server.budgets);
     ToolServerPlan {
-        scope: scope(
-            checks,
-            at,
-            ScopeKind::McpServer,
-            &server.name,
-            &server.rate_limits,
-            &server.budgets,
-        ),
+        scope: scope(checks, at, ScopeKind::McpServer, &server.name, limits),
         policy,
     }
 }

@@ -7,7 +7,7 @@ use gateway_protocol::bedrock;
 use gateway_protocol::vendor::model_identity;
 use policy::{ModelId, ProviderId, ScopeKind};
 
-use super::limit::{ScopePlan, scope};
+use super::limit::{LimitFields, ScopePlan, scope};
 use super::names::EntityNames;
 use super::provider::{Vendor, dialect};
 use super::served::{ListInUse, check_listed};
@@ -49,14 +49,8 @@ pub(super) fn models(
             let message = format!("'{}' is also the full name of another model", entry.name);
             checks.problem(&at.key("name"), message);
         }
-        let scope = scope(
-            checks,
-            &at,
-            ScopeKind::Model,
-            &entry.full_name(),
-            &entry.rate_limits,
-            &entry.budgets,
-        );
+        let limits = LimitFields(&entry.rate_limits, &entry.budgets);
+        let scope = scope(checks, &at, ScopeKind::Model, &entry.full_name(), limits);
         let price = price_of(checks, &at, entry);
         if let Some(vendor) = vendors.get(usize::from(id.0)) {
             let provider = &file.providers[usize::from(id.0)];

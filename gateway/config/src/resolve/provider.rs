@@ -16,7 +16,7 @@ use policy::{AllowList, CredentialRef, Dialect, Nearness, ScopeKind};
 
 use super::auth::auth;
 use super::build::region;
-use super::limit::{ScopePlan, check_models, scope};
+use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::outbound::{client_tls, provider_proxy};
 use super::served::check_listed;
@@ -292,7 +292,8 @@ fn plan(
             file::Http2::Never => Http2::Never,
         },
     };
-    check_models(checks, names, at, &provider.rate_limits, &provider.budgets);
+    let limits = LimitFields(&provider.rate_limits, &provider.budgets);
+    check_models(checks, names, at, limits);
     ProviderPlan {
         policy: policy::Provider {
             name,
@@ -303,14 +304,7 @@ fn plan(
             scope: None,
         },
         upstream,
-        scope: scope(
-            checks,
-            at,
-            ScopeKind::Provider,
-            &provider.name,
-            &provider.rate_limits,
-            &provider.budgets,
-        ),
+        scope: scope(checks, at, ScopeKind::Provider, &provider.name, limits),
     }
 }
 
