@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use policy::{ModelRestriction, ScopeKind, ToolList};
 
+use super::Checks;
 use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
 use super::provider::allow_list;
-use super::{Checks, unknown};
 use crate::file::{AllowedProvider, ConfigFile};
 use crate::problem::FieldPath;
 
@@ -87,14 +87,7 @@ fn model_restriction(
 ) -> ModelRestriction {
     let resolve = |(index, AllowedProvider { name, models }): (usize, &AllowedProvider)| {
         let at = owner.key("providers").index(index);
-        if !names.has_provider(name) {
-            checks.missing_provider(
-                names,
-                &at.key("name"),
-                name,
-                unknown("provider", name, names.provider_names()),
-            );
-        }
+        checks.check_provider(names, &at.key("name"), name);
         (
             name.as_str().into(),
             allow_list(checks, names, &at.key("models"), name, models),
@@ -112,11 +105,8 @@ pub(super) fn check_teams(
 ) {
     for (index, team) in teams.into_iter().flatten().enumerate() {
         if !names.has_team(team) {
-            checks.missing(
-                &owner.key("teams").index(index),
-                team,
-                unknown("team", team, names.team_names()),
-            );
+            let at = owner.key("teams").index(index);
+            checks.missing_name(&at, "team", team, names.teams.iter());
         }
     }
 }

@@ -143,7 +143,7 @@ fn find_role(
         .or_else(|| roles.get(role).cloned())
         .unwrap_or_else(|| {
             let known = BUILT_IN.iter().chain(roles.keys());
-            checks.missing(at, role, unknown("role", role, known));
+            checks.missing_name(at, "role", role, known);
             Role::default()
         })
 }
@@ -207,11 +207,8 @@ fn scope(
     let customers = role.customers.clone().unwrap_or_default();
     for (index, name) in customers.iter().enumerate() {
         if !names.has_customer(name) {
-            checks.missing(
-                &at.key("customers").index(index),
-                name,
-                unknown("customer", name, names.customer_names()),
-            );
+            let at = at.key("customers").index(index);
+            checks.missing_name(&at, "customer", name, names.customers.iter());
         }
     }
     ScopedPermissions {

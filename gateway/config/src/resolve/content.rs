@@ -10,7 +10,7 @@ use policy::ContentSettings;
 
 use super::model::ModelPlan;
 use super::url::PrivateNetworks;
-use super::{Checks, EntityNames, unknown};
+use super::{Checks, EntityNames};
 use crate::content::{ContentConfig, RequestChanges};
 use crate::encryption::SecretContext;
 use crate::file::{self, ConfigFile};
@@ -119,11 +119,7 @@ pub(super) fn settings(
             );
             checks.missing_at_site(&at, name, message);
         } else {
-            checks.missing(
-                &at,
-                name,
-                unknown("guardrail", name, names.guardrails.iter()),
-            );
+            checks.missing_name(&at, "guardrail", name, names.guardrails.iter());
         }
     }
     if log_content && !names.can_encrypt {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use super::Checks;
+use super::{Checks, EntityNames, unknown};
 use crate::problem::{FieldPath, Problem};
 
 /// One reference to something that does not exist.
@@ -107,10 +107,44 @@ impl Checks<'_> {
         });
     }
 
+    /// Like [`Self::missing`], with a message that suggests the most similar known name.
+    pub(super) fn missing_name(
+        &mut self,
+        path: &FieldPath,
+        what: &str,
+        name: &str,
+        known: impl Iterator<Item = impl AsRef<str>>,
+    ) -> bool {
+        self.missing(path, name, unknown(what, name, known))
+    }
+
+    /// Checks a reference to a provider. Returns true if it exists.
+    pub(super) fn check_provider(
+        &mut self,
+        names: &EntityNames,
+        path: &FieldPath,
+        name: &str,
+    ) -> bool {
+        let exists = names.has_provider(name);
+        if !exists {
+            let message = unknown("provider", name, names.provider_names());
+            self.missing_provider(names, path, name, message);
+        }
+        exists
+    }
+
+    /// Checks a name that requests can use: a model, its full name or an alias.
+    pub(super) fn check_model(&mut self, names: &EntityNames, path: &FieldPath, name: &str) {
+        if !names.has_bare(name) && !names.has_alias(name) && !names.has_qualified(name) {
+            let known = names.bare_names().chain(names.alias_names());
+            self.missing_name(path, "model", name, known);
+        }
+    }
+
     /// Like [`Self::missing`] for `provider` or `provider/model`, unless sites define that provider.
     pub(super) fn missing_provider(
         &mut self,
-        names: &super::EntityNames,
+        names: &EntityNames,
         path: &FieldPath,
         name: &str,
         message: String,

@@ -9,7 +9,7 @@ use policy::KeyHash;
 use serde_json::json;
 
 use super::url::{PrivateNetworks, parse_url};
-use super::{Checks, EntityNames, unknown};
+use super::{Checks, EntityNames};
 use crate::content::{Checker, CheckerAddress, ExternalChecker, Guardrail};
 use crate::encryption::SecretContext;
 use crate::file::{self, GuardrailAction, GuardrailType};
@@ -28,15 +28,7 @@ pub(super) fn guardrail(
     check_restore(checks, at, written);
     check_fields(checks, at, written);
     for (index, name) in written.except_providers.iter().enumerate() {
-        if !names.has_provider(name) {
-            let message = unknown("provider", name, names.provider_names());
-            checks.missing_provider(
-                names,
-                &at.key("except_providers").index(index),
-                name,
-                message,
-            );
-        }
+        checks.check_provider(names, &at.key("except_providers").index(index), name);
     }
     let api = match written.kind {
         GuardrailType::Builtin => None,
@@ -66,8 +58,7 @@ pub(super) fn guardrail(
                 format!("the site lacks the provider '{name}': add it to the site's `providers`");
             checks.missing_at_site(&at, name, message);
         } else {
-            let message = unknown("provider", name, names.provider_names());
-            checks.missing_provider(names, &at, name, message);
+            checks.check_provider(names, &at, name);
         }
     }
     let timeout = written

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use policy::{Claim, Identity, Snapshot};
 
+use super::Checks;
 use super::governance::{KeysPlan, TokenPlan, signing_keys};
 use super::key::KeyPlan;
 use super::names::EntityNames;
-use super::{Checks, unknown};
 use crate::file::{self, TokenIssuer};
 use crate::problem::FieldPath;
 use crate::users::claim_pointer;
@@ -72,11 +72,7 @@ pub(super) fn identities(
     for (index, file::Identity { issuer, claims }) in written.iter().enumerate() {
         let at = key.key("identities").index(index);
         if !names.issuers.contains(issuer.as_str()) {
-            checks.missing(
-                &at.key("issuer"),
-                issuer,
-                unknown("issuer", issuer, names.issuers.iter()),
-            );
+            checks.missing_name(&at.key("issuer"), "issuer", issuer, names.issuers.iter());
         }
         let at = at.key("claims");
         for (name, value) in claims {

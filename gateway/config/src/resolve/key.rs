@@ -256,13 +256,13 @@ fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key
     if let Some(customer) = key.customer.as_deref()
         && !names.has_customer(customer)
     {
-        let message = unknown("customer", customer, names.customer_names());
+        let message = unknown("customer", customer, names.customers.iter());
         checks.problem(&at.key("customer"), message);
     }
     if let Some(team) = key.team.as_deref()
         && !names.has_team(team)
     {
-        let message = unknown("team", team, names.team_names());
+        let message = unknown("team", team, names.teams.iter());
         checks.problem(&at.key("team"), message);
     }
 }
@@ -281,10 +281,7 @@ pub(super) fn grants(
         let at = all.index(index);
         checks.once(&mut seen, "provider", &grant.name, &at.key("name"));
         let models = allow_list(checks, names, &at.key("models"), &grant.name, &grant.models);
-        if !names.has_provider(&grant.name) {
-            let message = unknown("provider", &grant.name, names.provider_names());
-            checks.missing_provider(names, &at.key("name"), &grant.name, message);
-        }
+        checks.check_provider(names, &at.key("name"), &grant.name);
         let entity = format!("{key}/{}", grant.name);
         let limits = LimitFields(&grant.rate_limits, &grant.budgets);
         check_models(checks, names, &at, limits);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use gateway_mcp::ToolRedaction;
 use policy::{ChatTools, NanoUsd, ScopeKind, ToolList, ToolPattern, ToolServer};
 
+use super::Checks;
 use super::limit::{LimitFields, ScopePlan, scope};
 use super::names::EntityNames;
-use super::{Checks, unknown};
 use crate::file::{self, ConfigFile, McpAccess, Money};
 use crate::problem::FieldPath;
 
@@ -25,11 +25,11 @@ pub(super) fn tool_list(
     access: Option<&McpAccess>,
 ) -> Option<ToolList> {
     let (at, access) = (at.key("mcp"), access?);
-    let groups = names.mcp_tool_groups();
+    let groups = &names.mcp_tool_groups;
     for (index, group) in access.groups.iter().enumerate() {
         if !groups.contains(group.as_str()) {
-            let message = unknown("MCP tool group", group, groups.iter());
-            checks.missing(&at.key("groups").index(index), group, message);
+            let at = at.key("groups").index(index);
+            checks.missing_name(&at, "MCP tool group", group, groups.iter());
         }
     }
     Some(ToolList {
@@ -64,7 +64,7 @@ pub(super) fn patterns(
     at: &FieldPath,
     texts: &[String],
 ) -> Vec<ToolPattern> {
-    let servers = names.mcp_servers();
+    let servers = &names.mcp_servers;
     let mut patterns = Vec::with_capacity(texts.len());
     for (index, text) in texts.iter().enumerate() {
         let at = at.index(index);
@@ -78,7 +78,7 @@ pub(super) fn patterns(
         if let Some(server) = pattern.server()
             && !servers.contains(server)
         {
-            checks.missing(&at, server, unknown("MCP server", server, servers.iter()));
+            checks.missing_name(&at, "MCP server", server, servers.iter());
         }
         patterns.push(pattern);
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use gateway_protocol::vendor::model_identity;
 use policy::{ModelId, ModelSelector, ProviderId};
 
+use super::Checks;
 use super::served::ModelPatterns;
-use super::{Checks, unknown};
 use crate::file::{ConfigFile, ModelEntry};
 use crate::problem::FieldPath;
 
@@ -33,10 +33,10 @@ pub struct EntityNames {
     pub(super) guardrails: BTreeSet<Arc<str>>,
     pub(super) exposures: super::exposure::Exposures,
     pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,
-    teams: BTreeSet<Arc<str>>,
-    customers: BTreeSet<Arc<str>>,
-    mcp_servers: BTreeSet<Arc<str>>,
-    mcp_tool_groups: BTreeSet<Arc<str>>,
+    pub(super) teams: BTreeSet<Arc<str>>,
+    pub(super) customers: BTreeSet<Arc<str>>,
+    pub(super) mcp_servers: BTreeSet<Arc<str>>,
+    pub(super) mcp_tool_groups: BTreeSet<Arc<str>>,
     /// The positions in `models` of all entries that are models, in order of their id.
     pub(super) entries: Vec<usize>,
     /// The number of models without an entry. Their ids follow those of the entries.
@@ -214,24 +214,8 @@ impl EntityNames {
         self.teams.contains(name)
     }
 
-    pub(super) fn team_names(&self) -> impl Iterator<Item = &str> {
-        self.teams.iter().map(|name| &**name)
-    }
-
     pub(crate) fn has_customer(&self, name: &str) -> bool {
         self.customers.contains(name)
-    }
-
-    pub(super) fn customer_names(&self) -> impl Iterator<Item = &str> {
-        self.customers.iter().map(|name| &**name)
-    }
-
-    pub(super) fn mcp_servers(&self) -> &BTreeSet<Arc<str>> {
-        &self.mcp_servers
-    }
-
-    pub(super) fn mcp_tool_groups(&self) -> &BTreeSet<Arc<str>> {
-        &self.mcp_tool_groups
     }
 }
 
@@ -288,8 +272,8 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
         };
         let at = FieldPath::root().key("models").index(index);
         if !names.has_provider(provider) {
-            let message = unknown("provider", provider, names.provider_names());
-            if checks.missing(&at.key("provider"), provider, message) {
+            let at = at.key("provider");
+            if checks.missing_name(&at, "provider", provider, names.provider_names()) {
                 continue;
             }
         }
@@ -320,11 +304,7 @@ fn add_teams(checks: &mut Checks<'_>, names: &mut EntityNames, file: &ConfigFile
             && !names.has_customer(customer)
         {
             let at = FieldPath::root().key("teams").index(index).key("customer");
-            if checks.missing(
-                &at,
-                customer,
-                unknown("customer", customer, names.customer_names()),
-            ) {
+            if checks.missing_name(&at, "customer", customer, names.customers.iter()) {
                 continue;
             }
         }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gateway_protocol::{PromptParameters, PromptRole};
 use serde_json::json;
 
+use super::Checks;
 use super::names::EntityNames;
-use super::{Checks, unknown};
 use crate::file;
 use crate::problem::FieldPath;
 use crate::prompts::{Prompt, PromptLibrary, Template, Variable, VariableType};
@@ -61,13 +61,8 @@ fn prompt(
     at: &FieldPath,
     prompt: &file::Prompt,
 ) -> Prompt {
-    if let Some(model) = &prompt.model
-        && !names.has_bare(model)
-        && !names.has_alias(model)
-        && !names.has_qualified(model)
-    {
-        let known = names.bare_names().chain(names.alias_names());
-        checks.missing(&at.key("model"), model, unknown("model", model, known));
+    if let Some(model) = &prompt.model {
+        checks.check_model(names, &at.key("model"), model);
     }
     let size: usize = prompt.messages.iter().map(|it| it.content.len()).sum();
     if size > TEXT_MAX {
@@ -158,8 +153,7 @@ fn deployment(
 ) -> BTreeMap<u32, u32> {
     let name = &deployment.prompt;
     let Some(known) = prompts.get(&**name) else {
-        let message = unknown("prompt", name, prompts.keys());
-        checks.missing(&at.key("prompt"), name, message);
+        checks.missing_name(&at.key("prompt"), "prompt", name, prompts.keys());
         return BTreeMap::new();
     };
     let mut weights = BTreeMap::new();

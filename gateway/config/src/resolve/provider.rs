@@ -21,7 +21,7 @@ use super::names::EntityNames;
 use super::outbound::{client_tls, provider_proxy};
 use super::served::check_listed;
 use super::url::{PrivateNetworks, parse_url};
-use super::{Checks, retry, unknown};
+use super::{Checks, retry};
 use crate::encryption::SecretContext;
 use crate::file::{
     self, AddressText, Balancing, ClientCredential, ConfigFile, OnDisconnect, UsageInStream,
@@ -355,8 +355,7 @@ pub(super) fn allow_list(
         let known = model == "*" || !names.has_provider(provider) || names.has(provider, model);
         if !known {
             let what = format!("model of provider '{provider}' called");
-            let message = unknown(&what, model, names.models_of(provider));
-            checks.missing(&at.index(index), model, message);
+            checks.missing_name(&at.index(index), &what, model, names.models_of(provider));
         }
         check_listed(checks, names, &at.index(index), provider, model);
     }

@@ -17,8 +17,8 @@ const NOBODY: &str = "*";
 /// The names of the previous base that a new one lacks.
 #[derive(Default)]
 struct RemovedNames {
-    teams: Vec<Arc<str>>,
-    customers: Vec<Arc<str>>,
+    teams: BTreeSet<Arc<str>>,
+    customers: BTreeSet<Arc<str>>,
     providers: Vec<Arc<str>>,
     /// (provider, model) pairs of providers that remain.
     models: Vec<(Arc<str>, Arc<str>)>,
@@ -92,16 +92,8 @@ impl RemovedNames {
     fn between(before: &EntityNames, after: &EntityNames) -> Self {
         let own = |name: &str| -> Arc<str> { name.into() };
         let mut lost = RemovedNames {
-            teams: before
-                .team_names()
-                .filter(|name| !after.has_team(name))
-                .map(own)
-                .collect(),
-            customers: before
-                .customer_names()
-                .filter(|name| !after.has_customer(name))
-                .map(own)
-                .collect(),
+            teams: &before.teams - &after.teams,
+            customers: &before.customers - &after.customers,
             providers: before
                 .provider_names()
                 .filter(|name| !after.has_provider(name))
@@ -116,8 +108,8 @@ impl RemovedNames {
                 .filter(|name| !after.access_profiles.contains_key(*name))
                 .cloned()
                 .collect(),
-            mcp_servers: before.mcp_servers() - after.mcp_servers(),
-            mcp_tool_groups: before.mcp_tool_groups() - after.mcp_tool_groups(),
+            mcp_servers: &before.mcp_servers - &after.mcp_servers,
+            mcp_tool_groups: &before.mcp_tool_groups - &after.mcp_tool_groups,
         };
         for (provider, model) in before.models() {
             if after.has_provider(provider) && !after.has(provider, model) {
@@ -141,11 +133,11 @@ impl RemovedNames {
 
     /// Returns where a key refers to a removed name, and the problem.
     fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, String)> {
-        if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(team)) {
+        if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(*team)) {
             return Some(("/team", format!("would lose its team '{team}'")));
         }
         let customer = key.customer.as_ref();
-        if let Some(name) = customer.filter(|name| self.customers.contains(name)) {
+        if let Some(name) = customer.filter(|name| self.customers.contains(*name)) {
             return Some(("/customer", format!("would lose its customer '{name}'")));
         }
         if let Some(name) = key

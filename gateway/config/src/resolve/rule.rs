@@ -111,9 +111,9 @@ fn subject(
     };
     let message = match rule.scope {
         RuleScope::Customer if !names.has_customer(name) => {
-            unknown("customer", name, names.customer_names())
+            unknown("customer", name, names.customers.iter())
         }
-        RuleScope::Team if !names.has_team(name) => unknown("team", name, names.team_names()),
+        RuleScope::Team if !names.has_team(name) => unknown("team", name, names.teams.iter()),
         RuleScope::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
         _ => return,
     };
@@ -123,22 +123,15 @@ fn subject(
 fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: &RuleTarget) {
     let model = target.model.as_deref();
     let Some(provider) = target.provider.as_deref() else {
-        if let Some(model) = model
-            && !names.has_bare(model)
-            && !names.has_alias(model)
-            && !names.has_qualified(model)
-        {
-            let known = names.bare_names().chain(names.alias_names());
-            checks.missing(&at.key("model"), model, unknown("model", model, known));
+        if let Some(model) = model {
+            checks.check_model(names, &at.key("model"), model);
         }
         if target.key.is_some() {
             checks.problem(&at.key("key"), "needs `provider`, which owns the key");
         }
         return;
     };
-    if !names.has_provider(provider) {
-        let message = unknown("provider", provider, names.provider_names());
-        checks.missing_provider(names, &at.key("provider"), provider, message);
+    if !checks.check_provider(names, &at.key("provider"), provider) {
         return;
     }
     if let Some(model) = model {
@@ -148,14 +141,12 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
         && !names.has(provider, model)
     {
         let what = format!("model of provider '{provider}' called");
-        let message = unknown(&what, model, names.models_of(provider));
-        checks.missing(&at.key("model"), model, message);
+        checks.missing_name(&at.key("model"), &what, model, names.models_of(provider));
     }
     if let Some(key) = target.key.as_deref()
         && !names.has_credential(provider, key)
     {
         let what = format!("key of provider '{provider}' called");
-        let message = unknown(&what, key, names.credentials_of(provider));
-        checks.missing(&at.key("key"), key, message);
+        checks.missing_name(&at.key("key"), &what, key, names.credentials_of(provider));
     }
 }

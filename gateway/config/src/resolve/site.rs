@@ -14,7 +14,7 @@ use super::access::check_teams;
 use super::limit::LimitPlan;
 use super::server::{LEAST_TOKEN, address, named_file};
 use super::url::parse_url;
-use super::{Checks, EntityNames, TlsFiles, key, unknown};
+use super::{Checks, EntityNames, TlsFiles, key};
 use crate::encryption::SiteKeys;
 use crate::file::{ConfigFile, OnExpiry, Site, StoreType};
 use crate::problem::FieldPath;
@@ -98,18 +98,8 @@ fn token_hash(checks: &mut Checks<'_>, at: &FieldPath, site: &Site) -> Option<Ke
 
 fn scope(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, site: &Site) -> SiteScope {
     check_teams(checks, names, at, Some(&site.teams));
-    for (index, name) in site
-        .providers
-        .iter()
-        .enumerate()
-        .filter(|(_, name)| !names.has_provider(name))
-    {
-        checks.missing_provider(
-            names,
-            &at.key("providers").index(index),
-            name,
-            unknown("provider", name, names.provider_names()),
-        );
+    for (index, name) in site.providers.iter().enumerate() {
+        checks.check_provider(names, &at.key("providers").index(index), name);
     }
     let offline_for = checks.positive(&at.key("offline_for"), &site.offline_for);
     if offline_for > OFFLINE_MAX {
