@@ -36,11 +36,7 @@ fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<
     let text = checks.read(at, &entry.webhook.0)?;
     // Chats put their secret into the query, which URLs of providers cannot have.
     let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
-    let checked = parse_url(base, entry.allow_private_addresses);
-    if let Err(message) = checked {
-        checks.problem(at, message);
-        return None;
-    }
+    checks.ok_or_report(at, parse_url(base, entry.allow_private_addresses))?;
     let uri = text.trim().parse::<Uri>().ok();
     if uri.is_none() {
         checks.problem(at, "is not a URL");

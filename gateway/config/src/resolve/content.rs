@@ -209,10 +209,9 @@ fn rules(checks: &mut Checks<'_>, at: &FieldPath, parameters: &file::Parameters)
         &parameters.overrides,
         &parameters.remove,
     );
-    rules
-        .and_then(|rules| rules.with_ceilings(&parameters.ceilings))
-        .map_err(|error| checks.problem(&at.key("parameters"), error.to_string()))
-        .unwrap_or_default()
+    let rules = rules.and_then(|rules| rules.with_ceilings(&parameters.ceilings));
+    let rules = checks.ok_or_report(&at.key("parameters"), rules);
+    rules.unwrap_or_default()
 }
 
 /// Resolves `headers` of the entity at `at`, which has this kind and name in the store.

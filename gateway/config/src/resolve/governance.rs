@@ -253,12 +253,9 @@ pub(super) fn signing_keys(
             }
         };
     }
-    match parse_url(&text, allow_private) {
-        Ok(uri) => KeysPlan::At { uri, allow_private },
-        Err(message) => {
-            checks.problem(at, message);
-            KeysPlan::Unread
-        }
+    match checks.ok_or_report(at, parse_url(&text, allow_private)) {
+        Some(uri) => KeysPlan::At { uri, allow_private },
+        None => KeysPlan::Unread,
     }
 }
 

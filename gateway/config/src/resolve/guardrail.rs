@@ -177,9 +177,7 @@ fn detector(
             );
         }
     }
-    let mut detector = Detector::new(kinds, &own)
-        .map_err(|error| checks.problem(&at, error.to_string()))
-        .ok()?;
+    let mut detector = checks.ok_or_report(&at, Detector::new(kinds, &own))?;
     for (index, entry) in written.allow.iter().flatten().enumerate() {
         if let Err(error) = detector.allow(entry) {
             checks.problem(&allow_at.index(index), error.to_string());
@@ -205,11 +203,8 @@ fn url(
         .as_ref()
         .map(|it| checks.credential(&at.key("api_key"), &it.0, &context));
     let at = at.key("url");
-    let url = parse_url(
-        &checks.read(&at, &written.url.as_ref()?.0)?,
-        written.allow_private_addresses,
-    );
-    let url = url.map_err(|message| checks.problem(&at, message)).ok()?;
+    let text = checks.read(&at, &written.url.as_ref()?.0)?;
+    let url = checks.ok_or_report(&at, parse_url(&text, written.allow_private_addresses))?;
     private.check(checks, &at, &url);
     let endpoint = ClientPool::new().server(
         &url,
@@ -218,10 +213,7 @@ fn url(
         ClientTls::default(),
     );
     Some(CheckerAddress::Url {
-        endpoint: endpoint
-            .map_err(|error| checks.problem(&at, error.to_string()))
-            .ok()?
-            .into(),
+        endpoint: checks.ok_or_report(&at, endpoint)?.into(),
         base_path: url
             .path()
             .trim_end_matches('/')

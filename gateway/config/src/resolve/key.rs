@@ -186,13 +186,11 @@ fn hash(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Option<Key
 
 pub(super) fn from_hex(checks: &mut Checks<'_>, at: &FieldPath, text: &str) -> Option<KeyHash> {
     let mut hash = [0; 32];
-    match hex::decode_to_slice(text, &mut hash) {
-        Ok(()) => Some(KeyHash(hash)),
-        Err(_) => {
-            checks.problem(at, "expected 64 hexadecimal digits");
-            None
-        }
+    if hex::decode_to_slice(text, &mut hash).is_err() {
+        checks.problem(at, "expected 64 hexadecimal digits");
+        return None;
     }
+    Some(KeyHash(hash))
 }
 
 pub(super) fn retiring(

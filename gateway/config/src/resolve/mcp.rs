@@ -157,18 +157,11 @@ fn url(
     let allow_private = server
         .allow_private_addresses
         .unwrap_or_else(|| !checks.is_of_api(at) && text.parse().is_ok_and(names_loopback));
-    match parse_url_with_query(&text, allow_private) {
-        Ok((uri, query)) => {
-            if uri.scheme_str() == Some("http") && !allow_private {
-                checks.warning(at, "requests and credentials are sent unencrypted");
-            }
-            Some((uri, query, allow_private))
-        }
-        Err(message) => {
-            checks.problem(at, message);
-            None
-        }
+    let (uri, query) = checks.ok_or_report(at, parse_url_with_query(&text, allow_private))?;
+    if uri.scheme_str() == Some("http") && !allow_private {
+        checks.warning(at, "requests and credentials are sent unencrypted");
     }
+    Some((uri, query, allow_private))
 }
 
 fn headers(
@@ -257,9 +250,7 @@ fn oauth(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> M
         let at = at.key(field);
         let text = checks.read(&at, &text.as_ref()?.0)?;
         let is_private = server.allow_private_addresses.unwrap_or_default();
-        parse_url(&text, is_private)
-            .map_err(|message| checks.problem(&at, message))
-            .ok()
+        checks.ok_or_report(&at, parse_url(&text, is_private))
     };
     let issuer = url("issuer", &auth.issuer).map(OauthIssuer::Issuer);
     let token_url = url("token_url", &auth.token_url).map(OauthIssuer::TokenUrl);

@@ -68,12 +68,8 @@ pub(super) fn patterns(
     let mut patterns = Vec::with_capacity(texts.len());
     for (index, text) in texts.iter().enumerate() {
         let at = at.index(index);
-        let pattern = match text.parse::<ToolPattern>() {
-            Ok(pattern) => pattern,
-            Err(error) => {
-                checks.problem(&at, error.to_string());
-                continue;
-            }
+        let Some(pattern) = checks.ok_or_report(&at, text.parse::<ToolPattern>()) else {
+            continue;
         };
         if let Some(server) = pattern.server()
             && !servers.contains(server)
@@ -89,11 +85,8 @@ pub(super) fn patterns(
 pub(super) fn redaction(checks: &mut Checks<'_>, file: &ConfigFile) -> ToolRedaction {
     let redact = &file.mcp.redact;
     let redaction = ToolRedaction::new(&redact.fields, &redact.patterns, redact.results);
-    redaction.unwrap_or_else(|error| {
-        let at = FieldPath::root().key("mcp").key("redact").key("patterns");
-        checks.problem(&at, error.to_string());
-        ToolRedaction::default()
-    })
+    let at = FieldPath::root().key("mcp").key("redact").key("patterns");
+    checks.ok_or_report(&at, redaction).unwrap_or_default()
 }
 
 /// The prices and limits of all servers.
@@ -108,10 +101,7 @@ pub(super) fn servers(checks: &mut Checks<'_>, file: &ConfigFile) -> Vec<ToolSer
 fn server(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> ToolServerPlan {
     let mut price = |at: &FieldPath, money: &Money| {
         let price = NanoUsd::from_decimal(&money.0);
-        price.unwrap_or_else(|error| {
-            checks.problem(at, error.to_string());
-            NanoUsd::ZERO
-        })
+        checks.ok_or_report(at, price).unwrap_or(NanoUsd::ZERO)
     };
     let by_default = server.price_usd_per_call.as_ref();
     let prices = server.tool_prices.iter();

@@ -55,6 +55,7 @@ mod url;
 mod whole;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -509,6 +510,13 @@ impl<'a> Checks<'a> {
     fn problem(&mut self, path: &FieldPath, message: impl Into<String>) {
         let problem = self.found(path, message.into());
         self.problems.push(problem);
+    }
+
+    /// Returns the value of a result, or reports its error as a problem.
+    fn ok_or_report<T>(&mut self, path: &FieldPath, result: Result<T, impl Display>) -> Option<T> {
+        result
+            .map_err(|error| self.problem(path, error.to_string()))
+            .ok()
     }
 
     fn warning(&mut self, path: &FieldPath, message: impl Into<String>) {

@@ -64,9 +64,8 @@ pub(super) fn provider_proxy(
         field: "proxy",
     };
     let url = read_secret(checks, &at, provider.proxy.as_ref()?, &context)?;
-    let proxy = OutboundProxy::parse(url.expose());
-    let proxy = proxy.map_err(|error| checks.problem(&at, error.to_string()));
-    Some(ProxyChoice::Own(proxy.ok()?, private.egress_rule(true)))
+    let proxy = checks.ok_or_report(&at, OutboundProxy::parse(url.expose()))?;
+    Some(ProxyChoice::Own(proxy, private.egress_rule(true)))
 }
 
 /// Resolves `tls` of the entity at `at`, which has this kind and name in the store.

@@ -359,10 +359,8 @@ pub(super) fn allow_list(
         }
         check_listed(checks, names, &at.index(index), provider, model);
     }
-    AllowList::from_names(models.to_vec()).unwrap_or_else(|error| {
-        checks.problem(at, error.to_string());
-        AllowList::default()
-    })
+    let list = AllowList::from_names(models.to_vec());
+    checks.ok_or_report(at, list).unwrap_or_default()
 }
 
 /// Default timeout for the response headers of a stream.
@@ -568,19 +566,15 @@ fn base_url(
     let Some(text) = checks.read(at, &url.0) else {
         return stand_in;
     };
-    match parse_url(&text, provider.allow_private_addresses) {
-        Ok(uri) => {
-            let clear = uri.scheme_str() == Some("http") && !provider.allow_private_addresses;
-            if clear {
-                checks.warning(at, "requests and credentials are sent unencrypted");
-            }
-            azure_api(&uri, dialect(provider)).unwrap_or(uri)
-        }
-        Err(message) => {
-            checks.problem(at, message);
-            stand_in
-        }
+    let parsed = parse_url(&text, provider.allow_private_addresses);
+    let Some(uri) = checks.ok_or_report(at, parsed) else {
+        return stand_in;
+    };
+    let clear = uri.scheme_str() == Some("http") && !provider.allow_private_addresses;
+    if clear {
+        checks.warning(at, "requests and credentials are sent unencrypted");
     }
+    azure_api(&uri, dialect(provider)).unwrap_or(uri)
 }
 
 /// Returns the API of a resource at Azure whose address has no path, as the portal shows it.

@@ -109,14 +109,11 @@ fn scope(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, site: &Si
         .offline_allowance_usd
         .as_ref()
         .map_or(Ok(NanoUsd(0)), |money| NanoUsd::from_decimal(&money.0));
-    let allowance = allowance.unwrap_or_else(|error| {
-        checks.problem(&at.key("offline_allowance_usd"), error.to_string());
-        NanoUsd(0)
-    });
+    let allowance = checks.ok_or_report(&at.key("offline_allowance_usd"), allowance);
     SiteScope {
         terms: wire::Terms {
             name: site.name.clone(),
-            allowance_nano_usd: allowance.0,
+            allowance_nano_usd: allowance.map_or(0, |usd| usd.0),
             offline_for_ms: u64::try_from(offline_for.as_millis()).unwrap_or(0),
             keeps_local_models: site.on_expiry == OnExpiry::LocalModels,
         },
@@ -198,9 +195,8 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
         );
     }
     let at = at.key("hub");
-    let url = parse_url(&checks.read(&at, &site.hub.0)?, true)
-        .map_err(|message| checks.problem(&at, message))
-        .ok()?;
+    let text = checks.read(&at, &site.hub.0)?;
+    let url = checks.ok_or_report(&at, parse_url(&text, true))?;
     let host = url.host().unwrap_or_default();
     let is_loopback = is_loopback_host(host)
         || host

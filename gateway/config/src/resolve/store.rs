@@ -223,10 +223,9 @@ pub(super) fn encryption(checks: &mut Checks<'_>, file: &ConfigFile) -> KeyRing 
     if !read || checks.problems.len() > before {
         return KeyRing::default();
     }
-    let ring = KeyRing::new(ring).unwrap_or_else(|error| {
-        checks.problem(&all, error.to_string());
-        KeyRing::default()
-    });
+    let ring = checks
+        .ok_or_report(&all, KeyRing::new(ring))
+        .unwrap_or_default();
     match super::site::storage_keys(checks, file) {
         Some(keys) => ring.with_site_keys(keys),
         None => ring,

@@ -26,10 +26,7 @@ pub(super) fn otlp(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<OtlpSet
     if !otlp.redact.is_empty() && !otlp.content {
         checks.warning(&at.key("redact"), "has no effect without `content: true`");
     }
-    let redaction = Redaction::new(&otlp.redact);
-    if let Err(error) = &redaction {
-        checks.problem(&at.key("redact"), error.to_string());
-    }
+    let redaction = checks.ok_or_report(&at.key("redact"), Redaction::new(&otlp.redact));
     Some(OtlpSettings {
         endpoint: endpoint(checks, &at.key("endpoint"), &otlp.endpoint)?,
         protocol: match otlp.protocol {
@@ -38,7 +35,7 @@ pub(super) fn otlp(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<OtlpSet
         },
         headers,
         sample: otlp.sample,
-        content: redaction.ok().filter(|_| otlp.content),
+        content: redaction.filter(|_| otlp.content),
     })
 }
 
