@@ -215,7 +215,7 @@ impl KeyRing {
     /// its field is kept; one that belongs to another field is refused.
     pub fn seal_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
         try_for_each_secret(SEALED, kind, body, |found| {
-            let place = place(kind, name, &found.field);
+            let place = SecretContext::new(kind, name, &found.field);
             let Some(text) = found.text() else {
                 return Ok(());
             };
@@ -235,7 +235,7 @@ impl KeyRing {
     /// be dropped as soon as the entity is built from it.
     pub fn open_body(&self, kind: &str, name: &str, body: &mut Value) -> Result<(), BodyError> {
         try_for_each_secret(SEALED, kind, body, |found| {
-            let place = place(kind, name, &found.field);
+            let place = SecretContext::new(kind, name, &found.field);
             let opened = match found.text() {
                 Some(text) => self.open(text, &place),
                 None => Err(OpenError::Malformed),
@@ -252,7 +252,7 @@ impl KeyRing {
         let first = self.sealing().map(|key| key.id().to_owned());
         let mut changed = false;
         try_for_each_secret(SEALED, kind, body, |found| {
-            let place = place(kind, name, &found.field);
+            let place = SecretContext::new(kind, name, &found.field);
             let opened = match found.text() {
                 Some(text) if is_sealed(text) => self.open(text, &place),
                 Some(text) => Ok(Secret::new(text.to_owned())),
@@ -270,10 +270,6 @@ impl KeyRing {
         })?;
         Ok(changed)
     }
-}
-
-fn place<'a>(kind: &'a str, name: &'a str, field: &'a str) -> SecretContext<'a> {
-    SecretContext { kind, name, field }
 }
 
 fn location(place: &SecretContext<'_>, pointer: &str) -> Box<SecretLocation> {

@@ -27,6 +27,12 @@ pub struct SecretContext<'a> {
     pub field: &'a str,
 }
 
+impl<'a> SecretContext<'a> {
+    pub(crate) const fn new(kind: &'a str, name: &'a str, field: &'a str) -> Self {
+        SecretContext { kind, name, field }
+    }
+}
+
 /// A value could not be encrypted, and nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {

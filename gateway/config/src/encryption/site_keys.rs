@@ -24,11 +24,7 @@ use super::sealed::{SecretContext, key_id};
 const FILE: &str = "site-keys";
 /// The lines of the oldest tokens are dropped. Their storage keys stay in the later lines.
 const LINES_MAX: usize = 32;
-const CONTEXT: SecretContext<'static> = SecretContext {
-    kind: "site",
-    name: "",
-    field: "keys",
-};
+const CONTEXT: SecretContext<'static> = SecretContext::new("site", "", "keys");
 
 /// The purposes that keys are derived for.
 const KEY_ID: &[u8] = b"tyr site key id v1";

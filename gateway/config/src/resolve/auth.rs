@@ -161,11 +161,7 @@ impl AuthSection<'_, '_> {
 
     fn secret(&mut self, field: &str, text: Option<&SecretText>) -> Option<Secret> {
         let context = format!("auth/{field}");
-        let place = SecretContext {
-            kind: "provider",
-            name: self.provider,
-            field: &context,
-        };
+        let place = SecretContext::new("provider", self.provider, &context);
         let at = self.at.key(field);
         text.map(|text| self.checks.credential(&at, &text.0, &place))
     }

@@ -193,11 +193,7 @@ fn url(
     timeout: Duration,
     private: &PrivateNetworks,
 ) -> Option<CheckerAddress> {
-    let context = SecretContext {
-        kind: "guardrail",
-        name: &written.name,
-        field: "api_key",
-    };
+    let context = SecretContext::new("guardrail", &written.name, "api_key");
     let api_key = written
         .api_key
         .as_ref()

@@ -193,11 +193,7 @@ fn secret(
     field: &str,
     text: &str,
 ) -> Secret {
-    let place = SecretContext {
-        kind: "mcp_server",
-        name: &server.name,
-        field,
-    };
+    let place = SecretContext::new("mcp_server", &server.name, field);
     checks.credential(at, text, &place)
 }
 

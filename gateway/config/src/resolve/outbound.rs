@@ -58,11 +58,7 @@ pub(super) fn provider_proxy(
     private: &PrivateNetworks,
 ) -> Option<ProxyChoice> {
     let at = at.key("proxy");
-    let context = SecretContext {
-        kind: "provider",
-        name: &provider.name,
-        field: "proxy",
-    };
+    let context = SecretContext::new("provider", &provider.name, "proxy");
     let url = read_secret(checks, &at, provider.proxy.as_ref()?, &context)?;
     let proxy = checks.ok_or_report(&at, OutboundProxy::parse(url.expose()))?;
     Some(ProxyChoice::Own(proxy, private.egress_rule(true)))
@@ -93,11 +89,7 @@ pub(super) fn client_tls(
                 .into(),
         )
     });
-    let context = SecretContext {
-        kind,
-        name,
-        field: "tls/key",
-    };
+    let context = SecretContext::new(kind, name, "tls/key");
     let key = tls
         .key
         .as_ref()

@@ -332,11 +332,7 @@ fn credentials(
             ),
         });
         let field = format!("keys/{}/value", key.name);
-        let place = SecretContext {
-            kind: "provider",
-            name: &provider.name,
-            field: &field,
-        };
+        let place = SecretContext::new("provider", &provider.name, &field);
         secrets.push(checks.credential(&at.key("value"), &key.value.0, &place));
     }
     (credentials, secrets)
