@@ -15,7 +15,8 @@ use crate::file::text::MONEY;
 use crate::tree::{ConfigField, ConfigNode, Value, number};
 
 /// Why a value could not be typed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct TypeError {
     /// Unknown until the error has passed the value it is about.
     pub(crate) place: Option<(PathBuf, u32)>,
@@ -29,14 +30,6 @@ impl TypeError {
         self
     }
 }
-
-impl fmt::Display for TypeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for TypeError {}
 
 impl serde::de::Error for TypeError {
     fn custom<T: fmt::Display>(message: T) -> Self {

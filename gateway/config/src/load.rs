@@ -325,12 +325,7 @@ fn read(file: &Path) -> io::Result<String> {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Problem {
-    Problem {
-        file: path.to_path_buf(),
-        line: 0,
-        path: String::new(),
-        message: format!("cannot be read: {error}"),
-    }
+    Problem::of_file(path, format!("cannot be read: {error}"))
 }
 
 /// Joins the files' documents into one.

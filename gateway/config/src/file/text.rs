@@ -285,7 +285,7 @@ impl TimestampText {
 }
 
 /// US dollars as written, as a number or text. `resolve` parses them exactly.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Money(pub String);
 
 impl fmt::Display for Money {
@@ -440,12 +440,6 @@ impl<'de> Deserialize<'de> for Money {
         }
 
         deserializer.deserialize_newtype_struct(MONEY, Scalar)
-    }
-}
-
-impl Serialize for Money {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
     }
 }
 

@@ -214,7 +214,7 @@ fn token_rule(
 }
 
 /// Builds a virtual key with its counters.
-pub(super) fn key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex) -> VirtualKey {
+pub fn build_key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex) -> VirtualKey {
     let builder = PolicyBuilder { into, entries };
     let grants = plan.grants.into_iter().map(|grant| Grant {
         provider: grant.provider,

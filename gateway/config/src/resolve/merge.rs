@@ -7,7 +7,7 @@
 //! rejected, and those that a definition of its own replaces.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::Document;
@@ -149,7 +149,7 @@ impl Merge<'_> {
             Err(error) => {
                 return self
                     .problems
-                    .push(unreadable(api_place("governance", name), &error));
+                    .push(unreadable(&api_place("governance", name), &error));
             }
         };
         if let Some(users) = &mut hub.users
@@ -202,19 +202,15 @@ impl Merge<'_> {
                     self.problems.push(problem);
                 }
                 Ok(()) => append(&mut self.tree, kind, placeholder(&place)),
-                Err(error) => self.problems.push(unreadable(place, &error)),
+                Err(error) => self.problems.push(unreadable(&place, &error)),
             }
         }
     }
 }
 
-fn unreadable(file: PathBuf, error: &serde_json::Error) -> Problem {
-    Problem {
-        file,
-        line: 0,
-        path: String::new(),
-        message: format!("this version of Tyr cannot read the entity: {error}"),
-    }
+fn unreadable(place: &Path, error: &serde_json::Error) -> Problem {
+    let message = format!("this version of Tyr cannot read the entity: {error}");
+    Problem::of_file(place, message)
 }
 
 /// The item in the tree that represents an entity of the API.

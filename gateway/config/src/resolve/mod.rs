@@ -63,6 +63,7 @@ use std::time::Duration;
 
 pub use adjust::adjusted_limit;
 pub use broker::broker;
+pub use build::build_key;
 pub use cluster::{ClusterSettings, ClusterTlsFiles};
 pub use content::RESERVED_HEADERS;
 use dangling::Dangling;
@@ -85,7 +86,7 @@ pub use served::price_vendors;
 pub use site::HubSettings;
 pub use store::{PostgresSettings, StoreSettings};
 pub use whole::{
-    DryRun, base, base_tolerating, build_key, dry_run, key_problem, plan_file_key, plan_stored_key,
+    DryRun, base, base_tolerating, dry_run, key_problem, plan_file_key, plan_stored_key,
     withdraw_stored_key,
 };
 pub use whole::{Resolved, policy_of, resolve};

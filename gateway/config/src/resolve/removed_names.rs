@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::key_problem;
 use super::names::EntityNames;
 use crate::index::{EntityIndex, EntityKind};
 use crate::live::LiveConfig;
-use crate::problem::{Problem, api_place};
+use crate::problem::Problem;
 
 /// Maximum number of keys that are reported individually.
 const TOLD: usize = 20;
@@ -78,12 +79,7 @@ pub fn keys_losing_a_reference<'a>(
         });
         own.tools.take_if(|_| written.mcp.is_none());
         let (pointer, message) = lost.named_by(&own)?;
-        let problem = Problem {
-            file: api_place(EntityKind::VirtualKey.path(), &key.name),
-            line: 0,
-            path: pointer.to_owned(),
-            message,
-        };
+        let problem = key_problem(&key.name, pointer, &message);
         Some((Arc::clone(&key.name), problem))
     })
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use gateway_mcp::{McpConfig, ToolRedaction};
 use gateway_net::upstream::Upstream;
 use gateway_protocol::vendor::Profile;
-use policy::{BaseConfig, Snapshot, VirtualKey};
+use policy::{BaseConfig, Snapshot};
 
-use super::build::{self, BuiltBase};
+use super::build::{self, BuiltBase, build_key};
 use super::key::{KeyPlan, plan as plan_one};
 use super::merge::{merge, replacement_warnings};
 use super::names::EntityNames;
@@ -260,7 +260,7 @@ fn with_file_keys(
     }
     for key in keys {
         if !entries.replaces_file(EntityKind::VirtualKey, key.name()) {
-            policy.put_key(into.revision, build::key(key, into, entries));
+            policy.put_key(into.revision, build_key(key, into, entries));
         }
     }
     policy
@@ -402,11 +402,6 @@ pub fn plan_file_key(
         names,
         Tolerate::NONE,
     )
-}
-
-/// Builds a validated key with its counters.
-pub fn build_key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex) -> VirtualKey {
-    build::key(plan, into, entries)
 }
 
 fn check_key(
@@ -569,7 +564,7 @@ fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &Resol
         if let Ok(plan) = plan_stored_key(&name, &stored.body, live.entries.names(), Tolerate::All)
         {
             live.dangling.set_key(&name, &plan.dangling);
-            let key = build::key(plan, into, &live.entries);
+            let key = build_key(plan, into, &live.entries);
             live.policy.put_key(into.revision, key);
             live.unresolved.remove_mut(&name);
         }
