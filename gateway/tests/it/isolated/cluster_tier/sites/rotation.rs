@@ -7,6 +7,8 @@ use super::*;
 use crate::harness::command::assert_contains;
 use crate::isolated::harness::cable::State;
 
+const UPGRADE_WARNING: &str = "upgrade and start it first";
+
 fn logging_key(hub: &Hub) -> String {
     let key = json!({"name": "logged", "team": "factory", "log_content": true, "providers": [{"name": "openai"}]});
     hub.node().made_key(&key)
@@ -179,6 +181,16 @@ fn only_admins_rotate_and_former_tokens_end() {
     assert_eq!(report(&hub, &second, 1, None), Err(Code::Unauthenticated));
 }
 
+#[test]
+fn a_rotation_warns_of_a_site_that_reports_no_health() {
+    let hub = Hub::start(1);
+    let token = hub.create("--offline-allowance 5");
+    assert_eq!(report(&hub, &token, 1, None), Ok(()));
+    await_installation(&hub, "it is listed", |shown| shown["health"] == "unknown");
+    let rotation = hub.node().command("sites rotate plant-7");
+    assert_contains(&rotation.stderr, &[UPGRADE_WARNING]);
+}
+
 /// These tests need the previous release.
 mod system_tier {
     use super::*;
@@ -192,10 +204,11 @@ mod system_tier {
         let old = hub.create("--offline-allowance 5");
         let mut site = start_previous(&hub.site_conf(&old));
         hub.await_allowance(5);
-        assert_eq!(status(hub.node())["health"], "unknown");
+        await_installation(&hub, "it is healthy", |shown| shown["health"] == "healthy");
         let rotation = hub.node().command("sites rotate plant-7");
-        assert_contains(&rotation.stderr, &["upgrade and start it first"]);
-        let ids = [logged_request(&site, &key)];
+        assert_eq!(rotation.code, 0, "{rotation:?}");
+        assert!(!rotation.stderr.contains(UPGRADE_WARNING), "{rotation:?}");
+        let mut ids = vec![logged_request(&site, &key)];
 
         hub.cable.set(State::Cut);
         upgrade(&mut site);
@@ -208,6 +221,9 @@ mod system_tier {
         eventually("it serves with the new token", || {
             (ask(&site, KEY, "cent").status() == 200).then_some(())
         });
+        // The previous release finds the key of the old token in `site-keys`.
+        assert_readable(&site, &ids);
+        ids.push(logged_request(&site, &key));
         upgrade(&mut site);
         assert_readable(&site, &ids);
     }
