@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use gateway_net::clock;
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -17,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::AdminContext;
+use crate::input::ApiQuery;
 use crate::response::{ApiError, PageSize};
 use crate::usage_report::{ReportError, ReportQuery, time};
 
@@ -139,9 +139,8 @@ enum AuditOrder {
 
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
-    query: Result<Query<AuditListQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<AuditListQuery>,
 ) -> Result<Json<AuditPage>, ApiError> {
-    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let period = query
         .period(shared.state.clock.now())

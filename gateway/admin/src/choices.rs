@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use http::uri::Authority;
 use http::{HeaderMap, header};
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::AdminContext;
-use crate::input::unknown;
+use crate::input::{ApiQuery, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -124,14 +123,14 @@ pub(crate) struct ChoicesQuery {
 pub(crate) async fn for_keys(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<ChoicesQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<ChoicesQuery>,
     headers: HeaderMap,
 ) -> Result<Json<KeyChoices>, ApiError> {
     let live = shared.state.live.load();
     let policy = &live.policy;
     let owners = KeyOwners::new(policy, &scope);
     let (mut models, mut warnings) = (Vec::new(), Vec::new());
-    if let Some(name) = query?.0.key {
+    if let Some(name) = query.key {
         let key = policy
             .seen_key(&name)
             .filter(|key| scope.has_key(key))

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use cluster_store::{ErasedUser, ErasureScope};
@@ -15,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::input::{parse, problem, unknown};
+use crate::input::{PathName, parse, problem, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, usage};
@@ -80,9 +79,8 @@ pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
     Extension(scope): Extension<AccessScope>,
-    id: Result<Path<String>, PathRejection>,
+    PathName(id): PathName,
 ) -> Result<Json<LoggedContent>, ApiError> {
-    let Path(id) = id.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
     let (id, missing) = (Arc::<str>::from(id), || {
         ApiError::not_found(ContentError::NotFound.to_string())
     });

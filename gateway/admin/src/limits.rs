@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
@@ -19,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::input::{EntityListQuery, parse};
+use crate::input::{ApiQuery, EntityListQuery, parse};
 use crate::limit_status::{add_site_leases, find, scope_statuses};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
@@ -56,9 +55,8 @@ pub(crate) struct ResetLimitResponse {
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<EntityListQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<EntityListQuery>,
 ) -> Result<Json<LimitPage>, ApiError> {
-    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use gateway_config::file::AdminTokenEntry;
@@ -19,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::input::{parse, problem};
+use crate::input::{ApiQuery, PathName, parse, problem};
 use crate::response::{ApiError, PageSize};
 
 /// Whom to lock out.
@@ -61,9 +60,8 @@ pub(crate) struct LockoutQuery {
 
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
-    query: Result<Query<LockoutQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<LockoutQuery>,
 ) -> Result<Json<LockoutPage>, ApiError> {
-    let Query(query) = query?;
     let limit = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load();
     let mut all = live.lockouts(&query.after);
@@ -126,9 +124,8 @@ async fn lock_out(
 pub(crate) async fn delete(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    owner: Result<Path<String>, PathRejection>,
+    PathName(owner): PathName,
 ) -> Result<Response, ApiError> {
-    let Path(owner) = owner.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
     check_permissions(
         &shared.state.live.load(),
         &caller,

@@ -4,8 +4,7 @@
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Response;
 use http::{HeaderMap, Request, header};
 use schemars::JsonSchema;
@@ -13,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::AdminContext;
-use crate::input::{named, parse, unknown};
+use crate::input::{PathName, parse, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -35,11 +34,11 @@ pub(crate) struct ChatRequest {
 pub(crate) async fn chat(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let key = shared.state.live.load().policy.seen_key(&named(name)?);
+    let key = shared.state.live.load().policy.seen_key(&name);
     let key = key.filter(|key| scope.has_key(key)).ok_or_else(unknown)?;
     let ChatRequest {
         model,

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use gateway_config::EntityKind;
 use gateway_config::file;
 use gateway_config::live::LiveConfig;
@@ -19,7 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
-use crate::input::{named, unknown};
+use crate::input::{PathName, unknown};
 use crate::response::ApiError;
 
 /// A description counts the models of a symptom if there are more.
@@ -145,10 +144,9 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ProvidersHe
 /// `GET /api/providers/{name}/test`.
 pub(crate) async fn test(
     State(shared): State<AdminContext>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
 ) -> Result<Json<Vec<ConnectionTest>>, ApiError> {
     let live = shared.state.live.load_full();
-    let name = named(name)?;
     let provider = live.policy.provider_named(&name).ok_or_else(unknown)?;
     let mut tests = connection_test::run(&live, provider, shared.state.clock.now()).await;
     shared

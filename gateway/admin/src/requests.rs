@@ -1,7 +1,6 @@
 //! `GET /api/requests`, `GET /api/usage` and `GET /api/usage/latency`: the search of single requests.
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use cluster_store::{EndReason, RequestFilter};
 use policy::TimeZone;
@@ -10,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::display::outcome;
+use crate::input::ApiQuery;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::usage_report::{self, ReportQuery};
@@ -40,17 +40,17 @@ pub(crate) struct RequestQuery {
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<RequestQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<RequestQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    search(&shared, &scope, query?.0, true).await
+    search(&shared, &scope, query, true).await
 }
 
 pub(crate) async fn list_admitted(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<RequestQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<RequestQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    search(&shared, &scope, query?.0, false).await
+    search(&shared, &scope, query, false).await
 }
 
 /// Reads a cause as the API or the console spells it: `rate_limit` or `Rate limit`.
@@ -147,14 +147,14 @@ pub(crate) struct PeriodLatency {
 
 pub(crate) async fn latency(
     State(shared): State<AdminContext>,
-    query: Result<Query<LatencyQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<LatencyQuery>,
 ) -> Result<Json<LatencyReport>, ApiError> {
     let LatencyQuery {
         from,
         to,
         every,
         timezone,
-    } = query?.0;
+    } = query;
     let query = ReportQuery {
         from,
         to,

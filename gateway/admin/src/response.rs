@@ -1,7 +1,6 @@
 //! Errors, entity tags and page sizes of the admin port.
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};
 use gateway_entities::PointerProblem;
 use http::{HeaderName, HeaderValue, StatusCode, header};
@@ -129,12 +128,6 @@ impl ApiError {
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.header = Some(Box::new((name, value)));
         self
-    }
-}
-
-impl From<QueryRejection> for ApiError {
-    fn from(rejection: QueryRejection) -> Self {
-        Self::invalid(rejection.body_text())
     }
 }
 

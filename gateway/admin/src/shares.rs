@@ -2,8 +2,7 @@
 //!
 //! The lead of a team sees that team's part of a shared limit, but nothing of other teams.
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_proxy::share_status::LimitShares;
 use policy::{ScopeKind, Snapshot};
@@ -11,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::AdminContext;
-use crate::input::EntityListQuery;
+use crate::input::{ApiQuery, EntityListQuery};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 
@@ -26,9 +25,8 @@ pub(crate) struct SharePage {
 pub(crate) async fn list(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<EntityListQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<EntityListQuery>,
 ) -> Result<Json<SharePage>, ApiError> {
-    let Query(query) = query?;
     let size = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load_full();
     let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, size));

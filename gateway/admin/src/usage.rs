@@ -5,8 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use cluster_store::{
     DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError,
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::AdminContext;
+use crate::input::{ApiQuery, PathName};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -184,9 +184,8 @@ pub(crate) struct UsagePageSchema {
 
 pub(crate) async fn models(
     State(shared): State<AdminContext>,
-    query: Result<Query<DayQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<DayQuery>,
 ) -> Result<Json<DayResponse>, ApiError> {
-    let Query(query) = query?;
     let today = || shared.state.clock.now().to_date();
     let day = query.day.unwrap_or_else(today);
     let midnight = policy::Timestamp::from_date(&day);
@@ -218,10 +217,8 @@ pub(crate) async fn models(
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    request_id: Result<Path<String>, PathRejection>,
+    PathName(request_id): PathName,
 ) -> Result<Json<Value>, ApiError> {
-    let Path(request_id) =
-        request_id.map_err(|rejection| ApiError::invalid(rejection.body_text()))?;
     let record = read(&shared, move |reader| reader.record(&request_id)).await?;
     record
         .filter(|it| scope.has_record(it))

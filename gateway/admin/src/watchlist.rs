@@ -6,8 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_config::live::LiveConfig;
 use gateway_proxy::limit_status::LimitStanding;
@@ -15,6 +14,7 @@ use policy::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::input::ApiQuery;
 use crate::limit_status::add_site_leases;
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
@@ -40,9 +40,9 @@ pub(crate) struct Watchlist {
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<WatchlistQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<WatchlistQuery>,
 ) -> Result<Json<Watchlist>, ApiError> {
-    let length = PageSize::from_query(query?.limit)?.limit;
+    let length = PageSize::from_query(query.limit)?.limit;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     let scanned = tokio::task::spawn_blocking(move || scan(&live, &scope, length, now));

@@ -7,8 +7,7 @@ mod authority;
 mod effects;
 
 use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::Read;
@@ -30,7 +29,7 @@ use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
-use crate::input::{named, parse};
+use crate::input::{ApiQuery, PathName, parse};
 use crate::response::ApiError;
 use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
@@ -132,7 +131,7 @@ pub(crate) async fn apply(
 pub(crate) async fn plan_rollback(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    id: Result<Path<String>, PathRejection>,
+    id: PathName,
 ) -> Result<Json<ApplyPlan>, ApiError> {
     plan_of(&shared, &caller, OwnedProposal::Rollback(id_of(id)?)).await
 }
@@ -140,7 +139,7 @@ pub(crate) async fn plan_rollback(
 pub(crate) async fn rollback(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    id: Result<Path<String>, PathRejection>,
+    id: Result<PathName, ApiError>,
     body: Bytes,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
     let body = if body.is_empty() {
@@ -151,7 +150,7 @@ pub(crate) async fn rollback(
     commit(
         &shared,
         &caller,
-        OwnedProposal::Rollback(id_of(id)?),
+        OwnedProposal::Rollback(id_of(id?)?),
         body.state,
         |_| None,
     )
@@ -225,7 +224,7 @@ pub(crate) async fn history(
 pub(crate) async fn details(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    id: Result<Path<String>, PathRejection>,
+    id: PathName,
 ) -> Result<Json<ApplyDetails>, ApiError> {
     let id = id_of(id)?;
     let live = shared.state.live.load_full();
@@ -255,9 +254,8 @@ fn visible_applies(live: &LiveConfig, caller: &AdminCaller) -> Vec<ApplyRecord> 
 pub(crate) async fn export(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    query: Result<Query<ExportQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<ExportQuery>,
 ) -> Result<Json<Export>, ApiError> {
-    let Query(query) = query?;
     let live = shared.state.live.load_full();
     shared
         .read(move || Json(exported(&live, &caller, query.source.as_deref())))
@@ -306,9 +304,8 @@ pub(crate) fn service(entities: &dyn EntityBackend) -> Result<&EntityService, Ap
         .ok_or_else(|| ApiError::unavailable("this node has no store for applies"))
 }
 
-fn id_of(id: Result<Path<String>, PathRejection>) -> Result<u64, ApiError> {
-    named(id)?
-        .parse()
+fn id_of(PathName(id): PathName) -> Result<u64, ApiError> {
+    id.parse()
         .map_err(|_| ApiError::not_found("the id of an apply is a number; see `tyr history`"))
 }
 

@@ -1,7 +1,6 @@
 //! `POST /api/cluster/nodes/{name}/forget`: returns the stranded leases of a failed node.
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use cluster::ForgottenLeases;
 use cluster_store::StoreError;
@@ -9,7 +8,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::input::named;
+use crate::input::PathName;
 use crate::response::ApiError;
 use crate::{AdminCaller, AdminContext};
 
@@ -26,9 +25,8 @@ pub struct ForgetResponse {
 pub(crate) async fn forget(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    node: Result<Path<String>, PathRejection>,
+    PathName(node): PathName,
 ) -> Result<Json<ForgetResponse>, ApiError> {
-    let node = named(node)?;
     let Some(cluster) = shared.state.cluster.clone() else {
         return Ok(Json(ForgetResponse::default()));
     };

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use cluster::hub::Hub;
 use cluster::site::{Site, wire};
 use cluster_store::StoreError;
@@ -22,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
-use crate::input::named;
+use crate::input::PathName;
 use crate::response::ApiError;
 use crate::{AdminContext, AdminState, Degraded, display};
 
@@ -353,9 +352,8 @@ pub(crate) async fn sites(State(shared): State<AdminContext>) -> Json<Vec<SiteRe
 
 pub(crate) async fn site_details(
     State(shared): State<AdminContext>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
 ) -> Result<Json<SiteDetailsResponse>, ApiError> {
-    let name = named(name)?;
     let site = shared
         .site_overviews()
         .into_iter()

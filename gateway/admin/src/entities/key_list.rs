@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::{Extension, Json};
 use cluster_store::{KeyMeasure, KeyUsageQuery};
 use gateway_config::permissions::{AdminOperation, AdminResource};
@@ -19,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{EntityKind, EntityView, page_by_name, with_standing};
 use crate::auth::AdminCaller;
-use crate::input::EntityListQuery;
+use crate::input::{ApiQuery, EntityListQuery};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::{AdminContext, Degraded, usage};
@@ -56,9 +55,8 @@ pub(crate) async fn list_keys(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
-    query: Result<Query<KeyListQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<KeyListQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    let Query(query) = query?;
     let filter = EntityListQuery {
         limit: query.limit,
         after: query.after,

@@ -20,8 +20,7 @@ use std::sync::Arc;
 
 pub(crate) use access::check_privilege_escalation;
 use axum::body::Bytes;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 pub use backend::EntityBackend;
@@ -47,7 +46,7 @@ pub(crate) use warnings::WARNING_HEADER;
 use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
-use crate::input::{EntityListQuery, named, unknown};
+use crate::input::{ApiQuery, EntityListQuery, PathName, unknown};
 use crate::response::{ApiError, PageSize};
 use crate::scope::AccessScope;
 use crate::{AdminContext, limit_status, opening_balance};
@@ -67,9 +66,8 @@ pub(crate) async fn list(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<EntityListQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<EntityListQuery>,
 ) -> Result<Json<Value>, ApiError> {
-    let Query(query) = query?;
     if query.team.is_some() {
         return Err(ApiError::invalid(
             "only virtual keys can be listed by `team`",
@@ -136,10 +134,9 @@ pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(kind): Extension<EntityKind>,
     Extension(scope): Extension<AccessScope>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let name = named(name)?;
     let shown = current(&shared, &scope, kind, &name).ok_or_else(unknown)?;
     let tag = precondition::tag(&shown);
     if crate::response::is_unchanged(&headers, &tag) {
@@ -181,11 +178,10 @@ pub(crate) async fn replace(
     Extension(kind): Extension<EntityKind>,
     Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
     let found = current(&shared, &scope, kind, &name);
     condition.check(found.as_ref())?;
@@ -224,10 +220,9 @@ pub(crate) async fn delete(
     Extension(kind): Extension<EntityKind>,
     Extension(scope): Extension<AccessScope>,
     Extension(caller): Extension<AdminCaller>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
     let found = current(&shared, &scope, kind, &name);
     condition.check(found.as_ref())?;

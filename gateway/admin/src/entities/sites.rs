@@ -2,8 +2,7 @@
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Response;
 use cluster_store::site_overview::TokenState;
 use gateway_config::file::DurationText;
@@ -16,7 +15,7 @@ use super::precondition::Precondition;
 use super::{EntityKind, access, answer};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
-use crate::input::{named, parse};
+use crate::input::{PathName, parse};
 use crate::response::ApiError;
 
 /// The options of a rotation.
@@ -32,7 +31,7 @@ pub(crate) struct RotateSiteRequest {
 pub(crate) async fn rotate_site(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    name: Result<Path<String>, PathRejection>,
+    name: Result<PathName, ApiError>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
@@ -45,7 +44,7 @@ pub(crate) async fn rotate_site(
     run_step(
         &shared,
         &caller,
-        named(name)?,
+        name?.0,
         &headers,
         SiteRotation::Begin { grace },
     )
@@ -55,17 +54,10 @@ pub(crate) async fn rotate_site(
 pub(crate) async fn finish_site_rotation(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    run_step(
-        &shared,
-        &caller,
-        named(name)?,
-        &headers,
-        SiteRotation::Finish,
-    )
-    .await
+    run_step(&shared, &caller, name, &headers, SiteRotation::Finish).await
 }
 
 async fn run_step(

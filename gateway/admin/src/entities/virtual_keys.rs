@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use gateway_config::file::DurationText;
@@ -19,7 +18,7 @@ use super::{EntityBackend, EntityKind, answer, current};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::input::{named, parse, unknown};
+use crate::input::{PathName, parse, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -59,11 +58,10 @@ pub(crate) async fn rotate(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
     Extension(scope): Extension<AccessScope>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let name = named(name)?;
     let condition = Precondition::from_headers(&headers)?;
     let found = current(&shared, &scope, EntityKind::VirtualKey, &name);
     condition.check(found.as_ref())?;
@@ -96,9 +94,8 @@ pub(crate) async fn revoke(
     State(shared): State<AdminContext>,
     Extension(caller): Extension<AdminCaller>,
     Extension(scope): Extension<AccessScope>,
-    name: Result<Path<String>, PathRejection>,
+    PathName(name): PathName,
 ) -> Result<Response, ApiError> {
-    let name = named(name)?;
     if !scope.has_key_named(&shared.state.live.load().policy, &name) {
         return Err(unknown());
     }

@@ -2,12 +2,41 @@
 
 mod duplicate_fields;
 
-use axum::extract::Path;
-use axum::extract::rejection::PathRejection;
+use axum::extract::{FromRequestParts, Path, Query};
 use gateway_entities::PointerProblem;
+use http::request::Parts;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::response::ApiError;
+
+/// Like [`Query`], but an invalid query is an [`ApiError`].
+pub(crate) struct ApiQuery<T>(pub(crate) T);
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for ApiQuery<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        match Query::<T>::try_from_uri(&parts.uri) {
+            Ok(Query(query)) => Ok(Self(query)),
+            Err(rejection) => Err(ApiError::invalid(rejection.body_text())),
+        }
+    }
+}
+
+/// The name or id in the path. An invalid one is an [`ApiError`].
+pub(crate) struct PathName(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for PathName {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        match Path::<String>::from_request_parts(parts, state).await {
+            Ok(Path(name)) => Ok(Self(name)),
+            Err(rejection) => Err(ApiError::invalid(rejection.body_text())),
+        }
+    }
+}
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,7 +64,7 @@ impl EntityListQuery {
 }
 
 /// Parses a JSON body. A field that occurs twice is an error, too.
-pub(crate) fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let twice = duplicate_fields::find(body);
     if !twice.is_empty() {
         return Err(ApiError::invalid_body(twice));
@@ -49,12 +78,6 @@ pub(crate) fn problem(pointer: &str, message: &str) -> ApiError {
         pointer: pointer.to_owned(),
         message: message.to_owned(),
     }])
-}
-
-/// Returns the name in the path.
-pub(crate) fn named(name: Result<Path<String>, PathRejection>) -> Result<String, ApiError> {
-    name.map(|Path(name)| name)
-        .map_err(|rejection| ApiError::invalid(rejection.body_text()))
 }
 
 pub(crate) fn unknown() -> ApiError {

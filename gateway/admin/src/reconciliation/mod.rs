@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use cluster::view::MemberState;
 use cluster::{ClusterView, DegradedReason, NodeKey};
 use cluster_store::{CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage};
@@ -27,6 +26,7 @@ use serde::Deserialize;
 
 use self::live::LiveUsage;
 use self::rules::{CounterFacts, Difference, LiveFacts, MissingRecords, NO_NODE, Reason};
+use crate::input::ApiQuery;
 use crate::response::ApiError;
 use crate::{AdminContext, usage};
 
@@ -58,9 +58,8 @@ pub(crate) struct AuditQuery {
 
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
-    query: Result<Query<AuditQuery>, QueryRejection>,
+    ApiQuery(query): ApiQuery<AuditQuery>,
 ) -> Result<Json<AuditResponse>, ApiError> {
-    let Query(query) = query?;
     let asked = query.at.as_deref().map(parse_time).transpose()?;
     if asked.is_some_and(|at| at > shared.state.clock.now()) {
         return Err(ApiError::invalid("at is in the future"));

@@ -2,8 +2,7 @@
 
 mod csv_download;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use cluster::MemberView;
@@ -12,6 +11,7 @@ use cluster_store::{SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
 use crate::conditions::shares_conditions;
+use crate::input::ApiQuery;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::usage_report::{Report, ReportCoverage, ReportQuery, ReportRefusals};
@@ -158,9 +158,8 @@ async fn with_fast_periods(
 pub(crate) async fn show(
     State(shared): State<AdminContext>,
     Extension(scope): Extension<AccessScope>,
-    query: Result<Query<ReportQuery>, QueryRejection>,
+    ApiQuery(mut query): ApiQuery<ReportQuery>,
 ) -> Result<Response, ApiError> {
-    let Query(mut query) = query?;
     if query.utc_fallback {
         query = with_fast_periods(&shared, query).await?;
     }
