@@ -17,7 +17,8 @@ use serde_json::Value;
 
 use crate::AdminContext;
 use crate::input::ApiQuery;
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 use crate::usage_report::{ReportError, ReportQuery, time};
 
 /// The rows of each read after the first one, which has the size of the page.
@@ -141,7 +142,7 @@ pub(crate) async fn list(
     State(shared): State<AdminContext>,
     ApiQuery(query): ApiQuery<AuditListQuery>,
 ) -> Result<Json<AuditPage>, ApiError> {
-    let limit = PageSize::from_query(query.limit)?.limit;
+    let limit = page_size(query.limit)?;
     let period = query
         .period(shared.state.clock.now())
         .map_err(|error| ApiError::invalid(error.to_string()))?;
@@ -195,11 +196,8 @@ fn oldest(
     after: Option<u64>,
     limit: usize,
 ) -> Result<AuditWindow, AuditUnavailable> {
-    let mut data = reader.after(after.unwrap_or(0), limit + 1)?;
-    let has_more = data.len() > limit;
-    data.truncate(limit);
-    let next = data.last().filter(|_| has_more).map(|change| change.seq);
-    Ok((data, next))
+    let changes = reader.after(after.unwrap_or(0), limit + 1)?;
+    Ok(take_page(changes, limit, |change| change.seq))
 }
 
 /// The newest changes before the number `before`.

@@ -39,6 +39,7 @@ mod mcp_health;
 pub mod model_test;
 mod oidc;
 mod opening_balance;
+mod paging;
 mod path_prefix;
 pub mod plan;
 mod playground;

@@ -20,7 +20,8 @@ use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::input::{ApiQuery, EntityListQuery, parse};
 use crate::limit_status::{add_site_leases, find, scope_statuses};
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 
 /// A page of limits.
@@ -57,7 +58,7 @@ pub(crate) async fn list(
     Extension(scope): Extension<AccessScope>,
     ApiQuery(query): ApiQuery<EntityListQuery>,
 ) -> Result<Json<LimitPage>, ApiError> {
-    let limit = PageSize::from_query(query.limit)?.limit;
+    let limit = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     // A million keys take a while: not on the thread that serves the port.
@@ -149,14 +150,12 @@ fn page(
         all.into_iter().skip(shown.map_or(0, |at| at + 1)).collect()
     });
     let keys = snapshot.keys_after(after_key.as_deref()).filter(has_key);
-    let mut rest = base
+    let rest = base
         .into_values()
         .chain(begun)
         .chain(keys.flat_map(|key| of_key(&key, now)))
         .filter(|it| query.has_name(&it.id));
-    let data: Vec<_> = rest.by_ref().take(limit).collect();
-    let more = rest.next().is_some();
-    let next = data.last().filter(|_| more).map(|last| last.id.clone());
+    let (data, next) = take_page(rest, limit, |last| last.id.clone());
     LimitPage { data, next }
 }
 

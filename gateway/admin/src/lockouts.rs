@@ -19,7 +19,8 @@ use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
 use crate::input::{ApiQuery, PathName, parse, problem};
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 
 /// Whom to lock out.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -62,11 +63,10 @@ pub(crate) async fn list(
     State(shared): State<AdminContext>,
     ApiQuery(query): ApiQuery<LockoutQuery>,
 ) -> Result<Json<LockoutPage>, ApiError> {
-    let limit = PageSize::from_query(query.limit)?.limit;
+    let limit = page_size(query.limit)?;
     let live = shared.state.live.load();
-    let mut all = live.lockouts(&query.after);
-    let data: Vec<Lockout> = all.by_ref().take(limit).collect();
-    let next = all.next().and(data.last()).map(|last| last.owner.clone());
+    let all = live.lockouts(&query.after);
+    let (data, next) = take_page(all, limit, |last| last.owner.clone());
     Ok(Json(LockoutPage { data, next }))
 }
 

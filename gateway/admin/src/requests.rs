@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::display::outcome;
 use crate::input::ApiQuery;
-use crate::response::{ApiError, PageSize};
+use crate::paging::page_size;
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::usage_report::{self, ReportQuery};
 use crate::{AdminContext, usage};
@@ -74,7 +75,7 @@ async fn search(
     query: RequestQuery,
     has_refusals: bool,
 ) -> Result<Json<Value>, ApiError> {
-    let limit = u32::try_from(PageSize::from_query(query.limit)?.limit).unwrap_or(1);
+    let limit = u32::try_from(page_size(query.limit)?).unwrap_or(1);
     let time = |field, text: Option<String>| {
         usage_report::time(
             shared.state.clock.now(),

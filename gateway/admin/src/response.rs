@@ -1,4 +1,4 @@
-//! Errors, entity tags and page sizes of the admin port.
+//! Errors and entity tags of the admin port.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -168,26 +168,4 @@ pub(crate) fn is_unchanged(headers: &http::HeaderMap, tag: &HeaderValue) -> bool
         .split(',')
         .map(|one| one.trim().trim_start_matches("W/"))
         .any(|one| one == tag || one == "*")
-}
-
-/// The size of a page.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PageSize {
-    pub(crate) limit: usize,
-}
-
-impl PageSize {
-    const DEFAULT: usize = 100;
-    const MAX: usize = 1_000;
-
-    /// A limit out of range is an error; it is not adjusted silently.
-    pub(crate) fn from_query(limit: Option<usize>) -> Result<Self, ApiError> {
-        match limit.unwrap_or(Self::DEFAULT) {
-            limit @ 1..=Self::MAX => Ok(PageSize { limit }),
-            _ => Err(ApiError::invalid(format!(
-                "limit must be between 1 and {}",
-                Self::MAX
-            ))),
-        }
-    }
 }

@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use crate::AdminContext;
 use crate::input::{ApiQuery, EntityListQuery};
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 
 /// A page of the fair limits with recent demand, by id.
@@ -27,7 +28,7 @@ pub(crate) async fn list(
     Extension(scope): Extension<AccessScope>,
     ApiQuery(query): ApiQuery<EntityListQuery>,
 ) -> Result<Json<SharePage>, ApiError> {
-    let size = PageSize::from_query(query.limit)?.limit;
+    let size = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, size));
     page.await.map(Json).map_err(|_| ApiError::internal())
@@ -52,8 +53,7 @@ fn page(policy: &Snapshot, scope: &AccessScope, query: &EntityListQuery, size: u
             query.has_team(team) && scope.has_subject(policy, tenant.kind, &tenant.name)
         })
     });
-    let mut rest = visible.filter(|limit| !limit.shares.is_empty());
-    let data: Vec<_> = rest.by_ref().take(size).collect();
-    let next = rest.next().and(data.last()).map(|last| last.limit.clone());
+    let in_use = visible.filter(|limit| !limit.shares.is_empty());
+    let (data, next) = take_page(in_use, size, |last| last.limit.clone());
     SharePage { data, next }
 }

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::ApiQuery;
 use crate::limit_status::add_site_leases;
-use crate::response::{ApiError, PageSize};
+use crate::paging::page_size;
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, display};
 
@@ -42,7 +43,7 @@ pub(crate) async fn show(
     Extension(scope): Extension<AccessScope>,
     ApiQuery(query): ApiQuery<WatchlistQuery>,
 ) -> Result<Json<Watchlist>, ApiError> {
-    let length = PageSize::from_query(query.limit)?.limit;
+    let length = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     let scanned = tokio::task::spawn_blocking(move || scan(&live, &scope, length, now));

@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use super::{EntityKind, EntityView, page_by_name, with_standing};
 use crate::auth::AdminCaller;
 use crate::input::{ApiQuery, EntityListQuery};
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, Degraded, usage};
 
@@ -101,7 +102,7 @@ async fn ranked_page(
         }
     };
     let is_descending = sort.starts_with('-');
-    let limit = PageSize::from_query(filter.limit)?.limit;
+    let limit = page_size(filter.limit)?;
     let cursor = filter.after.as_deref().map(parse_cursor).transpose()?;
     let mut ranked = expiries(shared, scope, filter).await?;
     if let Some(measure) = measure {
@@ -120,13 +121,8 @@ async fn ranked_page(
             }
             ranked.retain(|position| cursor.as_ref().is_none_or(|cursor| position > cursor));
             ranked.sort_unstable();
-            let has_more = ranked.len() > limit;
-            ranked.truncate(limit);
-            let next = ranked
-                .last()
-                .filter(|_| has_more)
-                .map(|(rank, name)| format!("{rank}:{name}"));
-            let keys = ranked
+            let (page, next) = take_page(ranked, limit, |(rank, name)| format!("{rank}:{name}"));
+            let keys = page
                 .iter()
                 .filter_map(|(_, name)| entities.show(EntityKind::VirtualKey, name));
             (keys.collect(), next)

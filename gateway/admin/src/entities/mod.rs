@@ -47,7 +47,8 @@ use crate::auth::AdminCaller;
 use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
 use crate::input::{ApiQuery, EntityListQuery, PathName, unknown};
-use crate::response::{ApiError, PageSize};
+use crate::paging::{page_size, take_page};
+use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, limit_status, opening_balance};
 
@@ -88,7 +89,7 @@ async fn page_by_name(
     scope: AccessScope,
     query: EntityListQuery,
 ) -> Result<(Vec<EntityView>, Option<String>), ApiError> {
-    let limit = PageSize::from_query(query.limit)?.limit;
+    let limit = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     shared
         .without_store(move |entities| page(entities, &live, kind, &scope, &query, limit))
@@ -104,30 +105,23 @@ fn page(
     limit: usize,
 ) -> (Vec<EntityView>, Option<String>) {
     let after = query.after.as_deref();
-    let mut shown: Vec<EntityView> =
-        if scope.is_all && query.search.is_none() && query.team.is_none() {
-            entities.list(kind, after, limit + 1)
-        } else if kind == EntityKind::VirtualKey {
-            // There may be millions, so only the matches are parsed.
-            let keys = live
-                .policy
-                .keys_after(after)
-                .filter(|key| scope.has_key(key) && query.has_key(key));
-            keys.filter_map(|key| entities.show(kind, &key.name))
-                .take(limit + 1)
-                .collect()
-        } else {
-            let all = entities.list(kind, after, usize::MAX).into_iter();
-            all.filter(|it| query.has_name(&it.name) && scope.sees(live, it))
-                .collect()
-        };
-    let has_more = shown.len() > limit;
-    shown.truncate(limit);
-    let next = shown
-        .last()
-        .filter(|_| has_more)
-        .map(|last| last.name.clone());
-    (shown, next)
+    let shown: Vec<EntityView> = if scope.is_all && query.search.is_none() && query.team.is_none() {
+        entities.list(kind, after, limit + 1)
+    } else if kind == EntityKind::VirtualKey {
+        // There may be millions, so only the matches are parsed.
+        let keys = live
+            .policy
+            .keys_after(after)
+            .filter(|key| scope.has_key(key) && query.has_key(key));
+        keys.filter_map(|key| entities.show(kind, &key.name))
+            .take(limit + 1)
+            .collect()
+    } else {
+        let all = entities.list(kind, after, usize::MAX).into_iter();
+        all.filter(|it| query.has_name(&it.name) && scope.sees(live, it))
+            .collect()
+    };
+    take_page(shown, limit, |last| last.name.clone())
 }
 
 pub(crate) async fn show(
