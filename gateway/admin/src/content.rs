@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
-use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::cluster::AppliedCount;
 use crate::input::{PathName, parse, problem, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
@@ -138,9 +138,7 @@ pub(crate) async fn erase(
         }
         entities.purge_cache(key.as_deref(), &caller.actor())
     });
-    shared
-        .wait_applied(PropagatedChange::Revision(purged.await??))
-        .await;
+    shared.wait_applied(purged.await??).await;
     let erased = shared.read(move || {
         let log = &services.content_log;
         log.flush();
@@ -181,9 +179,7 @@ pub(crate) async fn purge(
     let revision = shared
         .change(move |entities| entities.purge_cache(key.as_deref(), &caller.actor()))
         .await??;
-    let applied_on = shared
-        .wait_applied(PropagatedChange::Revision(revision))
-        .await;
+    let applied_on = shared.wait_applied(revision).await;
     Ok((applied_on.header(), Json(PurgeResponse { applied_on })).into_response())
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
 use crate::auth::AdminCaller;
-use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, EntityListQuery, parse};
 use crate::limit_status::{add_site_leases, find, scope_statuses};
 use crate::paging::{page_size, take_page};
@@ -79,9 +79,7 @@ pub(crate) async fn reset(
         .change(move |entities| entities.reset_limit(&id, &actor))
         .await?
         .map_err(refusal)?;
-    let applied_on = shared
-        .wait_applied(PropagatedChange::Revision(revision))
-        .await;
+    let applied_on = shared.wait_applied(revision).await;
     let live = shared.state.live.load();
     let standing = find(&live.policy, &limit, shared.state.clock.now());
     Ok(Json(ResetLimitResponse {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::AdminContext;
 use crate::auth::AdminCaller;
-use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, PathName, parse, problem};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
@@ -109,9 +109,7 @@ async fn lock_out(
     let (account, actor) = (owner.clone(), caller.actor());
     let locked = shared.change(move |entities| entities.lock_out(&account, &actor));
     let revision = locked.await?.map_err(incomplete)?;
-    let in_force = shared
-        .wait_applied(PropagatedChange::Revision(revision))
-        .await;
+    let in_force = shared.wait_applied(revision).await;
 
     let finished = shared.change(move |entities| entities.finish_lockout(&owner, &caller.actor()));
     let body = LockoutResponse {
@@ -133,9 +131,7 @@ pub(crate) async fn delete(
         &Holdings::default(),
     )?;
     let lifted = shared.change(move |entities| entities.lift_lockout(&owner, &caller.actor()));
-    let in_force = shared
-        .wait_applied(PropagatedChange::Revision(lifted.await??))
-        .await;
+    let in_force = shared.wait_applied(lifted.await??).await;
     Ok((StatusCode::NO_CONTENT, in_force.header()).into_response())
 }
 

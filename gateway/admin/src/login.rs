@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::auth::ClientIp;
-use crate::cluster::PropagatedChange;
 use crate::response::ApiError;
 use crate::session::{self, Session};
 use crate::{AdminContext, sign_in};
@@ -160,8 +159,7 @@ pub(crate) async fn key(
     let actor = session.actor(&shared, peer);
     let written = shared.change(move |entities| entities.issue_personal_key(&offer, &actor));
     let written = written.await??;
-    let revision = PropagatedChange::Revision(written.shown.revision);
-    let in_force = shared.wait_applied(revision).await;
+    let in_force = shared.wait_applied(written.shown.revision).await;
     let body = json!({
         "name": written.shown.name,
         "value": written.value.as_ref().map(|value| value.expose()),

@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
-use crate::cluster::{AppliedCount, PropagatedChange};
+use crate::cluster::AppliedCount;
 use crate::earlier_spend::{
     ChangedPart, NewBudgets, SERVED_MODEL, UNKNOWN_SPEND, covers_record, spend_query,
 };
@@ -74,9 +74,7 @@ pub(crate) async fn set(
     let revision = revision.await?.map_err(limits::refusal)?;
     // Other nodes lease strict budgets by what the store has.
     flush_records(&shared).await?;
-    let applied_on = shared
-        .wait_applied(PropagatedChange::Revision(revision))
-        .await;
+    let applied_on = shared.wait_applied(revision).await;
     let live = shared.state.live.load();
     Ok(Json(OpeningBalanceResponse {
         standing: limit_status::find(&live.policy, &limit, shared.state.clock.now()),

@@ -7,6 +7,7 @@ use axum::extract::rejection::FormRejection;
 use axum::extract::{ConnectInfo, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
+use gateway_net::clock;
 use http::{HeaderMap, Method, header};
 use policy::{KeyHash, Timestamp};
 use serde::Deserialize;
@@ -99,6 +100,6 @@ async fn end(
             PropagatedChange::Revoked(vec![revoked.await?])
         }
     };
-    shared.wait_applied(change).await;
+    shared.wait_applied_since(clock::monotonic(), change).await;
     Ok(())
 }

@@ -26,7 +26,6 @@ use serde_json::{Value, json};
 
 pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
-use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
 use crate::input::{ApiQuery, PathName, parse};
@@ -206,9 +205,7 @@ async fn commit(
             .warnings
             .extend(opening_balance::warnings(shared, caller, before, ChangedPart::All).await);
     }
-    shared
-        .wait_applied(PropagatedChange::Revision(outcome.revision))
-        .await;
+    shared.wait_applied(outcome.revision).await;
     Ok(Json(outcome))
 }
 

@@ -85,12 +85,13 @@ impl PropagatedChange {
 impl AdminContext {
     /// Returns how many nodes apply a write of this node. Waits until all do, or
     /// for `PATIENCE`.
-    pub(crate) async fn wait_applied(&self, spread: PropagatedChange) -> AppliedCount {
+    pub(crate) async fn wait_applied(&self, revision: u64) -> AppliedCount {
+        let spread = PropagatedChange::Revision(revision);
         self.wait_applied_since(gateway_net::clock::monotonic(), spread)
             .await
     }
 
-    /// The same for a write that has waited since `begun`.
+    /// The same for any change that has waited since `begun`.
     pub(crate) async fn wait_applied_since(
         &self,
         begun: Instant,

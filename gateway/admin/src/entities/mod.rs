@@ -44,7 +44,6 @@ pub(crate) use virtual_keys::{
 pub(crate) use warnings::WARNING_HEADER;
 
 use crate::auth::AdminCaller;
-use crate::cluster::PropagatedChange;
 use crate::earlier_spend::ChangedPart;
 use crate::input::{ApiQuery, EntityListQuery, PathName, unknown};
 use crate::paging::{page_size, take_page};
@@ -249,9 +248,7 @@ pub(crate) async fn delete(
         })
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
-    let in_force = shared
-        .wait_applied(PropagatedChange::Revision(revision))
-        .await;
+    let in_force = shared.wait_applied(revision).await;
     Ok((
         StatusCode::NO_CONTENT,
         warnings::headers([effects, warnings].concat()),
@@ -317,8 +314,7 @@ async fn answer(
     status: StatusCode,
     warnings: &[String],
 ) -> Response {
-    let revision = PropagatedChange::Revision(written.shown.revision);
-    let in_force = shared.wait_applied(revision).await;
+    let in_force = shared.wait_applied(written.shown.revision).await;
     let tag = precondition::tag(&written.shown);
     let place = format!(
         "/api/{}/{}",
