@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::auth::AdminCaller;
 use crate::earlier_spend::ChangedPart;
 use crate::response::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
-use crate::{AdminContext, opening_balance};
+use crate::{AdminContext, opening_balance, run_blocking};
 
 /// An error or a warning about one field of the configuration. A warning about earlier spend has
 /// only a `message`.
@@ -82,13 +82,12 @@ pub(crate) async fn reload(
     let turn = Arc::clone(&shared.reload_lock).lock_owned().await;
     let reload = Arc::clone(&shared.state.reload);
     let before = shared.state.live.load_full();
-    let outcome = tokio::task::spawn_blocking(move || {
+    let outcome = run_blocking(move || {
         let outcome = reload();
         drop(turn);
         outcome
     })
-    .await
-    .map_err(|_| ApiError::internal())?;
+    .await?;
     let readiness = &shared.state.readiness;
     readiness.set_degraded(Degraded::Configuration, outcome.is_err());
     match outcome {

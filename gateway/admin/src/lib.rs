@@ -300,9 +300,7 @@ impl AdminContext {
             drop(turn);
             read
         };
-        tokio::task::spawn_blocking(read)
-            .await
-            .map_err(|_| ApiError::internal())
+        run_blocking(read).await
     }
 
     /// Records an action on the node itself in the audit log. The action is done
@@ -320,4 +318,14 @@ impl AdminContext {
         };
         tracing::error!(action, by = %caller.name, failed, "cannot write to the audit log");
     }
+}
+
+/// Runs `work` on a thread that may block. It completes even if the caller disconnects, and a
+/// panic is an internal error.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| ApiError::internal())
 }

@@ -15,7 +15,6 @@ use policy::{CounterId, ScopeKind, Snapshot, Timestamp, VirtualKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, EntityListQuery, parse};
@@ -23,6 +22,7 @@ use crate::limit_status::{add_site_leases, find, scope_statuses};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
+use crate::{AdminContext, run_blocking};
 
 /// A page of limits.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -62,8 +62,7 @@ pub(crate) async fn list(
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     // A million keys take a while: not on the thread that serves the port.
-    let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, limit, now));
-    let mut page = page.await.map_err(|_| ApiError::internal())?;
+    let mut page = run_blocking(move || page(&live.policy, &scope, &query, limit, now)).await?;
     add_site_leases(&shared, &mut page.data).await;
     Ok(Json(page))
 }

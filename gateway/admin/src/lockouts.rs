@@ -15,12 +15,12 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, PathName, parse, problem};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
+use crate::{AdminContext, run_blocking};
 
 /// Whom to lock out.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -78,11 +78,10 @@ pub(crate) async fn create(
     caller.needs(AdminResource::VirtualKeys, AdminOperation::Update)?;
     let LockoutRequest { owner, dry_run } = parse(&body)?;
     let owner = Arc::<str>::from(owner.trim());
-    let check = {
+    let holdings = {
         let (live, caller, owner) = (shared.state.live.load_full(), caller.clone(), owner.clone());
-        tokio::task::spawn_blocking(move || check(&live, &caller, &owner))
+        run_blocking(move || check(&live, &caller, &owner)).await??
     };
-    let holdings = check.await.map_err(|_| ApiError::internal())??;
     if dry_run {
         return Ok(Json(LockoutResponse {
             holdings,

@@ -9,11 +9,11 @@ use policy::{ScopeKind, Snapshot};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::AdminContext;
 use crate::input::{ApiQuery, EntityListQuery};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
+use crate::{AdminContext, run_blocking};
 
 /// A page of the fair limits with recent demand, by id.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -30,8 +30,7 @@ pub(crate) async fn list(
 ) -> Result<Json<SharePage>, ApiError> {
     let size = page_size(query.limit)?;
     let live = shared.state.live.load_full();
-    let page = tokio::task::spawn_blocking(move || page(&live.policy, &scope, &query, size));
-    page.await.map(Json).map_err(|_| ApiError::internal())
+    run_blocking(move || Json(page(&live.policy, &scope, &query, size))).await
 }
 
 fn page(policy: &Snapshot, scope: &AccessScope, query: &EntityListQuery, size: usize) -> SharePage {

@@ -19,7 +19,7 @@ use crate::limit_status::add_site_leases;
 use crate::paging::page_size;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
-use crate::{AdminContext, display};
+use crate::{AdminContext, display, run_blocking};
 
 const WATCHED_FROM_PERCENT: u64 = 50;
 
@@ -46,8 +46,7 @@ pub(crate) async fn show(
     let length = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
-    let scanned = tokio::task::spawn_blocking(move || scan(&live, &scope, length, now));
-    let mut watchlist = scanned.await.map_err(|_| ApiError::internal())?;
+    let mut watchlist = run_blocking(move || scan(&live, &scope, length, now)).await?;
     add_site_leases(&shared, &mut watchlist.data).await;
     Ok(Json(watchlist))
 }

@@ -15,7 +15,7 @@ use crate::budget_changes::BudgetChanges;
 use crate::display::{self, counted};
 use crate::earlier_spend::ChangedPart;
 use crate::response::ApiError;
-use crate::{AdminContext, opening_balance, usage};
+use crate::{AdminContext, opening_balance, run_blocking, usage};
 
 const RECENT_MS: u64 = 24 * 3_600_000;
 /// A plan must not hang with the store, because its apply may be the repair.
@@ -43,9 +43,7 @@ pub(super) async fn complete(
         planned.plan.warnings.extend(budgets.warnings(shows_spend));
         planned
     };
-    let mut planned = tokio::task::spawn_blocking(compare)
-        .await
-        .map_err(|_| ApiError::internal())?;
+    let mut planned = run_blocking(compare).await?;
     let has = |actions: &[ChangeAction]| {
         planned
             .plan

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::PathName;
 use crate::response::ApiError;
-use crate::{AdminCaller, AdminContext};
+use crate::{AdminCaller, AdminContext, run_blocking};
 
 /// What became of the leases of a node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -32,15 +32,14 @@ pub(crate) async fn forget(
     };
     let name = node.clone();
     let hub = shared.state.hub.clone();
-    let forgotten = tokio::task::spawn_blocking(move || {
+    let forgotten = run_blocking(move || {
         let leases = cluster.forget(&name)?;
         if let Some((hub, site)) = hub.zip(name.strip_prefix("site/")) {
             hub.forget_installations(site)?;
         }
         Ok::<_, StoreError>(leases)
     })
-    .await;
-    let forgotten = forgotten.map_err(|_| ApiError::internal())?;
+    .await?;
     let ForgottenLeases { released, active } = forgotten.map_err(|error| {
         tracing::warn!(%error, node, "cannot return the stranded leases of a node");
         let message = "the store is unavailable; try again later";

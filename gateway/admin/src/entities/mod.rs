@@ -49,7 +49,7 @@ use crate::input::{ApiQuery, EntityListQuery, PathName, unknown};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
-use crate::{AdminContext, limit_status, opening_balance};
+use crate::{AdminContext, limit_status, opening_balance, run_blocking};
 
 /// The path of one entity, as axum matches it. Names of models and limits contain
 /// slashes, which need no encoding there.
@@ -423,8 +423,7 @@ impl AdminContext {
         call: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let entities = Arc::clone(&self.state.entities);
-        let called = tokio::task::spawn_blocking(move || call(entities.as_ref()));
-        called.await.map_err(|_| ApiError::internal())
+        run_blocking(move || call(entities.as_ref())).await
     }
 
     /// Changes the configuration on a thread that may block. Changes run one
@@ -441,8 +440,6 @@ impl AdminContext {
             drop(turn);
             changed
         };
-        tokio::task::spawn_blocking(change)
-            .await
-            .map_err(|_| ApiError::internal())
+        run_blocking(change).await
     }
 }

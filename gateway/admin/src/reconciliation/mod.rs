@@ -28,7 +28,7 @@ use self::live::LiveUsage;
 use self::rules::{CounterFacts, Difference, LiveFacts, MissingRecords, NO_NODE, Reason};
 use crate::input::ApiQuery;
 use crate::response::ApiError;
-use crate::{AdminContext, usage};
+use crate::{AdminContext, run_blocking, usage};
 
 /// Most limits in a response.
 const MOST_SHOWN: usize = 1_000;
@@ -128,9 +128,7 @@ async fn live_usage(
     let (live, now) = (shared.state.live.load_full(), shared.state.clock.now());
     let (filter, stored) = (filter.clone(), Arc::clone(stored));
     // A million keys take a while: not on the thread that serves the port.
-    tokio::task::spawn_blocking(move || live::usage(&live.policy, &filter, &stored, now))
-        .await
-        .map_err(|_| ApiError::internal())
+    run_blocking(move || live::usage(&live.policy, &filter, &stored, now)).await
 }
 
 /// The names and states of nodes.
