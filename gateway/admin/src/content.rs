@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::AppliedCount;
-use crate::input::{PathName, parse, problem, unknown};
+use crate::input::{PathName, parse, parse_or_default, problem, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::{AdminContext, usage};
@@ -165,11 +165,7 @@ pub(crate) async fn purge(
     Extension(caller): Extension<AdminCaller>,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let PurgeRequest { key } = if body.is_empty() {
-        PurgeRequest::default()
-    } else {
-        parse(&body)?
-    };
+    let PurgeRequest { key } = parse_or_default(&body)?;
     if key
         .as_ref()
         .is_some_and(|name| shared.state.live.load().policy.seen_key(name).is_none())

@@ -28,7 +28,7 @@ pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
 use crate::earlier_spend::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
-use crate::input::{ApiQuery, PathName, parse};
+use crate::input::{ApiQuery, PathName, parse, parse_or_default};
 use crate::response::ApiError;
 use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
@@ -141,11 +141,7 @@ pub(crate) async fn rollback(
     id: Result<PathName, ApiError>,
     body: Bytes,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
-    let body = if body.is_empty() {
-        RollbackBody::default()
-    } else {
-        parse(&body)?
-    };
+    let body: RollbackBody = parse_or_default(&body)?;
     commit(
         &shared,
         &caller,

@@ -15,7 +15,7 @@ use super::precondition::Precondition;
 use super::{EntityKind, access, answer};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
-use crate::input::{PathName, parse};
+use crate::input::{PathName, parse_or_default};
 use crate::response::ApiError;
 
 /// The options of a rotation.
@@ -35,11 +35,7 @@ pub(crate) async fn rotate_site(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let request: RotateSiteRequest = if body.is_empty() {
-        RotateSiteRequest::default()
-    } else {
-        parse(&body)?
-    };
+    let request: RotateSiteRequest = parse_or_default(&body)?;
     let grace = request.grace.map(|grace| grace.get());
     run_step(
         &shared,

@@ -18,7 +18,7 @@ use super::{EntityBackend, EntityKind, answer, current};
 use crate::AdminContext;
 use crate::auth::AdminCaller;
 use crate::cluster::{AppliedCount, PropagatedChange};
-use crate::input::{PathName, parse, unknown};
+use crate::input::{PathName, parse_or_default, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
@@ -66,10 +66,7 @@ pub(crate) async fn rotate(
     let found = current(&shared, &scope, EntityKind::VirtualKey, &name);
     condition.check(found.as_ref())?;
     found.ok_or_else(unknown)?;
-    let rotation: RotateKeyRequest = match body.is_empty() {
-        true => RotateKeyRequest::default(),
-        false => parse(&body)?,
-    };
+    let rotation: RotateKeyRequest = parse_or_default(&body)?;
     let grace = rotation.grace.map_or(Duration::ZERO, |grace| grace.get());
     let actor = caller.actor_in(&scope);
     let at_sites = site_warnings(&shared, &caller, &name);

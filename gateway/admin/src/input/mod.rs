@@ -72,6 +72,15 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| problem("", &format!("invalid body: {error}")))
 }
 
+/// Like [`parse`], for a call whose body is optional.
+pub(crate) fn parse_or_default<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, ApiError> {
+    if body.is_empty() {
+        Ok(T::default())
+    } else {
+        parse(body)
+    }
+}
+
 /// Returns the error for a body with one problem, at a JSON pointer.
 pub(crate) fn problem(pointer: &str, message: &str) -> ApiError {
     ApiError::invalid_body(vec![PointerProblem {
