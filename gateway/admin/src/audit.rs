@@ -143,9 +143,7 @@ pub(crate) async fn list(
     ApiQuery(query): ApiQuery<AuditListQuery>,
 ) -> Result<Json<AuditPage>, ApiError> {
     let limit = page_size(query.limit)?;
-    let period = query
-        .period(shared.state.clock.now())
-        .map_err(|error| ApiError::invalid(error.to_string()))?;
+    let period = query.period(shared.state.clock.now())?;
     let reader = Arc::clone(&shared.state.audit);
     let read = move || search(&*reader, &query, &period, limit);
     Ok(Json(shared.read(read).await?.map_err(unavailable)?))

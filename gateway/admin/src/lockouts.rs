@@ -152,7 +152,7 @@ fn check(live: &LiveConfig, caller: &AdminCaller, owner: &str) -> Result<Holding
         .any(|it| it.eq_ignore_ascii_case(owner));
     if is_caller || holdings.admin_tokens.iter().any(|it| **it == *caller.name) {
         let message = "this would end the caller's own access; use another account or token";
-        return Err(ApiError::new(StatusCode::CONFLICT, "in_use", message));
+        return Err(ApiError::conflict("in_use", message));
     }
     check_permissions(live, caller, owner, &holdings)?;
     Ok(holdings)

@@ -11,7 +11,6 @@ use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
-use http::StatusCode;
 use policy::{NanoUsd, TimeZone};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -118,7 +117,7 @@ async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, Api
             "give an amount: the earlier spend is at least {}, but {gaps}",
             display::money(uncounted)
         );
-        return Err(ApiError::new(StatusCode::CONFLICT, "incomplete", message));
+        return Err(ApiError::conflict("incomplete", message));
     }
     Ok(NanoUsd(uncounted))
 }

@@ -19,7 +19,6 @@ use gateway_entities::apply::{
     ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
     PlannedApply, Proposal, applies, changes_of_apply,
 };
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -308,11 +307,9 @@ impl From<ApplyError> for ApiError {
         match error {
             ApplyError::Invalid(problems) => ApiError::invalid(message).with_problems(problems),
             ApplyError::Forbidden(problems) => ApiError::forbidden(message).with_problems(problems),
-            ApplyError::Stale => ApiError::new(StatusCode::CONFLICT, "stale", message),
+            ApplyError::Stale => ApiError::conflict("stale", message),
             ApplyError::Unknown(_) => ApiError::not_found(message),
-            ApplyError::AlreadyUndone { .. } => {
-                ApiError::new(StatusCode::CONFLICT, "already_undone", message)
-            }
+            ApplyError::AlreadyUndone { .. } => ApiError::conflict("already_undone", message),
             ApplyError::Write(error) => error.into(),
         }
     }

@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use cluster::ForgottenLeases;
 use cluster_store::StoreError;
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,12 +41,7 @@ pub(crate) async fn forget(
     .await?;
     let ForgottenLeases { released, active } = forgotten.map_err(|error| {
         tracing::warn!(%error, node, "cannot return the stranded leases of a node");
-        let message = "the store is unavailable; try again later";
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "store_unavailable",
-            message,
-        )
+        ApiError::unavailable("the store is unavailable; try again later")
     })?;
     if released > 0 {
         tracing::info!(node, released, "returned the stranded leases of a node");

@@ -24,7 +24,7 @@ use cluster_store::StoreError;
 pub use forget::ForgetResponse;
 pub(crate) use forget::forget;
 use futures_util::stream;
-use http::{StatusCode, header};
+use http::header;
 pub(crate) use propagation::{AppliedCount, PropagatedChange, WAITERS};
 pub(crate) use response::cluster_response;
 pub use response::{
@@ -116,7 +116,7 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResp
 pub(crate) async fn diagnose(State(shared): State<AdminContext>) -> Result<Response, ApiError> {
     // A diagnosis holds a thread for as long as it runs.
     let turn = Arc::clone(&shared.diagnosis_permit).try_acquire_owned();
-    let busy = |_| ApiError::new(StatusCode::CONFLICT, "busy", "a diagnosis is running");
+    let busy = |_| ApiError::conflict("busy", "a diagnosis is running");
     let turn = turn.map_err(busy)?;
     let (sender, lines) = mpsc::channel(LINES);
     let cluster = shared.state.cluster.clone();

@@ -21,7 +21,7 @@ use gateway_config::difference::ConfigChange;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_entities::apply::{ApplyRequest, Proposal};
 use gateway_entities::preview::Preview;
-use http::{StatusCode, header};
+use http::header;
 use policy::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -112,13 +112,8 @@ pub(crate) async fn run(
         return Err(ApiError::invalid("there is no *.yaml file"));
     }
     let turn = Arc::clone(&shared.plan_permit).try_acquire_owned();
-    let turn = turn.map_err(|_| {
-        ApiError::new(
-            StatusCode::CONFLICT,
-            "busy",
-            "another plan is running; try again",
-        )
-    })?;
+    let turn =
+        turn.map_err(|_| ApiError::conflict("busy", "another plan is running; try again"))?;
 
     // Holds only the latest line, so a slow reader misses progress and never blocks the work.
     let (sender, receiver) = tokio::sync::watch::channel(Bytes::new());
