@@ -2,22 +2,20 @@
 //!
 //! A test can take minutes, so the response is a stream of JSON lines.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use gateway_proxy::model_test::{Check, ModelTest};
-use http::header::CONTENT_TYPE;
 use policy::NanoUsd;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::input::{parse, problem};
-use crate::response::ApiError;
+use crate::response::{ApiError, json_lines};
 use crate::{AdminContext, display};
 
 /// In dollars.
@@ -92,10 +90,6 @@ pub(crate) async fn run(
     let events = stream::iter([plan])
         .chain(checks)
         .chain(stream::iter([ModelTestEvent::End]));
-    let lines = events.map(|event| Ok::<_, Infallible>(format!("{}\n", json!(event))));
-    Ok((
-        [(CONTENT_TYPE, "application/x-ndjson")],
-        Body::from_stream(lines),
-    )
-        .into_response())
+    let lines = events.map(|event| format!("{}\n", json!(event)));
+    Ok(json_lines(lines))
 }

@@ -1,7 +1,11 @@
-//! Errors and entity tags of the admin port.
+//! Errors, entity tags and streamed responses of the admin port.
+
+use std::convert::Infallible;
 
 use axum::Json;
+use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
+use futures_util::{Stream, StreamExt};
 use gateway_entities::PointerProblem;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use schemars::JsonSchema;
@@ -172,4 +176,12 @@ pub(crate) fn is_unchanged(headers: &http::HeaderMap, tag: &HeaderValue) -> bool
         .split(',')
         .map(|one| one.trim().trim_start_matches("W/"))
         .any(|one| one == tag || one == "*")
+}
+
+/// A response that streams lines of JSON. Each item ends with its line break.
+pub(crate) fn json_lines<L: Into<Bytes> + 'static>(
+    lines: impl Stream<Item = L> + Send + 'static,
+) -> Response {
+    let body = Body::from_stream(lines.map(Ok::<L, Infallible>));
+    ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }

@@ -15,16 +15,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use cluster::view::AppliedOn;
 use cluster::{ClusterHandle, ClusterView, Diagnosis, ForgottenLeases};
 use cluster_store::StoreError;
 pub use forget::ForgetResponse;
 pub(crate) use forget::forget;
 use futures_util::stream;
-use http::header;
 pub(crate) use propagation::{AppliedCount, PropagatedChange, WAITERS};
 pub(crate) use response::cluster_response;
 pub use response::{
@@ -40,7 +39,7 @@ pub use self::sites::{
 };
 pub(crate) use self::sites::{site_details, sites};
 use crate::AdminContext;
-use crate::response::ApiError;
+use crate::response::{ApiError, json_lines};
 
 /// Maximum length of a diagnosis; each of its checks has a deadline of its own.
 const DIAGNOSIS: Duration = Duration::from_secs(30);
@@ -133,10 +132,9 @@ pub(crate) async fn diagnose(State(shared): State<AdminContext>) -> Result<Respo
     }
     let body = stream::unfold(lines, async |mut lines| {
         let line = lines.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(line), lines))
+        Some((line, lines))
     });
-    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
-    Ok((kind, Body::from_stream(body)).into_response())
+    Ok(json_lines(body))
 }
 
 /// Sends findings until there are no more, or `until`. Blocks. Ends early if the

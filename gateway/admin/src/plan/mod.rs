@@ -8,20 +8,18 @@ mod fields;
 mod gaps;
 mod replay;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use gateway_config::Problem;
 use gateway_config::difference::ConfigChange;
 use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_entities::apply::{ApplyRequest, Proposal};
 use gateway_entities::preview::Preview;
-use http::header;
 use policy::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,7 +31,7 @@ use crate::apply::{self, CallerAuthority};
 use crate::auth::AdminCaller;
 use crate::budget_changes::BudgetChanges;
 use crate::input::parse;
-use crate::response::ApiError;
+use crate::response::{ApiError, json_lines};
 use crate::{AdminContext, usage_report};
 
 pub(crate) const MAX_BODY_BYTES: usize = 16 << 20;
@@ -153,13 +151,9 @@ pub(crate) async fn run(
     let lines = futures_util::stream::unfold(receiver, async |mut receiver| {
         receiver.changed().await.ok()?;
         let line = receiver.borrow_and_update().clone();
-        Some((Ok::<_, Infallible>(line), receiver))
+        Some((line, receiver))
     });
-    Ok((
-        [(header::CONTENT_TYPE, "application/x-ndjson")],
-        Body::from_stream(lines),
-    )
-        .into_response())
+    Ok(json_lines(lines))
 }
 
 fn preview(
