@@ -1,5 +1,10 @@
 //! Taking the limits of a list of scopes, all or none.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, into the verdict"
+)]
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,10 +30,6 @@ pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The first limit that refused.
-#[expect(
-    clippy::result_large_err,
-    reason = "a refusal is moved once, into the verdict"
-)]
 pub(crate) fn reserve_limits<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     caller: Caller<'_>,
@@ -40,10 +41,6 @@ pub(crate) fn reserve_limits<'a>(
 }
 
 /// The same for those limits of `scopes` that `is_selected` accepts.
-#[expect(
-    clippy::result_large_err,
-    reason = "a refusal is moved once, into the verdict"
-)]
 pub(crate) fn reserve_selected_limits<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     is_selected: impl Fn(&Limit) -> bool,

@@ -7,6 +7,11 @@
 //! and dropping it free everything. Both methods take `self`, so it cannot end
 //! twice.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "a refusal is moved once, to the caller"
+)]
+
 mod reservation_set;
 
 use std::sync::Arc;
@@ -138,10 +143,6 @@ impl Reservation {
     /// # Errors
     /// A limit of `to` refused. Then nothing is reserved for any choice, and the
     /// caller may move to another one.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     pub fn move_to(
         &mut self,
         snapshot: &Snapshot,
@@ -177,10 +178,6 @@ impl Reservation {
     ///
     /// # Errors
     /// A strict limit has no room, so the attempt must not be made.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     pub fn reserve_attempt(&mut self, demand: &Demand, now: Timestamp) -> Result<(), Rejection> {
         if self.spent == Amounts::default() {
             return Ok(());
@@ -196,10 +193,6 @@ impl Reservation {
     ///
     /// # Errors
     /// A limit has no room, so the retry must not be sent.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     pub fn reserve_retry(
         &mut self,
         snapshot: &Snapshot,
@@ -270,10 +263,6 @@ impl Reservation {
     /// # Errors
     /// A strict limit has no room. The reservations on strict limits are
     /// unchanged.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     pub fn top_up(
         &mut self,
         tokens: CountedTokens,
@@ -297,10 +286,6 @@ impl Reservation {
         self.choice.follow(self.spent_here.plus(tokens, cost), now);
     }
 
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     fn raise_strict(
         &mut self,
         tokens: CountedTokens,

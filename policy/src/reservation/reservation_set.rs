@@ -135,10 +135,6 @@ impl ReservationSet {
 
     /// Raises the reservations on strict limits to at least these totals, all or
     /// none.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to the caller"
-    )]
     pub(super) fn raise_strict(
         &mut self,
         totals: Amounts,
