@@ -71,12 +71,6 @@ impl NanoUsd {
         Self(self.0.saturating_sub(other.0))
     }
 
-    /// The sum, or `None` beyond `MAX`.
-    #[must_use]
-    pub fn checked_add(self, other: Self) -> Option<Self> {
-        self.0.checked_add(other.0).map(Self)
-    }
-
     /// Dollars as a plain decimal with at least two digits after the point:
     /// `1.25`, `0.000000001`. `from_decimal` reads it back exactly.
     #[must_use]

@@ -334,12 +334,6 @@ impl Reservation {
         Tokens(self.reserved_amounts(Unit::Tokens).max().unwrap_or(0))
     }
 
-    /// The most money reserved on any limit; 0 if there is no budget.
-    #[must_use]
-    pub fn reserved_cost(&self) -> NanoUsd {
-        NanoUsd(self.reserved_amounts(Unit::Usd).max().unwrap_or(0))
-    }
-
     /// The limits of requests and of tokens with the smallest fraction left, after
     /// this request's own reservation. Shadow limits are ignored.
     #[must_use]

@@ -288,7 +288,8 @@ fn headers_show_the_tightest_limits() {
     assert_eq!(held.len(), 7, "the chosen provider's limit too");
     assert_eq!(held[6], (ScopeKind::Provider, 1, true));
     assert_eq!(reservation.reserved_tokens(), Tokens(150));
-    assert_eq!(reservation.reserved_cost(), NanoUsd(1_500_000_000));
+    let reserved_cost = reservation.reserved_amounts(Unit::Usd).max();
+    assert_eq!(reserved_cost, Some(1_500_000_000));
     let _ = reservation.release(NOW);
     let none = admitted(World::new(&[]).ask(&demand()));
     assert_eq!(none.tightest_limits(NOW), TightestLimits::default());
