@@ -216,20 +216,14 @@ impl FromStr for Period {
             return Err(unreadable());
         }
         let count = digits.parse::<u64>().unwrap_or(u64::MAX);
-        let seconds = match unit {
-            's' => 1,
-            'm' => 60,
-            'h' => 3_600,
-            _ => 0,
+        let fixed = |seconds: u64| match count.saturating_mul(seconds) {
+            total @ 1..=LONGEST_SECONDS => Ok(Self::Fixed(Duration::from_secs(total))),
+            _ => Err(PeriodError::OutOfRange(text.to_owned())),
         };
         let unit = match unit {
-            's' | 'm' | 'h' => {
-                let total = count.saturating_mul(seconds);
-                if total == 0 || total > LONGEST_SECONDS {
-                    return Err(PeriodError::OutOfRange(text.to_owned()));
-                }
-                return Ok(Self::Fixed(Duration::from_secs(total)));
-            }
+            's' => return fixed(1),
+            'm' => return fixed(60),
+            'h' => return fixed(3_600),
             'd' => CalendarUnit::Day,
             'w' => CalendarUnit::Week,
             'M' => CalendarUnit::Month,

@@ -254,18 +254,14 @@ fn compare<'a>(
     context: EvalContext<'a, '_>,
 ) -> Result<bool, RuleFailure> {
     let (left, right) = (value(&sides.0, context)?, value(&sides.1, context)?);
-    let order = left.order(&right);
-    match relation {
-        Relation::Equal => return Ok(order == Some(Ordering::Equal)),
-        Relation::Unequal => return Ok(order != Some(Ordering::Equal)),
-        _ => {}
-    }
-    let order = order.ok_or(RuleFailure::NotANumber)?;
-    Ok(match relation {
-        Relation::Less => order.is_lt(),
-        Relation::AtMost => order.is_le(),
-        Relation::Greater => order.is_gt(),
-        Relation::AtLeast | Relation::Equal | Relation::Unequal => order.is_ge(),
+    Ok(match (relation, left.order(&right)) {
+        (Relation::Equal, order) => order == Some(Ordering::Equal),
+        (Relation::Unequal, order) => order != Some(Ordering::Equal),
+        (_, None) => return Err(RuleFailure::NotANumber),
+        (Relation::Less, Some(order)) => order.is_lt(),
+        (Relation::AtMost, Some(order)) => order.is_le(),
+        (Relation::Greater, Some(order)) => order.is_gt(),
+        (Relation::AtLeast, Some(order)) => order.is_ge(),
     })
 }
 

@@ -190,27 +190,18 @@ impl<'s> Lowering<'s> {
 }
 
 fn constant(literal: &LiteralValue) -> Typed {
-    match literal {
-        LiteralValue::Boolean(truth) => Ok((
-            TypedExpr::Constant(Value::Bool(*truth.inner())),
-            ValueType::Bool,
-        )),
-        LiteralValue::Int(number) => Ok((
-            TypedExpr::Constant(Value::Int(*number.inner())),
-            ValueType::Int,
-        )),
-        LiteralValue::Double(number) => Ok((
-            TypedExpr::Constant(Value::Double(*number.inner())),
-            ValueType::Double,
-        )),
-        LiteralValue::String(text) => Ok((
-            TypedExpr::Constant(Value::Text(text.inner().to_owned().into())),
-            ValueType::Text,
-        )),
-        LiteralValue::UInt(_) => Err(RuleError::Unsupported("an unsigned number")),
-        LiteralValue::Bytes(_) => Err(RuleError::Unsupported("a bytes literal")),
-        LiteralValue::Null => Err(RuleError::Unsupported("null")),
-    }
+    let (value, kind) = match literal {
+        LiteralValue::Boolean(truth) => (Value::Bool(*truth.inner()), ValueType::Bool),
+        LiteralValue::Int(number) => (Value::Int(*number.inner()), ValueType::Int),
+        LiteralValue::Double(number) => (Value::Double(*number.inner()), ValueType::Double),
+        LiteralValue::String(text) => {
+            (Value::Text(text.inner().to_owned().into()), ValueType::Text)
+        }
+        LiteralValue::UInt(_) => return Err(RuleError::Unsupported("an unsigned number")),
+        LiteralValue::Bytes(_) => return Err(RuleError::Unsupported("a bytes literal")),
+        LiteralValue::Null => return Err(RuleError::Unsupported("null")),
+    };
+    Ok((TypedExpr::Constant(value), kind))
 }
 
 /// Refuses to look for a header that is not in lower case.
