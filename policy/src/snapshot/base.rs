@@ -86,34 +86,23 @@ impl IndexedBase {
             names,
             qualified,
             aliases,
-            model_scopes: parts
-                .model_scopes
-                .into_iter()
-                .map(|scope| (Arc::clone(&scope.entity), scope))
-                .collect(),
-            teams: parts
-                .teams
-                .into_iter()
-                .map(|team| (Arc::clone(&team.name), team))
-                .collect(),
-            customers: parts
-                .customers
-                .into_iter()
-                .map(|customer| (Arc::clone(&customer.name), customer))
-                .collect(),
+            model_scopes: by_name(parts.model_scopes, |scope| &scope.entity),
+            teams: by_name(parts.teams, |team| &team.name),
+            customers: by_name(parts.customers, |customer| &customer.name),
             providers: parts.providers,
             models: parts.models,
             users: parts.users,
             global: parts.global,
             rules: parts.rules,
             tool_groups: parts.tool_groups.into_iter().collect(),
-            tool_servers: parts
-                .tool_servers
-                .into_iter()
-                .map(|server| (Arc::clone(&server.name), server))
-                .collect(),
+            tool_servers: by_name(parts.tool_servers, |server| &server.name),
         }
     }
+}
+
+fn by_name<T, M: FromIterator<(Arc<str>, T)>>(entities: Vec<T>, name: fn(&T) -> &Arc<str>) -> M {
+    let entry = |entity: T| (Arc::clone(name(&entity)), entity);
+    entities.into_iter().map(entry).collect()
 }
 
 fn ids(models: &[Model]) -> impl Iterator<Item = (ModelId, &Model)> {
