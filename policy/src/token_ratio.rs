@@ -120,16 +120,9 @@ impl TokenRatio {
         if bytes < LEAST_BYTES || input_tokens == 0 {
             return;
         }
-        let mut seen = self.packed.load(Ordering::Relaxed);
-        loop {
-            let new = Sums::unpack(seen).with(bytes, input_tokens).pack();
-            let stored =
-                self.packed
-                    .compare_exchange_weak(seen, new, Ordering::Relaxed, Ordering::Relaxed);
-            match stored {
-                Ok(_) => return,
-                Err(other) => seen = other,
-            }
-        }
+        let add = |packed| Some(Sums::unpack(packed).with(bytes, input_tokens).pack());
+        let _ = self
+            .packed
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
