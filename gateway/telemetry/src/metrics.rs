@@ -25,7 +25,7 @@ use cluster_core::view::ClusterView;
 use cluster_store::RetainedData;
 use gateway_protocol::ApiOperation;
 use parking_lot::{Mutex, MutexGuard};
-use policy::{CounterTable, NanoUsd, Snapshot, Timestamp, Usage};
+use policy::{CounterTable, Snapshot, Timestamp};
 use prometheus::{
     Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Registry, TextEncoder,
@@ -41,7 +41,7 @@ use crate::governance::GovernanceMetrics;
 use crate::mcp::{McpMetrics, McpServerSample};
 use crate::prices::PriceListMetrics;
 use crate::process;
-use crate::series::{FinishedRequest, ModelSeries};
+use crate::series::ModelSeries;
 use crate::shares::ShareMetrics;
 use crate::sites::SiteMetrics;
 use crate::teams::TeamMetrics;
@@ -112,15 +112,6 @@ pub struct UsageStatus {
     pub waiting_bytes: u64,
     /// For each of [`RetainedData::ALL`]: how long its oldest row has outlived the retention.
     pub retention_lag_seconds: [u64; RetainedData::ALL.len()],
-}
-
-/// The labels of one request, for [`Metrics::request`].
-#[derive(Clone, Copy, Debug)]
-pub struct RequestLabels<'a> {
-    /// Name of the provider that answered; empty if the request reached none.
-    pub provider: &'a str,
-    /// Name of the model served or requested; empty if none was named.
-    pub model: &'a str,
 }
 
 type OpenConnections = Box<dyn Fn() -> usize + Send + Sync>;
@@ -302,22 +293,6 @@ impl Metrics {
             .or_else(|| self.find(provider, OTHER))
             .or_else(|| self.find(OTHER, OTHER))
             .expect("`new` adds the pair (other, other) and none is removed")
-    }
-
-    /// Counts one completed request by the names of its provider and model.
-    pub fn request(&self, labels: RequestLabels<'_>, finished: &FinishedRequest) {
-        self.series(labels.provider, labels.model).request(finished);
-    }
-
-    /// Adds tokens by kind. Virtual keys are not a label, because a million of
-    /// them would be a million series; the usage records have their figures.
-    pub fn tokens(&self, provider: &str, model: &str, usage: &Usage) {
-        self.series(provider, model).tokens(usage);
-    }
-
-    /// Adds cost.
-    pub fn cost(&self, provider: &str, model: &str, cost: NanoUsd) {
-        self.series(provider, model).cost(cost);
     }
 
     /// Counts one attempt at a provider.

@@ -136,6 +136,9 @@ impl ModelSeries {
     }
 
     /// Adds tokens by kind, as the provider reported or as estimated.
+    ///
+    /// Virtual keys are not a label, because a million of them would be a million
+    /// series; the usage records have their figures.
     pub fn tokens(&self, usage: &Usage) {
         for ((kind, amount), counter) in TOKEN_KINDS.iter().zip(kinds(usage)).zip(&self.tokens) {
             if amount > 0 {

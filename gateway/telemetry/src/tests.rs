@@ -13,7 +13,7 @@ use gateway_protocol::ApiOperation;
 use policy::{CounterTable, LimitMode, NanoUsd, ScopeKind, Timestamp, Unit, Usage};
 
 use super::McpServerSample;
-use super::metrics::{Metrics, NONE, OTHER, RequestLabels, UsageStatus};
+use super::metrics::{Metrics, NONE, OTHER, UsageStatus};
 use super::series::FinishedRequest;
 
 fn finished(status: u16, end: &'static str) -> FinishedRequest {
@@ -387,13 +387,10 @@ fn a_hundred_thousand_junk_names_add_one_series() {
     let before = watched.map(|family| count(&metrics, family));
     for n in 0..100_000 {
         let junk = format!("junk-{n}");
-        let labels = RequestLabels {
-            provider: "",
-            model: &junk,
-        };
-        metrics.request(labels, &finished(404, "refused"));
-        metrics.tokens("", &junk, &usage());
-        metrics.cost("", &junk, NanoUsd(1));
+        let series = metrics.series("", &junk);
+        series.request(&finished(404, "refused"));
+        series.tokens(&usage());
+        series.cost(NanoUsd(1));
         metrics.attempt(&junk, "success");
     }
     let after = watched.map(|family| count(&metrics, family));
