@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 use cluster_core::view::ClusterView;
 use cluster_store::RetainedData;
 use gateway_protocol::ApiOperation;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{CounterTable, Snapshot, Timestamp};
 use prometheus::{
     Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
@@ -226,7 +226,7 @@ impl Metrics {
             sites: SiteMetrics::new(&make),
             teams: TeamMetrics::new(&make),
             content: ContentMetrics::new(&make),
- mcp: McpMetrics::new(&make),
+            mcp: McpMetrics::new(&make),
             cluster: OnceLock::new(),
             in_flight: make.gauge("tyr_in_flight_requests", "Requests being served."),
             queued: make.gauge("tyr_queued_requests", "Requests that wait for a limit, or for the capacity of a provider."),
@@ -407,7 +407,7 @@ impl Metrics {
 
     /// Updates the metrics of usage records. Call it before [`Metrics::render`].
     pub fn observe_usage(&self, status: UsageStatus) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         advance_to(&self.usage_written, status.written);
         advance_to(&self.usage_stored, status.stored);
         advance_to(&self.usage_overflowed, status.overflowed);
@@ -430,7 +430,7 @@ impl Metrics {
     /// Updates the metrics of the cluster. Call it before [`Metrics::render`]. A
     /// node without a cluster has none of these metrics.
     pub fn observe_cluster(&self, view: &ClusterView) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         let make = || ClusterMetrics::new(&MetricFactory::new(self.registry.clone()));
         self.cluster.get_or_init(make).observe(view);
     }
@@ -441,13 +441,13 @@ impl Metrics {
 
     /// Updates the metrics of MCP servers. Call it before [`Metrics::render`].
     pub fn observe_mcp_servers<'a>(&self, servers: impl Iterator<Item = McpServerSample<'a>>) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         self.mcp.observe(servers);
     }
 
     /// Updates the metrics of budgets and fair shares. Call it before [`Metrics::render`].
     pub fn observe_budgets(&self, snapshot: &Snapshot, counters: &CounterTable, now: Timestamp) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         self.budgets.refresh(snapshot, counters, now);
         self.shares.refresh(snapshot);
     }
@@ -460,7 +460,7 @@ impl Metrics {
         avoided: impl Iterator<Item = [&'a str; 3]>,
         loads: impl Iterator<Item = ([&'a str; 3], f64)>,
     ) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         self.avoided.refresh(avoided, loads);
     }
 
@@ -479,7 +479,7 @@ impl Metrics {
 
     /// Replaces the counts of conditions. Each item has the type, reason and provider of one.
     pub fn observe_conditions<'a>(&self, conditions: impl IntoIterator<Item = [&'a str; 3]>) {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         self.conditions.reset();
         for labels in conditions {
             self.conditions.with_label_values(&labels).inc();
@@ -488,7 +488,7 @@ impl Metrics {
 
     /// All metrics in the Prometheus text format 0.0.4.
     pub fn render(&self) -> String {
-        let _one_at_a_time = locked(&self.scrape);
+        let _one_at_a_time = self.scrape.lock();
         self.process.observe();
         advance_to(&self.log_lines_dropped, crate::dropped_lines());
         if let Some(open) = self.open_connections.get() {
@@ -502,7 +502,7 @@ impl Metrics {
     }
 
     fn find(&self, provider: &str, model: &str) -> Option<Arc<ModelSeries>> {
-        let shard = locked(&self.shards[shard_of(model)]);
+        let shard = self.shards[shard_of(model)].lock();
         Some(Arc::clone(shard.get(provider)?.get(model)?))
     }
 
@@ -510,7 +510,7 @@ impl Metrics {
         if self.find(provider, model).is_some() {
             return;
         }
-        let mut pairs = locked(&self.pairs);
+        let mut pairs = self.pairs.lock();
         if *pairs >= MAX_PAIRS {
             tracing::warn!(%provider, %model, "too many models: metrics count this one as other");
             return;
@@ -521,7 +521,8 @@ impl Metrics {
             Arc::clone(provider),
             Arc::clone(model),
         );
-        locked(&self.shards[shard_of(model)])
+        self.shards[shard_of(model)]
+            .lock()
             .entry(Arc::clone(provider))
             .or_default()
             .entry(Arc::clone(model))
@@ -573,11 +574,6 @@ impl ProcessMetrics {
             self.started_at.set(seconds);
         }
     }
-}
-
-/// Locks a mutex and ignores poisoning: a panic cannot leave half a change.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// Selects a shard by FNV-1a. The maps inside the shards use random keys, so
