@@ -89,11 +89,14 @@ impl Notes {
     /// Returns an address as text or as a reference to a variable. An address with a
     /// password is treated as a secret.
     pub(crate) fn address(&mut self, node: &SourceNode, hint: &[&str]) -> Option<String> {
-        let text = reference(node).or_else(|| node.as_text().map(str::to_owned))?;
-        if crate::address::has_password(&text) || text.starts_with("file.") {
+        if let Some(reference) = reference(node) {
+            return Some(reference);
+        }
+        let text = node.as_text()?;
+        if crate::address::has_password(text) || text.starts_with("file.") {
             return Some(self.secret(node, hint));
         }
-        Some(text)
+        Some(text.to_owned())
     }
 
     /// Returns a reference to the variable for an address with a part that only the

@@ -63,8 +63,8 @@ impl<'a> BifrostImport<'a> {
         let token = match node.field("auth_token") {
             Some(token) => self.notes.secret(token, &["broker_token"]),
             None => {
-                self.notes
-                    .missing_secret(node, &["broker_token"], "Tyr's broker needs a token")
+                let why = "Tyr's broker needs a token";
+                self.notes.missing_secret(node, &["broker_token"], why)
             }
         };
         let mut ours = Block::default();

@@ -61,12 +61,7 @@ impl<'a> BifrostImport<'a> {
     }
 
     fn own_limits(&mut self, node: &'a SourceNode) -> Limits {
-        self.limits(Owner {
-            node,
-            field: "",
-            id: "",
-            aligned: node.flag("calendar_aligned") == Some(true),
-        })
+        self.limits(Owner::new(node, "", ""))
     }
 
     pub(super) fn content(&mut self, root: &'a SourceNode) {

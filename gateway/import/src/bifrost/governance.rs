@@ -37,17 +37,11 @@ impl<'a> BifrostImport<'a> {
                 "team" => self.owner(node, "customer", "customer_id"),
                 _ => None,
             };
-            let owner = Owner {
-                node,
-                field,
-                id,
-                aligned: node.flag("calendar_aligned").unwrap_or(false),
-            };
             let owner = plan::Owner {
                 name,
                 comment: node.text("description").unwrap_or_default().to_owned(),
                 customer,
-                limits: self.limits(owner),
+                limits: self.limits(Owner::new(node, field, id)),
                 ..plan::Owner::default()
             };
             match kind {
@@ -141,13 +135,8 @@ impl<'a> BifrostImport<'a> {
         if provider.is_some() && providers.is_empty() {
             return;
         }
-        let owner = Owner {
-            node,
-            field: "model_config_id",
-            id: node.text("id").unwrap_or_default(),
-            aligned: node.flag("calendar_aligned").unwrap_or(false),
-        };
-        let limits = self.limits(owner);
+        let id = node.text("id").unwrap_or_default();
+        let limits = self.limits(Owner::new(node, "model_config_id", id));
         if providers.len() > 1 {
             let why = "the provider has several addresses; its limits apply only to the first";
             self.notes.at(&node.at, why);

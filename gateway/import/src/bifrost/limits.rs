@@ -17,6 +17,18 @@ pub(super) struct Owner<'a> {
     pub(super) aligned: bool,
 }
 
+impl<'a> Owner<'a> {
+    /// An owner whose own `calendar_aligned` decides when periods start.
+    pub(super) fn new(node: &'a SourceNode, field: &'static str, id: &'a str) -> Self {
+        Owner {
+            node,
+            field,
+            id,
+            aligned: node.flag("calendar_aligned") == Some(true),
+        }
+    }
+}
+
 impl<'a> BifrostImport<'a> {
     /// Returns all limits of an owner, from the owner itself and from the shared lists.
     pub(super) fn limits(&mut self, owner: Owner<'a>) -> Limits {

@@ -36,13 +36,7 @@ impl<'a> BifrostImport<'a> {
                     self.notes.missing_secret(node, &["key", &name], why)
                 }
             };
-            let aligned = node.flag("calendar_aligned").unwrap_or(false);
-            let owner = Owner {
-                node,
-                field: "virtual_key_id",
-                id,
-                aligned,
-            };
+            let owner = Owner::new(node, "virtual_key_id", id);
             let mut key = VirtualKey {
                 name,
                 comment: node.text("description").unwrap_or_default().to_owned(),
@@ -56,7 +50,7 @@ impl<'a> BifrostImport<'a> {
             };
             self.expiry(&mut key, node);
             self.plan.keys.push(key);
-            self.grants(node, aligned);
+            self.grants(node, owner.aligned);
         }
     }
 

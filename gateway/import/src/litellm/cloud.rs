@@ -2,7 +2,6 @@
 
 use super::LiteLlmImport;
 use super::entry::{LeftOut, ModelListEntry, Target, has_pattern};
-use crate::address::Layout;
 use crate::cloud::{
     BedrockModel, Cloud, SignIn, VertexEndpoint, bedrock_address, not_in_converse,
     text_or_reference, vertex_address,

@@ -224,10 +224,7 @@ impl<'a> LiteLlmImport<'a> {
     ) -> Result<(String, Vendor, &'a str), LeftOut<'a>> {
         let node = entry.field("model").unwrap_or(entry.node);
         let given = entry.address();
-        let url = given.and_then(|given| match &given.value {
-            Value::Text(text) => Some(text.as_str()),
-            _ => None,
-        });
+        let url = given.and_then(SourceNode::peek_text);
         let (source, model) = match (entry.text("custom_llm_provider"), wire.split_once('/')) {
             (Some(source), Some((first, rest))) if source == first => (source, rest),
             (Some(source), _) => (source, wire),
@@ -381,10 +378,7 @@ fn upstream<'a>(source: &str, model: &'a str) -> Cow<'a, str> {
 
 /// Returns the deployment in an Azure address, which replaces the model's name.
 fn deployment(node: &SourceNode) -> Option<String> {
-    match &node.value {
-        Value::Text(text) => address::deployment(text).map(str::to_owned),
-        _ => None,
-    }
+    address::deployment(node.peek_text()?).map(str::to_owned)
 }
 
 /// Providers of models that LiteLLM recognizes without a provider name, by prefix.

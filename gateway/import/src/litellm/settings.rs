@@ -78,11 +78,8 @@ impl<'a> LiteLlmImport<'a> {
             return;
         };
         let checks = router.items("optional_pre_call_checks");
-        let mut checks = checks.iter().filter(|check| match &check.value {
-            Value::Text(text) => text == "enforce_model_rate_limits",
-            _ => false,
-        });
-        if let Some(check) = checks.next() {
+        let enforces = |check: &&SourceNode| check.peek_text() == Some("enforce_model_rate_limits");
+        if let Some(check) = checks.iter().find(enforces) {
             check.mark_all_read();
             self.enforces_rates = true;
         }
