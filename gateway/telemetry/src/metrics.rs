@@ -27,8 +27,8 @@ use gateway_protocol::ApiOperation;
 use parking_lot::Mutex;
 use policy::{CounterTable, Snapshot, Timestamp};
 use prometheus::{
-    Counter, Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    IntGaugeVec, Registry, TextEncoder,
+    Gauge, GaugeVec, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
+    Registry, TextEncoder,
 };
 
 use crate::avoided::AvoidedMetrics;
@@ -40,7 +40,7 @@ use crate::factory::{MetricFactory, advance_to, saturating_i64};
 use crate::governance::GovernanceMetrics;
 use crate::mcp::{McpMetrics, McpServerSample};
 use crate::prices::PriceListMetrics;
-use crate::process;
+use crate::process::ProcessMetrics;
 use crate::series::ModelSeries;
 use crate::shares::ShareMetrics;
 use crate::sites::SiteMetrics;
@@ -170,15 +170,6 @@ pub struct Metrics {
     process: ProcessMetrics,
 }
 
-struct ProcessMetrics {
-    resident: IntGauge,
-    open_fds: IntGauge,
-    max_fds: IntGauge,
-    threads: IntGauge,
-    cpu: Counter,
-    started_at: Gauge,
-}
-
 /// Increments a gauge until it is dropped.
 #[derive(Debug)]
 #[must_use = "the gauge is decremented when this is dropped"]
@@ -256,14 +247,7 @@ impl Metrics {
             panics: make.counter("tyr_panics_total", "Panics caught; each ended one request at most."),
             log_lines_dropped: make.counter("tyr_log_lines_dropped_total", "Log lines dropped because the reader of standard output stalled."),
             traces: make.counters("tyr_traces_total", "Traces for the OpenTelemetry collector, by result: sent, failed or dropped.", &["result"]),
-            process: ProcessMetrics {
-                resident: make.gauge("tyr_process_resident_memory_bytes", "Resident memory."),
-                open_fds: make.gauge("tyr_process_open_fds", "Open file descriptors."),
-                max_fds: make.gauge("tyr_process_max_fds", "Soft limit of open file descriptors."),
-                threads: make.gauge("tyr_process_threads", "Threads."),
-                cpu: make.real_counter("tyr_process_cpu_seconds_total", "CPU time in user and system mode."),
-                started_at: make.real_gauge("tyr_process_start_time_seconds", "Unix time of the start of the process."),
-            },
+            process: ProcessMetrics::new(&make),
             registry,
         };
         for (provider, model) in [(OTHER, OTHER), (NONE, OTHER), (NONE, NONE)] {
@@ -549,29 +533,6 @@ impl Families {
             tokens: make.counters("tyr_tokens_total", "Tokens, reported or estimated. `kind` is `input`, `cache_read`, `cache_write`, `cache_write_1h`, `output`, `reasoning`, `audio_input`, `image_input`, `image_cache_read`, `audio_output`, `image_output`, `video_input` or `video_output`; the kinds are disjoint.", &["provider", "model", "kind"]),
             cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars; divide by 1e9 for dollars.", &["provider", "model"]),
             attempts: make.counters("tyr_upstream_attempts_total", "Attempts to send a request to a provider, retries included.", &["provider", "outcome"]),
-        }
-    }
-}
-
-impl ProcessMetrics {
-    fn observe(&self) {
-        let facts = process::read();
-        let gauges = [
-            (&self.resident, facts.resident_bytes),
-            (&self.open_fds, facts.open_fds),
-            (&self.max_fds, facts.max_fds),
-            (&self.threads, facts.threads),
-        ];
-        for (gauge, value) in gauges {
-            if let Some(value) = value {
-                gauge.set(saturating_i64(value));
-            }
-        }
-        if let Some(seconds) = facts.cpu_seconds {
-            self.cpu.inc_by((seconds - self.cpu.get()).max(0.0));
-        }
-        if let Some(seconds) = facts.started_at_seconds {
-            self.started_at.set(seconds);
         }
     }
 }

@@ -6,42 +6,64 @@
 use std::fs;
 use std::time::Duration;
 
+use prometheus::{Counter, Gauge, IntGauge};
+
+use crate::factory::{MetricFactory, saturating_i64};
+
 /// Clock ticks per second in `/proc/*/stat`. The kernel uses this unit on every
 /// supported architecture.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// One reading.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct ProcessFacts {
-    /// Resident memory in bytes.
-    pub(crate) resident_bytes: Option<u64>,
-    /// Open file descriptors.
-    pub(crate) open_fds: Option<u64>,
-    /// Soft limit of open file descriptors.
-    pub(crate) max_fds: Option<u64>,
-    /// Threads.
-    pub(crate) threads: Option<u64>,
-    /// CPU time in user and system mode, in seconds.
-    pub(crate) cpu_seconds: Option<f64>,
-    /// Start of the process in seconds since the Unix epoch.
-    pub(crate) started_at_seconds: Option<f64>,
+/// The metrics of this process, read at each scrape.
+pub(crate) struct ProcessMetrics {
+    resident: IntGauge,
+    open_fds: IntGauge,
+    max_fds: IntGauge,
+    threads: IntGauge,
+    cpu: Counter,
+    started_at: Gauge,
 }
 
-pub(crate) fn read() -> ProcessFacts {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let kernel = fs::read_to_string("/proc/stat").unwrap_or_default();
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    ProcessFacts {
-        resident_bytes: first_number(&status, "VmRSS:").map(|kib| kib * 1024),
+impl ProcessMetrics {
+    #[rustfmt::skip] // one metric a line: this is the table of names
+    pub(crate) fn new(make: &MetricFactory) -> Self {
+        ProcessMetrics {
+            resident: make.gauge("tyr_process_resident_memory_bytes", "Resident memory."),
+            open_fds: make.gauge("tyr_process_open_fds", "Open file descriptors."),
+            max_fds: make.gauge("tyr_process_max_fds", "Soft limit of open file descriptors."),
+            threads: make.gauge("tyr_process_threads", "Threads."),
+            cpu: make.real_counter("tyr_process_cpu_seconds_total", "CPU time in user and system mode."),
+            started_at: make.real_gauge("tyr_process_start_time_seconds", "Unix time of the start of the process."),
+        }
+    }
+
+    pub(crate) fn observe(&self) {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+        let kernel = fs::read_to_string("/proc/stat").unwrap_or_default();
+        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+        let resident = first_number(&status, "VmRSS:").map(|kib| kib * 1024);
         // The reading itself holds one descriptor open.
-        open_fds: fs::read_dir("/proc/self/fd")
+        let open_fds = fs::read_dir("/proc/self/fd")
             .ok()
-            .map(|entries| (entries.count() as u64).saturating_sub(1)),
-        max_fds: first_number(&limits, "Max open files"),
-        threads: first_number(&status, "Threads:"),
-        cpu_seconds: cpu_seconds(&stat),
-        started_at_seconds: started_at(&stat, &kernel),
+            .map(|entries| (entries.count() as u64).saturating_sub(1));
+        let gauges = [
+            (&self.resident, resident),
+            (&self.open_fds, open_fds),
+            (&self.max_fds, first_number(&limits, "Max open files")),
+            (&self.threads, first_number(&status, "Threads:")),
+        ];
+        for (gauge, value) in gauges {
+            if let Some(value) = value {
+                gauge.set(saturating_i64(value));
+            }
+        }
+        if let Some(seconds) = cpu_seconds(&stat) {
+            self.cpu.inc_by((seconds - self.cpu.get()).max(0.0));
+        }
+        if let Some(seconds) = started_at(&stat, &kernel) {
+            self.started_at.set(seconds);
+        }
     }
 }
 
@@ -114,11 +136,12 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn this_process_has_memory_and_descriptors() {
-        let facts = read();
-        assert!(facts.resident_bytes > Some(1024 * 1024));
-        assert!(facts.open_fds > Some(0));
-        assert!(facts.threads > Some(0));
-        assert!(facts.cpu_seconds.is_some());
-        assert!(facts.started_at_seconds > Some(1_600_000_000.0));
+        let metrics = ProcessMetrics::new(&MetricFactory::new(prometheus::Registry::new()));
+        metrics.observe();
+        assert!(metrics.resident.get() > 1024 * 1024);
+        assert!(metrics.open_fds.get() > 0);
+        assert!(metrics.threads.get() > 0);
+        assert!(cpu_time().is_some());
+        assert!(metrics.started_at.get() > 1_600_000_000.0);
     }
 }
