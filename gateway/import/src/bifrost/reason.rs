@@ -8,17 +8,13 @@ const OWN_KEY: &str = "not imported: every request needs a virtual key";
 const SHAPE: &str = "not imported: Tyr forwards requests and responses unchanged";
 const LOGS: &str =
     "not imported: Tyr always stores usage records, and contents for keys with `log_content`";
+const LABELS: &str = "not imported: clients label their requests with `x-tyr-tags`";
+const OWNERS: &str = "not imported: Tyr has only customers and teams; this spending is not limited";
 
 /// Notes by the path of the section.
 const SECTIONS: Reasons = &[
-    (
-        "client.prometheus_labels",
-        "not imported: clients label their requests with `x-tyr-tags`",
-    ),
-    (
-        "client.logging_headers",
-        "not imported: clients label their requests with `x-tyr-tags`",
-    ),
+    ("client.prometheus_labels", LABELS),
+    ("client.logging_headers", LABELS),
     (
         "plugins",
         "not imported: only `otel` and the `ttl` of `semantic_cache` are converted; a guardrail of type `generic` can run code of your own",
@@ -56,10 +52,7 @@ const SECTIONS: Reasons = &[
         "governance.complexity_analyzer_config",
         "not imported: rules cannot match the complexity of a prompt",
     ),
-    (
-        "governance.business_units",
-        "not imported: Tyr has only customers and teams; this spending is not limited",
-    ),
+    ("governance.business_units", OWNERS),
     (
         "governance.projects",
         "not imported: Tyr has no projects; this spending is not limited",
@@ -154,10 +147,7 @@ const FIELDS: Reasons = &[
     ("send_back_raw_request", SHAPE),
     ("send_back_raw_response", SHAPE),
     ("store_raw_request_response", LOGS),
-    (
-        "business_unit_id",
-        "not imported: Tyr has only customers and teams; this spending is not limited",
-    ),
+    ("business_unit_id", OWNERS),
     (
         "access_profile",
         "not imported: only virtual keys have an access profile",

@@ -23,17 +23,16 @@ const FACTS: &str = "not imported: the limits and capabilities of a model come f
 const HEALTH: &str = "not imported: Tyr sends no test prompts; set `health_check.path` of a provider that has such a path";
 const JWT: &str = "not imported: `governance.issuers` and `identities` map tokens to virtual keys; `governance.users.jwt` verifies the tokens of end users";
 const LOGS: &str = "not imported: Tyr logs JSON lines without contents or keys";
+const END_USER: &str = "not imported: only the mapped headers of customers name an end user";
+const ALERTS: &str = "not imported: see `alerts` for the types that Tyr has";
+const ROUTER_FIRST: &str = "not imported: the value in `router_settings` takes precedence";
+const TEAMS: &str = "not imported: create the teams in `teams`";
+const HEADERS: &str = "not imported: Tyr sets this header itself, or it is not valid";
 
 /// Notes by the path of the section.
 const SECTIONS: Reasons = &[
-    (
-        "general_settings.user_header_name",
-        "not imported: only the mapped headers of customers name an end user",
-    ),
-    (
-        "general_settings.user_header_mappings",
-        "not imported: only the mapped headers of customers name an end user",
-    ),
+    ("general_settings.user_header_name", END_USER),
+    ("general_settings.user_header_mappings", END_USER),
     (
         "litellm_settings.timezone",
         "not imported: no budget has a calendar period",
@@ -50,14 +49,8 @@ const SECTIONS: Reasons = &[
         "general_settings.database_connection_pool_limit",
         "not imported: the file names no database; see `store.pool`",
     ),
-    (
-        "general_settings.alert_types",
-        "not imported: see `alerts` for the types that Tyr has",
-    ),
-    (
-        "general_settings.alert_to_webhook_url",
-        "not imported: see `alerts` for the types that Tyr has",
-    ),
+    ("general_settings.alert_types", ALERTS),
+    ("general_settings.alert_to_webhook_url", ALERTS),
     (
         "router_settings.model_group_retry_policy",
         "not imported: retries belong to a provider; see `retries.rules`",
@@ -112,14 +105,8 @@ const SECTIONS: Reasons = &[
         "general_settings.store_model_in_db",
         "not imported: models in LiteLLM's database are not in this file",
     ),
-    (
-        "litellm_settings.num_retries",
-        "not imported: the value in `router_settings` takes precedence",
-    ),
-    (
-        "litellm_settings.request_timeout",
-        "not imported: the value in `router_settings` takes precedence",
-    ),
+    ("litellm_settings.num_retries", ROUTER_FIRST),
+    ("litellm_settings.request_timeout", ROUTER_FIRST),
     (
         "litellm_settings.budget_duration",
         "not imported: there is no budget for this period",
@@ -131,14 +118,8 @@ const SECTIONS: Reasons = &[
         "litellm_settings.max_end_user_budget_id",
         "not imported: this budget is in LiteLLM's database; set one in `governance.users`",
     ),
-    (
-        "litellm_settings.default_team_settings",
-        "not imported: create the teams in `teams`",
-    ),
-    (
-        "litellm_settings.default_team_params",
-        "not imported: create the teams in `teams`",
-    ),
+    ("litellm_settings.default_team_settings", TEAMS),
+    ("litellm_settings.default_team_params", TEAMS),
     (
         "litellm_settings.default_key_generate_params",
         "not imported: set the limits of each virtual key",
@@ -229,14 +210,8 @@ const FIELDS: Reasons = &[
         "organization",
         "not imported: the provider uses the organization of the key",
     ),
-    (
-        "extra_headers",
-        "not imported: Tyr sets this header itself, or it is not valid",
-    ),
-    (
-        "headers",
-        "not imported: Tyr sets this header itself, or it is not valid",
-    ),
+    ("extra_headers", HEADERS),
+    ("headers", HEADERS),
     ("allowed_fails", COOLDOWN),
     ("allowed_fails_policy", COOLDOWN),
     ("cooldown_time", COOLDOWN),
