@@ -4,7 +4,6 @@
 //! those that are no longer in the view disappear with the next scrape. Counters
 //! never fall. Requests do not use these metrics.
 
-use std::fmt;
 use std::time::Duration;
 
 use cluster_core::view::{
@@ -23,6 +22,7 @@ const STATES: [MemberState; 5] = [
 ];
 
 /// The state of the cluster as this node sees it.
+#[derive(Debug)]
 pub(crate) struct ClusterMetrics {
     members: IntGaugeVec,
     member_changes: IntCounterVec,
@@ -280,12 +280,6 @@ impl ClusterMetrics {
         self.unflushed.set(saturating_i64(figures.unflushed));
         self.flush_lag.set(figures.flush_lag.as_secs_f64());
         self.sync_lag.set(figures.sync_lag.as_secs_f64());
-    }
-}
-
-impl fmt::Debug for ClusterMetrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterMetrics").finish_non_exhaustive()
     }
 }
 

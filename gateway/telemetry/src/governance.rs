@@ -5,7 +5,6 @@
 //! API can create series without bound. A request takes no lock.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,6 +23,7 @@ const MAX_RULES: usize = 1_000;
 const LOG_EVERY_MS: u64 = 60_000;
 
 /// Counters of limits and routing rules.
+#[derive(Debug)]
 pub struct GovernanceMetrics {
     limit_refusals: IntCounterVec,
     shadow_refusals: IntCounterVec,
@@ -139,12 +139,6 @@ impl GovernanceMetrics {
         if let Some(series) = rules.get(rule).or_else(|| rules.get(OTHER)) {
             count(series);
         }
-    }
-}
-
-impl fmt::Debug for GovernanceMetrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GovernanceMetrics").finish_non_exhaustive()
     }
 }
 

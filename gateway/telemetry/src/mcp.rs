@@ -1,7 +1,5 @@
 //! Metrics of the connections to MCP servers, set at each scrape.
 
-use std::fmt;
-
 use prometheus::IntGaugeVec;
 
 use crate::factory::{MetricFactory, saturating_i64};
@@ -20,6 +18,7 @@ pub struct McpServerSample<'a> {
 }
 
 /// The state of the MCP servers as this node sees them.
+#[derive(Debug)]
 pub(crate) struct McpMetrics {
     up: IntGaugeVec,
     tools: IntGaugeVec,
@@ -58,11 +57,5 @@ impl McpMetrics {
                 .with_label_values(&label)
                 .set(of(sample.sessions));
         }
-    }
-}
-
-impl fmt::Debug for McpMetrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("McpMetrics").finish_non_exhaustive()
     }
 }
