@@ -21,15 +21,46 @@ const STATES: [MemberState; 5] = [
     MemberState::Left,
 ];
 
+/// Reads the value of a metric.
+type Figure = fn(&ClusterStats) -> u64;
+
+/// The name, value and help text of each counter that shows one figure.
+#[rustfmt::skip] // one metric a line: this is the table of names
+const COUNTERS: [(&str, Figure, &str); 13] = [
+    ("tyr_cluster_leader_changes_total", |figures| figures.leader_changes, "Changes of a leader seen by this node."),
+    ("tyr_cluster_packets_refused_total", |figures| figures.gossip_packets_refused, "Gossip datagrams refused because they are not of this cluster, use an unknown secret, or were repeated."),
+    ("tyr_cluster_exchanges_failed_total", |figures| figures.exchanges_failed, "Exchanges of member lists over TCP that failed."),
+    ("tyr_cluster_rejoins_total", |figures| figures.rejoins, "Times that other nodes declared this live node dead."),
+    ("tyr_cluster_frames_dropped_total", |figures| figures.link_frames_dropped, "Messages that did not fit into a connection's queue. The connection is renewed and the content sent again."),
+    ("tyr_cluster_discovery_failures_total", |figures| figures.discovery_failures, "Failed attempts to discover nodes."),
+    ("tyr_cluster_discovery_ignored_total", |figures| figures.discovery_ignored, "Discovered addresses outside of allowed_address_space or beyond 1000."),
+    ("tyr_cluster_outcomes_refused_total", |figures| figures.outcomes_refused, "Results of leaders refused because they were damaged or sent under an unknown term."),
+    ("tyr_cluster_gaps_total", |figures| figures.gaps, "Gaps in the messages of other nodes. The lost messages are requested again."),
+    ("tyr_cluster_revisions_too_large_total", |figures| figures.revisions_too_large, "Changes of entities that are too large for a connection. Other nodes read them from the store."),
+    ("tyr_cluster_lease_waits_total", |figures| figures.leases.waits, "Times that a request has waited for a lease."),
+    ("tyr_cluster_lease_failures_total", |figures| figures.leases.failures, "Waits for a lease that ended without a response from the store or the other nodes."),
+    ("tyr_cluster_lease_transactions_total", |figures| figures.leases.calls, "Transactions in the store that take, renew or return leases."),
+];
+
+/// The same for gauges.
+#[rustfmt::skip] // one metric a line: this is the table of names
+const GAUGES: [(&str, Figure, &str); 4] = [
+    ("tyr_cluster_peers_over_tcp", |figures| figures.peers_over_tcp, "Nodes reached by gossip over TCP because datagrams do not arrive."),
+    ("tyr_cluster_cells", |figures| figures.cells, "Counter values of all nodes in memory."),
+    ("tyr_cluster_origins", |figures| figures.origins, "Processes whose counter values are in memory."),
+    ("tyr_cluster_unflushed_cells", |figures| figures.unflushed, "Counter values of this node that are not in the store yet."),
+];
+
 /// The state of the cluster as this node sees it.
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
+    counters: [(IntCounter, Figure); COUNTERS.len()],
+    gauges: [(IntGauge, Figure); GAUGES.len()],
     members: IntGaugeVec,
     member_changes: IntCounterVec,
     link_changes: IntCounterVec,
     caught_up: IntGauge,
     leader: IntGaugeVec,
-    leader_changes: IntCounter,
     term: IntGaugeVec,
     peer_up: IntGaugeVec,
     peer_rtt: GaugeVec,
@@ -40,22 +71,9 @@ pub(crate) struct ClusterMetrics {
     clock_correction: Gauge,
     bytes: IntCounterVec,
     packets: IntCounterVec,
-    packets_refused: IntCounter,
     probes: IntCounterVec,
-    peers_over_tcp: IntGauge,
-    exchanges_failed: IntCounter,
-    rejoins: IntCounter,
-    frames_dropped: IntCounter,
-    discovery_failures: IntCounter,
-    discovery_ignored: IntCounter,
     cells_moved: IntCounterVec,
     cells_refused: IntCounterVec,
-    outcomes_refused: IntCounter,
-    gaps: IntCounter,
-    too_large: IntCounter,
-    cells: IntGauge,
-    origins: IntGauge,
-    unflushed: IntGauge,
     flush_lag: Gauge,
     sync_lag: Gauge,
     overshoot_bound: GaugeVec,
@@ -63,21 +81,19 @@ pub(crate) struct ClusterMetrics {
     free_rights: GaugeVec,
     runway: GaugeVec,
     stranded: GaugeVec,
-    lease_waits: IntCounter,
-    lease_failures: IntCounter,
-    lease_transactions: IntCounter,
 }
 
 impl ClusterMetrics {
     #[rustfmt::skip] // one metric a line: this is the table of names
     pub(crate) fn new(make: &MetricFactory) -> Self {
         ClusterMetrics {
+            counters: COUNTERS.map(|(name, figure, help)| (make.counter(name, help), figure)),
+            gauges: GAUGES.map(|(name, figure, help)| (make.gauge(name, help), figure)),
             members: make.gauges("tyr_cluster_members", "Nodes of the cluster as this node sees them, itself included. `state` is `up`, `degraded` (it responds, but its gRPC port cannot be reached), `suspect`, `down` or `left`.", &["state"]),
             member_changes: make.counters("tyr_cluster_member_changes_total", "Other nodes that came up, were found dead, or left.", &["to"]),
             link_changes: make.counters("tyr_cluster_link_changes_total", "Connections to other nodes that came up or went down.", &["to"]),
             caught_up: make.gauge("tyr_cluster_caught_up", "1 when this node knows the counters of the others. Until then it is not ready."),
             leader: make.gauges("tyr_cluster_leader", "1 while this node leads the `cluster` or its `region`.", &["scope"]),
-            leader_changes: make.counter("tyr_cluster_leader_changes_total", "Changes of a leader seen by this node."),
             term: make.gauges("tyr_cluster_term", "Term of the lease under which this node leads a task; absent if it does not lead it.", &["task", "scope"]),
             peer_up: make.gauges("tyr_cluster_peer_up", "1 while there is a connection to the node. At most 512 nodes are listed.", &["peer"]),
             peer_rtt: make.real_gauges("tyr_cluster_peer_rtt_seconds", "Round-trip time to the node, lowest of the last eight measurements.", &["peer"]),
@@ -88,22 +104,9 @@ impl ClusterMetrics {
             clock_correction: make.real_gauge("tyr_cluster_clock_correction_seconds", "Correction of this node's clock to the common time."),
             bytes: make.counters("tyr_cluster_bytes_total", "Bytes exchanged with other nodes. `channel` is `gossip` or `link`, `direction` `sent` or `received`.", &["channel", "direction"]),
             packets: make.counters("tyr_cluster_packets_total", "Gossip datagrams.", &["direction"]),
-            packets_refused: make.counter("tyr_cluster_packets_refused_total", "Gossip datagrams refused because they are not of this cluster, use an unknown secret, or were repeated."),
             probes: make.counters("tyr_cluster_probes_total", "Direct gossip probes of other nodes, `answered` or `lost`; beyond 5 % lost, suspicions take 2.5 times as long.", &["outcome"]),
-            peers_over_tcp: make.gauge("tyr_cluster_peers_over_tcp", "Nodes reached by gossip over TCP because datagrams do not arrive."),
-            exchanges_failed: make.counter("tyr_cluster_exchanges_failed_total", "Exchanges of member lists over TCP that failed."),
-            rejoins: make.counter("tyr_cluster_rejoins_total", "Times that other nodes declared this live node dead."),
-            frames_dropped: make.counter("tyr_cluster_frames_dropped_total", "Messages that did not fit into a connection's queue. The connection is renewed and the content sent again."),
-            discovery_failures: make.counter("tyr_cluster_discovery_failures_total", "Failed attempts to discover nodes."),
-            discovery_ignored: make.counter("tyr_cluster_discovery_ignored_total", "Discovered addresses outside of allowed_address_space or beyond 1000."),
             cells_moved: make.counters("tyr_cluster_cells_total", "Counter values sent to and received from other nodes.", &["direction"]),
             cells_refused: make.counters("tyr_cluster_cells_refused_total", "Counter values of other nodes that this node refused: there are too many (`full`), or their window begins more than a minute ahead (`ahead`), so a clock is wrong.", &["reason"]),
-            outcomes_refused: make.counter("tyr_cluster_outcomes_refused_total", "Results of leaders refused because they were damaged or sent under an unknown term."),
-            gaps: make.counter("tyr_cluster_gaps_total", "Gaps in the messages of other nodes. The lost messages are requested again."),
-            too_large: make.counter("tyr_cluster_revisions_too_large_total", "Changes of entities that are too large for a connection. Other nodes read them from the store."),
-            cells: make.gauge("tyr_cluster_cells", "Counter values of all nodes in memory."),
-            origins: make.gauge("tyr_cluster_origins", "Processes whose counter values are in memory."),
-            unflushed: make.gauge("tyr_cluster_unflushed_cells", "Counter values of this node that are not in the store yet."),
             flush_lag: make.real_gauge("tyr_cluster_flush_lag_seconds", "Age of the oldest counter value that is not in the store yet."),
             sync_lag: make.real_gauge("tyr_cluster_sync_lag_seconds", "Time until all nodes know of an admission, highest measured value."),
             overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of each of the 200 fullest limits, in its unit; nano-dollars for budgets.", &["limit"]),
@@ -111,9 +114,6 @@ impl ClusterMetrics {
             free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node has left of its lease of a strict limit, in the limit's unit; nano-dollars for budgets.", &["limit"]),
             runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the lease of this node lasts at the present rate. Absent while the node does not use the limit.", &["limit"]),
             stranded: make.real_gauges("tyr_cluster_stranded_leases", "Amount of a strict limit that counts as used because failed nodes had leased it, for up to 200 limits. All nodes report the same.", &["limit"]),
-            lease_waits: make.counter("tyr_cluster_lease_waits_total", "Times that a request has waited for a lease."),
-            lease_failures: make.counter("tyr_cluster_lease_failures_total", "Waits for a lease that ended without a response from the store or the other nodes."),
-            lease_transactions: make.counter("tyr_cluster_lease_transactions_total", "Transactions in the store that take, renew or return leases."),
         }
     }
 
@@ -137,7 +137,7 @@ impl ClusterMetrics {
         }
         self.observe_peers(view);
         self.observe_limits(&view.limits);
-        self.observe_leases(view);
+        self.observe_stranded(view);
         let differs = |reason: &DegradedReason| {
             matches!(reason, DegradedReason::ConfigurationMismatch { .. })
         };
@@ -198,11 +198,7 @@ impl ClusterMetrics {
         }
     }
 
-    fn observe_leases(&self, view: &ClusterView) {
-        let stats = view.figures.leases;
-        advance_to(&self.lease_waits, stats.waits);
-        advance_to(&self.lease_failures, stats.failures);
-        advance_to(&self.lease_transactions, stats.calls);
+    fn observe_stranded(&self, view: &ClusterView) {
         self.stranded.reset();
         let of_limits = view
             .stranded
@@ -216,6 +212,12 @@ impl ClusterMetrics {
     }
 
     fn observe_figures(&self, figures: &ClusterStats) {
+        for (counter, figure) in &self.counters {
+            advance_to(counter, figure(figures));
+        }
+        for (gauge, figure) in &self.gauges {
+            gauge.set(saturating_i64(figure(figures)));
+        }
         let moved = [
             ("gossip", "sent", figures.gossip_bytes_sent),
             ("gossip", "received", figures.gossip_bytes_received),
@@ -245,8 +247,6 @@ impl ClusterMetrics {
         for (reason, total) in refused {
             advance_to(&self.cells_refused.with_label_values(&[reason]), total);
         }
-        advance_to(&self.outcomes_refused, figures.outcomes_refused);
-        advance_to(&self.packets_refused, figures.gossip_packets_refused);
         let probes = [
             ("answered", figures.probes_answered),
             ("lost", figures.probes_lost),
@@ -254,14 +254,6 @@ impl ClusterMetrics {
         for (outcome, total) in probes {
             advance_to(&self.probes.with_label_values(&[outcome]), total);
         }
-        self.peers_over_tcp
-            .set(saturating_i64(figures.peers_over_tcp));
-        advance_to(&self.exchanges_failed, figures.exchanges_failed);
-        advance_to(&self.rejoins, figures.rejoins);
-        advance_to(&self.frames_dropped, figures.link_frames_dropped);
-        advance_to(&self.discovery_failures, figures.discovery_failures);
-        advance_to(&self.discovery_ignored, figures.discovery_ignored);
-        advance_to(&self.leader_changes, figures.leader_changes);
         let changes = [
             ("up", figures.members_up),
             ("down", figures.members_down),
@@ -273,11 +265,6 @@ impl ClusterMetrics {
         for (to, total) in [("up", figures.links_up), ("down", figures.links_down)] {
             advance_to(&self.link_changes.with_label_values(&[to]), total);
         }
-        advance_to(&self.gaps, figures.gaps);
-        advance_to(&self.too_large, figures.revisions_too_large);
-        self.cells.set(saturating_i64(figures.cells));
-        self.origins.set(saturating_i64(figures.origins));
-        self.unflushed.set(saturating_i64(figures.unflushed));
         self.flush_lag.set(figures.flush_lag.as_secs_f64());
         self.sync_lag.set(figures.sync_lag.as_secs_f64());
     }
