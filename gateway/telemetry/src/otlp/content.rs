@@ -87,13 +87,8 @@ impl Redaction {
 
 impl PartialEq for Redaction {
     fn eq(&self, other: &Self) -> bool {
-        let texts = |all: &Self| {
-            all.0
-                .iter()
-                .map(|it| it.as_str().to_owned())
-                .collect::<Vec<_>>()
-        };
-        texts(self) == texts(other)
+        let others = other.0.iter().map(Regex::as_str);
+        self.0.iter().map(Regex::as_str).eq(others)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use http::{HeaderMap, HeaderValue};
 use opentelemetry::Context;
-use opentelemetry::propagation::{Extractor, TextMapPropagator};
+use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry_http::HeaderExtractor;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 
 /// The header that names a trace.
@@ -18,23 +19,11 @@ pub struct TraceContext {
     parent: SpanId,
 }
 
-struct Headers<'a>(&'a HeaderMap);
-
-impl Extractor for Headers<'_> {
-    fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key)?.to_str().ok()
-    }
-
-    fn keys(&self) -> Vec<&str> {
-        self.0.keys().map(http::HeaderName::as_str).collect()
-    }
-}
-
 impl TraceContext {
     /// The client decides if its trace is exported. `sample`: the part of the other ones.
     pub fn of_request(headers: &HeaderMap, sample: f64) -> Self {
-        let sent =
-            TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
+        let sent = TraceContextPropagator::new()
+            .extract_with_context(&Context::new(), &HeaderExtractor(headers));
         let sent = sent.span().span_context().clone();
         let (trace, flags, state) = if sent.is_valid() {
             (

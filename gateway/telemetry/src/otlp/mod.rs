@@ -23,6 +23,7 @@ use gateway_net::upstream::{ClientPool, UpstreamError};
 use gateway_protocol::ApiOperation;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use instruments::Instruments;
+use opentelemetry::KeyValue;
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
@@ -150,6 +151,12 @@ pub struct FinishedRequest {
     pub content: Option<Content>,
 }
 
+impl FinishedRequest {
+    fn content_size(&self) -> usize {
+        self.content.as_ref().map_or(0, Content::size)
+    }
+}
+
 /// One attempt at a provider.
 #[derive(Debug)]
 pub struct Attempt {
@@ -194,22 +201,16 @@ impl RequestExporter {
 
     /// Exports a request soon, or drops it. Never waits.
     pub fn export(&self, mut request: FinishedRequest) {
-        let size = request.content.as_ref().map_or(0, Content::size);
+        let size = request.content_size();
         let held = self.content_bytes.fetch_add(size, Ordering::AcqRel);
         if held.saturating_add(size) > self.max_content && request.content.take().is_some() {
             self.content_bytes.fetch_sub(size, Ordering::AcqRel);
         }
         if let Err(error) = self.queue.try_send(request) {
-            let (mpsc::error::TrySendError::Full(request)
-            | mpsc::error::TrySendError::Closed(request)) = error;
-            self.release(&request);
+            let size = error.into_inner().content_size();
+            self.content_bytes.fetch_sub(size, Ordering::AcqRel);
             self.metrics.exported("dropped", 1);
         }
-    }
-
-    fn release(&self, request: &FinishedRequest) {
-        let size = request.content.as_ref().map_or(0, Content::size);
-        self.content_bytes.fetch_sub(size, Ordering::AcqRel);
     }
 }
 
@@ -251,14 +252,8 @@ pub fn start(
         .build()?;
     let resource = Resource::builder()
         .with_service_name("tyr")
-        .with_attribute(opentelemetry::KeyValue::new(
-            "service.version",
-            env!("CARGO_PKG_VERSION"),
-        ))
-        .with_attribute(opentelemetry::KeyValue::new(
-            "service.instance.id",
-            node.to_owned(),
-        ))
+        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
+        .with_attribute(KeyValue::new("service.instance.id", node.to_owned()))
         .build();
     let (mut spans, metric_exporter) = {
         let _inside = runtime.enter();
@@ -350,7 +345,7 @@ impl Worker {
             if request.trace.is_sampled() {
                 spans.extend(span::of_request(request, &self.redaction));
             }
-            let size = request.content.as_ref().map_or(0, Content::size);
+            let size = request.content_size();
             self.content_bytes.fetch_sub(size, Ordering::AcqRel);
         }
         if spans.is_empty() {
@@ -377,7 +372,7 @@ impl Worker {
 fn message_len(requests: &[FinishedRequest]) -> usize {
     let mut bytes = 0;
     let fitting = requests.iter().take_while(|request| {
-        bytes += request.content.as_ref().map_or(0, Content::size);
+        bytes += request.content_size();
         bytes <= BATCH_CONTENT
     });
     fitting.count().max(1)

@@ -15,6 +15,7 @@ use policy::Dialect;
 
 use super::content::Redaction;
 use super::{Attempt, FinishedRequest};
+use crate::factory::saturating_i64;
 use crate::secret_detector;
 
 /// The outcome of an attempt whose response was relayed.
@@ -106,10 +107,13 @@ fn server_span(request: &FinishedRequest) -> SpanData {
         KeyValue::new("tyr.model", request.model.clone()),
         KeyValue::new("tyr.stream", request.stream),
         KeyValue::new("tyr.end", request.end),
-        KeyValue::new("tyr.attempts", number(request.attempts.len() as u64)),
-        KeyValue::new("tyr.input_tokens", number(request.usage.prompt())),
-        KeyValue::new("tyr.output_tokens", number(request.usage.answer())),
-        KeyValue::new("tyr.cost_nano_usd", number(request.cost.0)),
+        KeyValue::new(
+            "tyr.attempts",
+            saturating_i64(request.attempts.len() as u64),
+        ),
+        KeyValue::new("tyr.input_tokens", saturating_i64(request.usage.prompt())),
+        KeyValue::new("tyr.output_tokens", saturating_i64(request.usage.answer())),
+        KeyValue::new("tyr.cost_nano_usd", saturating_i64(request.cost.0)),
     ];
     let client = request.client.map(|client| client.to_string().into());
     let texts: [(&'static str, Option<StringValue>); 9] = [
@@ -219,7 +223,7 @@ fn describe_response(request: &FinishedRequest, attempt: &Attempt, own: &mut Vec
         ("gen_ai.usage.reasoning.output_tokens", usage.reasoning),
     ] {
         if tokens > 0 {
-            own.push(KeyValue::new(name, number(tokens)));
+            own.push(KeyValue::new(name, saturating_i64(tokens)));
         }
     }
     // Not in the conventions, but read by Langfuse and others: US dollars.
@@ -303,8 +307,4 @@ fn route(endpoint: ApiOperation) -> &'static str {
         ApiOperation::Realtime => "/v1/realtime",
         ApiOperation::Mcp => "/mcp",
     }
-}
-
-fn number(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }
