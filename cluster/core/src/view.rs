@@ -230,23 +230,14 @@ pub struct ClusterStats {
     pub leases: LeaseStats,
     pub cells_sent: u64,
     pub cells_received: u64,
-    /// Received cells that were known already or had expired.
-    pub cells_stale: u64,
     /// Cells rejected because this node keeps too many.
     pub cells_refused: u64,
     /// Cells rejected because their window begins more than a minute ahead: a clock is wrong.
     pub cells_ahead: u64,
-    pub batches_sent: u64,
-    pub batches_received: u64,
     /// Batches that arrived after a gap.
     pub gaps: u64,
-    pub acks_received: u64,
-    pub digests_sent: u64,
-    pub entities_received: u64,
     /// Entity changes that were not sent to peers because they are too large for a link.
     pub revisions_too_large: u64,
-    pub revocations_received: u64,
-    pub outcomes_received: u64,
     /// Outcomes with a smaller term than the known one.
     pub outcomes_stale: u64,
     /// Outcomes that do not match their hash, or whose term the store never granted.

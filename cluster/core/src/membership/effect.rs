@@ -58,18 +58,9 @@ pub(crate) struct Ping {
 /// Counters since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GossipStats {
-    pub(crate) datagrams_sent: u64,
-    pub(crate) datagrams_received: u64,
-    /// Without encryption and headers.
-    pub(crate) bytes_sent: u64,
-    pub(crate) bytes_received: u64,
     /// Datagrams and exchanges that could not be decoded.
     pub(crate) malformed: u64,
-    pub(crate) exchanges_asked: u64,
-    pub(crate) exchanges_answered: u64,
     pub(crate) exchanges_failed: u64,
-    /// Datagrams that were sent over TCP instead.
-    pub(crate) wrapped: u64,
     /// Direct probes that were answered.
     pub(crate) probes_answered: u64,
     /// Direct probes without an answer, of members that turned out to live.

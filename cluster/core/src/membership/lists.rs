@@ -49,7 +49,6 @@ impl Membership {
                 }
             }
         };
-        self.swim.stats_mut().exchanges_answered += 1;
         self.refresh(now);
         Ok(answer.encode())
     }

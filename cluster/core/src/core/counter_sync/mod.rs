@@ -144,7 +144,6 @@ impl CounterSync {
                 if link.protocol() < 2 {
                     batch.cells.iter_mut().for_each(|cell| cell.held = 0);
                 }
-                local.figures.batches_sent += 1;
                 local.figures.cells_sent += batch.cells.len() as u64;
                 local.effects.push(Effect::Frame {
                     link: link.id(),
@@ -206,7 +205,6 @@ impl CounterSync {
         store_sync: &mut StoreSync,
         local: &mut LocalNode,
     ) {
-        local.figures.batches_received += 1;
         local.figures.cells_received += batch.cells.len() as u64;
         let origin = batch.origin;
         if origin == local.config.me {
@@ -232,8 +230,7 @@ impl CounterSync {
                         limited.add_other(from, grown, now.mono);
                     }
                 }
-                Ok(Some(_)) => {}
-                Ok(None) | Err(Merged::Expired) => local.figures.cells_stale += 1,
+                Ok(_) | Err(Merged::Expired) => {}
                 Err(refused) => self.cell_refused(refused, local),
             }
         }

@@ -38,7 +38,6 @@ impl EntitySync {
         now: Now,
         local: &mut LocalNode,
     ) {
-        local.figures.entities_received += batch.entities.len() as u64;
         local.send(from, Frame::Received(batch.id));
         let mut changes = self
             .catch_up

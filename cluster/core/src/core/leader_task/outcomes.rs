@@ -33,7 +33,6 @@ impl LeaderTasks {
         now: Now,
         local: &mut LocalNode,
     ) {
-        local.figures.outcomes_received += 1;
         if !is_valid(&outcome) {
             outcome_refused(
                 &outcome,
@@ -70,7 +69,6 @@ impl LeaderTasks {
         local: &mut LocalNode,
     ) {
         for outcome in outcomes.iter().filter(|outcome| is_valid(outcome)) {
-            local.figures.outcomes_received += 1;
             let row = self.outcomes.rows.entry(key_of(outcome)).or_default();
             *row = outcome.term.max(*row);
             self.accept_outcome(outcome, local);

@@ -126,7 +126,6 @@ impl Core {
     }
 
     fn on_acks(&mut self, node: NodeKey, acks: Vec<(Origin, u64)>, now: Now) {
-        self.local.figures.acks_received += 1;
         let me = self.local.config.me;
         let head = self.counter_sync.cells().seen(me);
         if let Some(link) = self.local.link_mut(node) {

@@ -492,6 +492,5 @@ fn send_digest_to_one(ready: &StartupState, counter_sync: &CounterSync, local: &
     }
     let node = linked[local.rng.random_range(0..linked.len())];
     let digest = counter_sync.digest();
-    local.figures.digests_sent += 1;
     local.send(node, Frame::Digest(digest));
 }

@@ -62,7 +62,6 @@ impl RevocationSync {
         revocations: Vec<Revocation>,
         local: &mut LocalNode,
     ) {
-        local.figures.revocations_received += revocations.len() as u64;
         let mut news = Vec::new();
         let mut open = BTreeSet::new();
         for Revocation { hash, change } in revocations {

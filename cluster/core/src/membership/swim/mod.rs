@@ -173,11 +173,8 @@ impl Swim {
     /// Returns the packets and exchanges to send.
     pub(super) fn take_effects(&mut self, now: Duration) -> Vec<MembershipEffect> {
         for (to, packets) in std::mem::take(&mut self.wraps) {
-            let count = packets.len() as u64;
             let from = self.me().addr;
-            if self.exchange(to, Exchange::Wrapped { from, packets }, now) {
-                self.stats.wrapped += count;
-            }
+            self.exchange(to, Exchange::Wrapped { from, packets }, now);
         }
         std::mem::take(&mut self.effects)
     }
@@ -224,8 +221,6 @@ impl Swim {
         by_tcp: bool,
         now: Duration,
     ) -> Option<PacketSender> {
-        self.stats.datagrams_received += 1;
-        self.stats.bytes_received += bytes.len() as u64;
         let header = match WireCodec.decode_header(bytes) {
             Ok(header) if bytes.len() <= DATAGRAM_BYTES && header.src.addr != self.me().addr => {
                 header
@@ -281,8 +276,6 @@ impl Swim {
             let (from, packets) = (self.me().addr, vec![bytes]);
             return self.exchange(to, Exchange::Wrapped { from, packets }, now);
         }
-        self.stats.datagrams_sent += 1;
-        self.stats.bytes_sent += bytes.len() as u64;
         self.effects.push(MembershipEffect::Datagram { to, bytes });
         true
     }
@@ -423,7 +416,6 @@ impl Swim {
         if !self.paths.begin_exchange(to, now) {
             return false;
         }
-        self.stats.exchanges_asked += 1;
         let bytes = what.encode();
         self.effects.push(MembershipEffect::Exchange { to, bytes });
         true
@@ -479,8 +471,6 @@ impl Swim {
             push(&mut self.wraps, to.addr, packet.clone());
         }
         if transport != PacketTransport::Tcp {
-            self.stats.datagrams_sent += 1;
-            self.stats.bytes_sent += packet.len() as u64;
             self.effects.push(MembershipEffect::Datagram {
                 to: to.addr,
                 bytes: packet,
