@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::RebuildScope::{Base, Limit, Nothing, Refusal};
 use crate::entity_kinds;
 use crate::file::{self, ConfigFile};
 use crate::permissions::AdminResource;
@@ -181,85 +182,47 @@ fn to_json(entity: &impl Serialize) -> Value {
 
 /// What callers never see, by position after the kinds.
 static HIDDEN: [(RecordKind, StorageDescriptor); 19] = [
-    (
-        RecordKind::LimitReset,
-        hidden("limit_reset", RebuildScope::Limit),
-    ),
-    (
-        RecordKind::Revocation,
-        hidden(cluster::REVOCATION_KIND, RebuildScope::Refusal),
-    ),
-    (
-        RecordKind::Holders,
-        hidden("holders", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::EndedSessions,
-        hidden("sessions", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::Lockout,
-        hidden("lockout", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::KeyGenerations,
-        hidden("key_generations", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::McpGrant,
-        hidden("mcp_grant", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::HubGovernance,
-        hidden("hub_governance", RebuildScope::Base),
-    ),
-    (
-        RecordKind::CachePurge,
-        hidden("cache_purge", RebuildScope::Nothing),
-    ),
-    (
+    hidden(RecordKind::LimitReset, "limit_reset", Limit),
+    hidden(RecordKind::Revocation, cluster::REVOCATION_KIND, Refusal),
+    hidden(RecordKind::Holders, "holders", Nothing),
+    hidden(RecordKind::EndedSessions, "sessions", Nothing),
+    hidden(RecordKind::Lockout, "lockout", Nothing),
+    hidden(RecordKind::KeyGenerations, "key_generations", Nothing),
+    hidden(RecordKind::McpGrant, "mcp_grant", Nothing),
+    hidden(RecordKind::HubGovernance, "hub_governance", Base),
+    hidden(RecordKind::CachePurge, "cache_purge", Nothing),
+    hidden(
         RecordKind::UserErasure,
-        hidden(cluster::site::UserErasure::KIND, RebuildScope::Nothing),
+        cluster::site::UserErasure::KIND,
+        Nothing,
     ),
-    (RecordKind::Login, hidden("login", RebuildScope::Nothing)),
-    (
-        RecordKind::HubPrompt,
-        hidden("hub_prompt", RebuildScope::Base),
-    ),
-    (
+    hidden(RecordKind::Login, "login", Nothing),
+    hidden(RecordKind::HubPrompt, "hub_prompt", Base),
+    hidden(
         RecordKind::HubPromptDeployment,
-        hidden("hub_prompt_deployment", RebuildScope::Base),
+        "hub_prompt_deployment",
+        Base,
     ),
-    (
-        RecordKind::HubSettings,
-        hidden("hub_settings", RebuildScope::Base),
-    ),
-    (
-        RecordKind::BundleRevision,
-        hidden("bundle_revision", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::LeadChoices,
-        hidden("lead_choices", RebuildScope::Nothing),
-    ),
-    (
-        RecordKind::Ownership,
-        hidden("ownership", RebuildScope::Nothing),
-    ),
-    (RecordKind::Apply, hidden("apply", RebuildScope::Nothing)),
+    hidden(RecordKind::HubSettings, "hub_settings", Base),
+    hidden(RecordKind::BundleRevision, "bundle_revision", Nothing),
+    hidden(RecordKind::LeadChoices, "lead_choices", Nothing),
+    hidden(RecordKind::Ownership, "ownership", Nothing),
+    hidden(RecordKind::Apply, "apply", Nothing),
     // A node accepts or rejects an apply as a whole, even one that has only keys.
-    (
-        RecordKind::ApplyUndo,
-        hidden("apply_undo", RebuildScope::Base),
-    ),
+    hidden(RecordKind::ApplyUndo, "apply_undo", Base),
 ];
 
-const fn hidden(store_word: &'static str, rebuilds: RebuildScope) -> StorageDescriptor {
-    StorageDescriptor {
+const fn hidden(
+    kind: RecordKind,
+    store_word: &'static str,
+    rebuilds: RebuildScope,
+) -> (RecordKind, StorageDescriptor) {
+    let storage = StorageDescriptor {
         store_word,
         rebuilds,
         effects: &[],
-    }
+    };
+    (kind, storage)
 }
 
 impl EntityKind {
