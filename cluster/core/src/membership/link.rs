@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::evidence::Evidence;
-use super::{LinkActivity, Membership, MembershipEffect};
+use super::{Membership, MembershipEffect};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::ProbeOutcome;
 
@@ -16,13 +16,9 @@ impl Membership {
         if !self.begin(now) {
             return;
         }
-        let activity = LinkActivity {
-            since: now,
-            last_heard: now,
-        };
         match self.members.get_mut(&origin.node) {
             Some(member) if member.origin() == origin => {
-                member.link = Some(activity);
+                member.is_linked = true;
                 member.last_link_byte = Some(now);
                 member.evidence = None;
                 self.effects.push(MembershipEffect::Changed(origin));
@@ -31,7 +27,7 @@ impl Membership {
                 if self.early_links.len() < MAX_UNKNOWN_LINKS
                     || self.early_links.contains_key(&origin.node)
                 {
-                    self.early_links.insert(origin.node, (origin, activity));
+                    self.early_links.insert(origin.node, (origin, now));
                 }
             }
         }
@@ -42,14 +38,13 @@ impl Membership {
     pub(crate) fn on_link_activity(&mut self, origin: Origin, now: Duration) {
         if let Some(member) = self.members.get_mut(&origin.node)
             && member.origin() == origin
-            && let Some(link) = &mut member.link
+            && member.is_linked
         {
-            link.last_heard = now;
             member.last_link_byte = Some(now);
-        } else if let Some((early, activity)) = self.early_links.get_mut(&origin.node)
+        } else if let Some((early, last_heard)) = self.early_links.get_mut(&origin.node)
             && *early == origin
         {
-            activity.last_heard = now;
+            *last_heard = now;
         }
     }
 
@@ -66,9 +61,10 @@ impl Membership {
         let Some(member) = self.members.get_mut(&origin.node) else {
             return;
         };
-        if member.origin() != origin || member.link.take().is_none() {
+        if member.origin() != origin || !member.is_linked {
             return;
         }
+        member.is_linked = false;
         member.unlinked_since = now;
         if member.is_live() && !member.announced_leave {
             member.evidence = Some(Evidence::new(now));
@@ -141,7 +137,7 @@ impl Membership {
         let linked = self
             .members
             .values()
-            .filter(|member| member.is_live() && member.link.is_some())
+            .filter(|member| member.is_live() && member.is_linked)
             .count();
         let mut calls = Vec::new();
         let mut gone = Vec::new();

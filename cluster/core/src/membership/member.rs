@@ -28,8 +28,8 @@ pub(crate) struct Member {
     pub(crate) announced_drain: bool,
     /// Its own member list contains this node.
     pub(crate) listed_us_back: bool,
-    /// The link to it, if there is one.
-    pub(crate) link: Option<LinkActivity>,
+    /// True while there is a link to it.
+    pub(super) is_linked: bool,
     /// Its state in gossip.
     pub(super) gossip: State,
     /// Since when it has this state in gossip.
@@ -43,13 +43,6 @@ pub(crate) struct Member {
     pub(super) evidence: Option<Evidence>,
 }
 
-/// A link, as membership sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LinkActivity {
-    pub(crate) since: Duration,
-    pub(crate) last_heard: Duration,
-}
-
 impl Member {
     pub(super) fn new(identity: Identity, gossip: State, now: Duration) -> Self {
         Self {
@@ -58,7 +51,7 @@ impl Member {
             since: now,
             announced_drain: false,
             listed_us_back: false,
-            link: None,
+            is_linked: false,
             gossip,
             gossip_since: now,
             last_link_byte: None,
@@ -82,14 +75,14 @@ impl Member {
     pub(super) fn seems_gone(&self) -> bool {
         !self.is_live()
             || self.gossip != State::Alive
-            || self.link.is_none() && self.evidence.as_ref().is_some_and(Evidence::is_refused)
+            || !self.is_linked && self.evidence.as_ref().is_some_and(Evidence::is_refused)
     }
 
     /// Returns its state at the time `now`.
     pub(super) fn evaluate(&self, suspicion: Duration, now: Duration) -> MemberState {
         match self.gossip {
             State::Alive => {
-                if self.link.is_some() || now < self.unlinked_since + DEGRADED_LINK_TIMEOUT {
+                if self.is_linked || now < self.unlinked_since + DEGRADED_LINK_TIMEOUT {
                     MemberState::Up
                 } else {
                     MemberState::Degraded

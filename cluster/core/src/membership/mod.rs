@@ -39,7 +39,7 @@ pub(crate) use self::effect::{
 };
 pub(crate) use self::identity::Identity;
 use self::join::{JoinSchedule, KnownPeers};
-pub(crate) use self::member::{LinkActivity, Member};
+pub(crate) use self::member::Member;
 use self::notice::{Intent, Notice};
 use self::swim::{LATE_TICK_THRESHOLD, PacketSender, Swim};
 use crate::origin::{NodeKey, Origin};
@@ -62,8 +62,8 @@ pub(crate) struct Membership {
     swim: Swim,
     join: JoinSchedule,
     members: BTreeMap<NodeKey, Member>,
-    /// Links to processes that gossip has not reported yet.
-    early_links: BTreeMap<NodeKey, (Origin, LinkActivity)>,
+    /// Links to processes that gossip has not reported yet, and when data last arrived on them.
+    early_links: BTreeMap<NodeKey, (Origin, Duration)>,
     /// Notices of processes that gossip has not reported yet.
     early_notices: BTreeSet<Notice>,
     rng: StdRng,

@@ -126,12 +126,12 @@ impl Membership {
             });
         }
         let mut member = Member::new(identity, gossip, now);
-        if let Some((early, activity)) = self.early_links.remove(&node) {
+        if let Some((early, last_heard)) = self.early_links.remove(&node) {
             if early == origin {
-                member.link = Some(activity);
-                member.last_link_byte = Some(activity.last_heard);
+                member.is_linked = true;
+                member.last_link_byte = Some(last_heard);
             } else if early.boot > origin.boot {
-                self.early_links.insert(node, (early, activity));
+                self.early_links.insert(node, (early, last_heard));
             }
         }
         let said = |intent| self.early_notices.contains(&Notice::new(origin, intent));
