@@ -146,50 +146,38 @@ fn descend<'a>(
     pointer: String,
     found: &mut Vec<SecretValue<'a>>,
 ) {
+    let Some((step, rest)) = steps.split_first() else {
+        if !value.is_null() {
+            found.push(SecretValue {
+                field,
+                pointer,
+                value,
+            });
+        }
+        return;
+    };
     let slash = if field.is_empty() { "" } else { "/" };
-    match (steps.split_first(), value) {
-        (None, Value::Null) => {}
-        (None, value) => found.push(SecretValue {
-            field,
-            pointer,
-            value,
-        }),
-        (Some((Field(name), rest)), Value::Object(fields)) => {
-            if let Some(value) = fields.get_mut(*name) {
-                descend(
-                    value,
-                    rest,
-                    format!("{field}{slash}{name}"),
-                    format!("{pointer}/{name}"),
-                    found,
-                );
+    let mut enter = |child: &'a mut Value, name: &str, token: &str| {
+        let field = format!("{field}{slash}{name}");
+        descend(child, rest, field, format!("{pointer}/{token}"), found);
+    };
+    match (step, value) {
+        (Field(name), Value::Object(fields)) => {
+            if let Some(child) = fields.get_mut(*name) {
+                enter(child, name, name);
             }
         }
-        (Some((Fields, rest)), Value::Object(fields)) => {
-            for (name, value) in fields {
-                let escaped = name.replace('~', "~0").replace('/', "~1");
-                descend(
-                    value,
-                    rest,
-                    format!("{field}{slash}{name}"),
-                    format!("{pointer}/{escaped}"),
-                    found,
-                );
+        (Fields, Value::Object(fields)) => {
+            for (name, child) in fields {
+                enter(child, name, &name.replace('~', "~0").replace('/', "~1"));
             }
         }
-        (Some((Items, rest)), Value::Array(items)) => {
+        (Items, Value::Array(items)) => {
             for (index, item) in items.iter_mut().enumerate() {
                 // Items without a name are identified by their position.
-                let name = item["name"]
-                    .as_str()
-                    .map_or_else(|| index.to_string(), str::to_owned);
-                descend(
-                    item,
-                    rest,
-                    format!("{field}{slash}{name}"),
-                    format!("{pointer}/{index}"),
-                    found,
-                );
+                let position = index.to_string();
+                let name = item["name"].as_str().unwrap_or(&position).to_owned();
+                enter(item, &name, &position);
             }
         }
         // The body is malformed, which its validation reports.
