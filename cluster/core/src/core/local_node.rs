@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand::rngs::StdRng;
 
 use super::peer_links::peer::{Peer, PeerLink};
-use super::{CoreConfig, Effect, StoreRequest};
+use super::{ClusterEvent, CoreConfig, Effect, StoreRequest};
 use crate::membership::{Member, Membership};
 use crate::origin::{NodeKey, Origin};
 use crate::view::ClusterStats;
@@ -70,6 +70,10 @@ impl LocalNode {
             names.push(self.config.name.clone());
         }
         names
+    }
+
+    pub(super) fn emit(&mut self, event: ClusterEvent) {
+        self.effects.push(Effect::ClusterEvent(event));
     }
 
     pub(super) fn request_store(&mut self, request: StoreRequest) {

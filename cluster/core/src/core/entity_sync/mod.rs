@@ -53,9 +53,7 @@ impl EntitySync {
             self.brought = self.brought.max(Some(last));
             let entities = changes.into_entities();
             local.effects.push(Effect::Offer { after, entities });
-            local
-                .effects
-                .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
+            local.emit(ClusterEvent::EntitiesChanged);
         } else if changes.is_too_large() {
             tracing::error!(after, "too many entity changes to take from a peer");
         } else {
@@ -158,9 +156,7 @@ impl EntitySync {
         if revision > mine && peer.entities.ahead_since.is_none() {
             peer.entities.ahead_since = Some(now.mono);
             local.effects.push(Effect::PeerAhead { revision });
-            local
-                .effects
-                .push(Effect::ClusterEvent(ClusterEvent::EntitiesChanged));
+            local.emit(ClusterEvent::EntitiesChanged);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::config::TaskScope;
 use crate::core::leader_task::outcome_tracker::OutcomeStatus;
 use crate::core::leader_task::state::{CLUSTER_SCOPE, LeaderTask, SEAL_EVERY, SEAL_TASK};
 use crate::core::{
-    ClusterEvent, Effect, HeartbeatTable, LeaderTasks, LocalNode, Now, StartupState, StoreRequest,
+    ClusterEvent, HeartbeatTable, LeaderTasks, LocalNode, Now, StartupState, StoreRequest,
 };
 use crate::leader_election::{LeaderCandidate, elect_leaders};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
@@ -199,13 +199,7 @@ impl LeaderTasks {
         if task == SEAL_TASK {
             local.request_store(StoreRequest::SealWindows { term });
         } else {
-            local
-                .effects
-                .push(Effect::ClusterEvent(ClusterEvent::RunTask {
-                    task,
-                    scope,
-                    term,
-                }));
+            local.emit(ClusterEvent::RunTask { task, scope, term });
         }
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::core::leader_task::outcome_tracker::{
     ASK_EVERY, Key, MAX_OUTCOMES, OutcomeStatus, key_of,
 };
-use crate::core::{ClusterEvent, Effect, LeaderTasks, LocalNode, Now, StoreRequest};
+use crate::core::{ClusterEvent, LeaderTasks, LocalNode, Now, StoreRequest};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::origin::NodeKey;
 
@@ -152,9 +152,7 @@ impl LeaderTasks {
     fn accept_outcome(&mut self, outcome: &Outcome, local: &mut LocalNode) -> bool {
         let news = self.outcomes.keep(outcome) == OutcomeStatus::New;
         if news {
-            local
-                .effects
-                .push(Effect::ClusterEvent(ClusterEvent::Outcome(outcome.clone())));
+            local.emit(ClusterEvent::Outcome(outcome.clone()));
         }
         news
     }

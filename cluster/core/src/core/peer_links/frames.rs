@@ -6,7 +6,7 @@ use policy::Timestamp;
 
 use crate::core::partition::silence_timeout;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{ClockSync, ClusterEvent, Core, Effect, LocalNode, Now};
+use crate::core::{ClockSync, ClusterEvent, Core, LocalNode, Now};
 use crate::lease::LeaseInput;
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
@@ -118,10 +118,7 @@ impl Core {
                     peer.entities.set_configuration(mark);
                 }
             }
-            Frame::Notice(notice) => {
-                let event = ClusterEvent::Notice(notice);
-                self.local.effects.push(Effect::ClusterEvent(event));
-            }
+            Frame::Notice(notice) => self.local.emit(ClusterEvent::Notice(notice)),
         }
     }
 

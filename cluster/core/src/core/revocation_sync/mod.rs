@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 
-use crate::core::{ClusterEvent, Effect, LocalNode, RevocationSync};
+use crate::core::{ClusterEvent, LocalNode, RevocationSync};
 use crate::entity::Change;
 use crate::message::{Frame, MessageId, Revocation};
 use crate::origin::NodeKey;
@@ -75,12 +75,10 @@ impl RevocationSync {
             if !self.is_in_force(&hash) {
                 // Repeated until it is in force, because the event may have been dropped the first
                 // time.
-                local
-                    .effects
-                    .push(Effect::ClusterEvent(ClusterEvent::Revoked {
-                        hash: hash.clone(),
-                        change,
-                    }));
+                local.emit(ClusterEvent::Revoked {
+                    hash: hash.clone(),
+                    change,
+                });
                 open.insert(hash);
             }
         }
