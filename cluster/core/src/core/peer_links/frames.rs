@@ -139,7 +139,7 @@ impl Core {
         let rtt = now.mono.saturating_sub(echoed);
         if let Some(link) = self.local.link_mut(node) {
             link.note_echo(echoed);
-            link.samples.add(rtt, wall, raw);
+            link.add_sample(rtt, wall, raw);
         }
         self.clock.update_clock_target(&self.local);
     }
@@ -155,7 +155,7 @@ impl LocalNode {
 
     fn other_clocks(&self) -> impl Iterator<Item = i64> {
         let links = self.peers.values().filter_map(Peer::link);
-        let samples = links.filter_map(|link| link.samples.best());
+        let samples = links.filter_map(|link| link.best_sample());
         samples.map(|sample| sample.offset_ms)
     }
 }

@@ -99,8 +99,7 @@ impl Core {
             self.local.send(node, Frame::Digest(digest));
         } else if let Some(link) = self.local.link_mut(node) {
             // Its cells are requested once the clocks are compared.
-            link.pings += 1;
-            let number = link.pings;
+            let number = link.new_ping();
             let sent = now.mono;
             self.local.send(node, Frame::Ping { number, sent });
         }
@@ -155,8 +154,7 @@ impl Core {
                 dead.push((*node, link.id));
             } else if due {
                 link.next_ping = now.mono + every;
-                link.pings += 1;
-                pings.push((*node, link.pings));
+                pings.push((*node, link.new_ping()));
             }
         }
         for (node, link) in dead {

@@ -63,12 +63,9 @@ pub(crate) struct PeerLink {
     pub(super) protocol: u8,
     pub(super) next_ping: Duration,
     pub(super) pings: u64,
-    pub(super) samples: Samples,
+    /// Round trips, and the clock offsets that they give.
+    samples: VecDeque<Sample>,
 }
-
-/// Round trips, and the clock offsets that they give.
-#[derive(Debug, Default)]
-pub(crate) struct Samples(VecDeque<Sample>);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
@@ -136,7 +133,7 @@ impl PeerLink {
             protocol,
             next_ping: now,
             pings: 0,
-            samples: Samples::default(),
+            samples: VecDeque::new(),
         }
     }
 
@@ -183,14 +180,28 @@ impl PeerLink {
         self.pings
     }
 
+    /// Adds the answer to a ping; `raw` is this node's own wall clock now.
+    pub(super) fn add_sample(&mut self, rtt: Duration, wall: Timestamp, raw: Timestamp) {
+        if self.samples.len() == ROUND_TRIP_SAMPLES {
+            self.samples.pop_front();
+        }
+        let half = i64::try_from(rtt.as_millis() / 2).unwrap_or(i64::MAX);
+        let offset_ms = signed(wall)
+            .saturating_add(half)
+            .saturating_sub(signed(raw));
+        self.samples.push_back(Sample { rtt, offset_ms });
+    }
+
     /// Returns the fastest of the last round trips.
     pub(crate) fn best_sample(&self) -> Option<Sample> {
-        self.samples.best()
+        self.samples.iter().min_by_key(|sample| sample.rtt).copied()
     }
 
     /// Corrects the samples after this node's clock was set `ms` ahead.
     pub(crate) fn shift_clock(&mut self, ms: i64) {
-        self.samples.shift(ms);
+        for sample in &mut self.samples {
+            sample.offset_ms = sample.offset_ms.saturating_sub(ms);
+        }
     }
 
     /// Counts the time in which this node did not run as no silence of the peer.
@@ -236,32 +247,6 @@ impl PeerLink {
 
     pub(crate) fn silent_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.heard)
-    }
-}
-
-impl Samples {
-    /// Adds the answer to a ping; `raw` is this node's own wall clock now.
-    pub(crate) fn add(&mut self, rtt: Duration, wall: Timestamp, raw: Timestamp) {
-        if self.0.len() == ROUND_TRIP_SAMPLES {
-            self.0.pop_front();
-        }
-        let half = i64::try_from(rtt.as_millis() / 2).unwrap_or(i64::MAX);
-        let offset_ms = signed(wall)
-            .saturating_add(half)
-            .saturating_sub(signed(raw));
-        self.0.push_back(Sample { rtt, offset_ms });
-    }
-
-    /// Returns the sample with the fastest round trip.
-    pub(crate) fn best(&self) -> Option<Sample> {
-        self.0.iter().min_by_key(|sample| sample.rtt).copied()
-    }
-
-    /// Corrects the samples after this node's clock was set `ms` ahead.
-    pub(crate) fn shift(&mut self, ms: i64) {
-        for sample in &mut self.0 {
-            sample.offset_ms = sample.offset_ms.saturating_sub(ms);
-        }
     }
 }
 
