@@ -139,12 +139,8 @@ impl RevocationSync {
     }
 
     fn spread(&mut self, hashes: Vec<String>, except: Option<NodeKey>, local: &mut LocalNode) {
-        let linked: Vec<NodeKey> = local
-            .peers
-            .iter()
-            .filter(|(node, peer)| peer.link().is_some() && Some(**node) != except)
-            .map(|(node, _)| *node)
-            .collect();
+        let mut linked = local.linked();
+        linked.retain(|node| Some(*node) != except);
         for node in linked {
             for some in hashes.chunks(PER_FRAME) {
                 self.send_some(node, some.to_vec(), local);
@@ -173,13 +169,11 @@ impl RevocationSync {
     }
 
     fn send_pending_acks(&mut self, local: &mut LocalNode) {
-        let pending_acks = std::mem::take(&mut self.pending_acks);
-        for (node, id, open) in pending_acks {
-            if open.is_empty() {
-                local.send(node, Frame::Received(id));
-            } else {
-                self.pending_acks.push((node, id, open));
-            }
+        let due = self
+            .pending_acks
+            .extract_if(.., |(_, _, open)| open.is_empty());
+        for (node, id, _) in due {
+            local.send(node, Frame::Received(id));
         }
     }
 }

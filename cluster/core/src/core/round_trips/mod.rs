@@ -129,8 +129,7 @@ impl RoundTrips {
 
     /// Resends datagrams, and reports pings without an answer after their deadline.
     pub(super) fn poll_round_trips(&mut self, now: Now, local: &mut LocalNode) {
-        let mut rounds = std::mem::take(&mut self.0);
-        for (id, round) in &mut rounds {
+        for (id, round) in &mut self.0 {
             if now.mono >= round.until {
                 for awaited in round.take(|_| true) {
                     let detail = awaited.unanswered();
@@ -153,7 +152,6 @@ impl RoundTrips {
                 }
             }
         }
-        self.0 = rounds;
         self.close_rounds(local);
     }
 
