@@ -64,7 +64,6 @@ fn prints_dollars() {
 fn sums_stay_in_range() {
     assert_eq!(NanoUsd::MAX.saturating_add(NanoUsd(1)), NanoUsd::MAX);
     assert_eq!(NanoUsd(1).saturating_sub(NanoUsd(2)), NanoUsd::ZERO);
-    assert_eq!(Tokens(1).saturating_sub(Tokens(2)), Tokens::ZERO);
     assert_eq!(Tokens(u64::MAX).saturating_add(Tokens(2)), Tokens(u64::MAX));
 }
 
