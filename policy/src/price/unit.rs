@@ -1,6 +1,6 @@
 //! Prices of what is not billed by tokens.
 
-use super::{PerMillion, Price, Rates};
+use super::{PerMillion, Price, Rates, find};
 
 /// What an endpoint bills by if the provider reports no tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,12 +78,7 @@ impl Price {
     /// The price of a picture: that of its quality and size, else of its size, else of its
     /// quality, else that of any picture, else the highest.
     pub(super) fn picture_rate(&self, kind: Option<&str>) -> PerMillion {
-        let rate = |name: &str| {
-            let mut listed = self.pictures.iter();
-            listed
-                .find(|(known, _)| **known == *name)
-                .map(|(_, rate)| *rate)
-        };
+        let rate = |name: &str| find(&self.pictures, name).copied();
         let plain = self.standard.rates.images;
         let parts = kind.and_then(|kind| kind.split_once('/'));
         let listed = kind
