@@ -8,7 +8,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
@@ -72,8 +72,8 @@ pub(crate) fn start(output: impl Write + Send + 'static) -> io::Result<(LineQueu
 
 fn write_lines(queued: &Receiver<Message>, output: impl Write, waiting_bytes: &AtomicUsize) {
     let mut output = io::BufWriter::with_capacity(64 * 1024, output);
-    while let Ok(mut message) = queued.recv() {
-        loop {
+    while let Ok(first) = queued.recv() {
+        for message in std::iter::once(first).chain(queued.try_iter()) {
             match message {
                 Message::Line(line) => {
                     waiting_bytes.fetch_sub(line.len(), Ordering::Relaxed);
@@ -89,10 +89,6 @@ fn write_lines(queued: &Receiver<Message>, output: impl Write, waiting_bytes: &A
                     let _ = output.flush();
                     let _ = done.try_send(());
                 }
-            }
-            match queued.try_recv() {
-                Ok(next) => message = next,
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
             }
         }
         // Only when the queue is empty, so that lines under load are batched.
