@@ -63,11 +63,7 @@ impl PingRound {
     }
 
     pub(crate) fn take(&mut self, which: impl Fn(&PendingPing) -> bool) -> Vec<PendingPing> {
-        let (taken, left) = std::mem::take(&mut self.awaited)
-            .into_iter()
-            .partition(which);
-        self.awaited = left;
-        taken
+        self.awaited.extract_if(.., |ping| which(ping)).collect()
     }
 }
 
