@@ -193,10 +193,8 @@ impl Permissions {
     /// Everything except changes that only admins make: of tokens and roles, which decide who
     /// may do what, and of providers, which decide where credentials are sent.
     fn operator() -> Self {
-        let all = AdminResource::ALL
-            .into_iter()
-            .flat_map(|resource| AdminOperation::ALL.map(|operation| (resource, operation)));
-        all.filter(|(resource, _)| resource.least_role() == LeastRole::Operator)
+        pairs()
+            .filter(|(resource, _)| resource.least_role() == LeastRole::Operator)
             .fold(Self::viewer(), |rights, (resource, operation)| {
                 rights.union(Self::one(resource, operation))
             })
@@ -215,14 +213,8 @@ impl Permissions {
         let (resource, operation) = text.split_once(':').ok_or_else(wrong)?;
         let is = |pattern: &str, word: &str| pattern == "*" || pattern == word;
         let mut rights = Self::NONE;
-        for one in AdminResource::ALL
-            .into_iter()
-            .filter(|one| is(resource, one.as_str()))
-        {
-            for two in AdminOperation::ALL
-                .into_iter()
-                .filter(|two| is(operation, two.as_str()))
-            {
+        for (one, two) in pairs() {
+            if is(resource, one.as_str()) && is(operation, two.as_str()) {
                 rights = rights.union(Self::one(one, two));
             }
         }
@@ -289,13 +281,17 @@ impl Permissions {
 
     /// Each right as `parse` reads it, without `*`, in the order of resources.
     pub fn to_strings(self) -> Vec<String> {
-        let all = AdminResource::ALL
-            .into_iter()
-            .flat_map(|resource| AdminOperation::ALL.map(|operation| (resource, operation)));
-        all.filter(|(resource, operation)| self.contains(*resource, *operation))
+        pairs()
+            .filter(|(resource, operation)| self.contains(*resource, *operation))
             .map(|(resource, operation)| format!("{}:{}", resource.as_str(), operation.as_str()))
             .collect()
     }
+}
+
+/// Every resource with every operation, in the order of resources.
+fn pairs() -> impl Iterator<Item = (AdminResource, AdminOperation)> {
+    let resources = AdminResource::ALL.into_iter();
+    resources.flat_map(|resource| AdminOperation::ALL.map(|operation| (resource, operation)))
 }
 
 impl fmt::Debug for Permissions {

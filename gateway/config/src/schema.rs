@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use jsonschema::Validator;
 use schemars::Schema;
-use schemars::generate::SchemaSettings;
+use schemars::generate::{SchemaGenerator, SchemaSettings};
 use schemars::transform::{Transform, transform_subschemas};
 use serde_json::Value;
 
@@ -19,11 +19,7 @@ use crate::reference::TAKES_REFERENCES;
 
 /// The schema as a JSON value.
 pub fn schema() -> Value {
-    SchemaSettings::draft2020_12()
-        .with_transform(NullIsNoValue)
-        .into_generator()
-        .into_root_schema_for::<ConfigFile>()
-        .to_value()
+    generator().into_root_schema_for::<ConfigFile>().to_value()
 }
 
 /// The schema as `tyr schema` prints it, with a newline at the end.
@@ -34,12 +30,7 @@ pub fn schema_text() -> String {
 /// The compiled schema; the same for every document of this process.
 pub(crate) fn validator() -> &'static Compiled {
     static COMPILED: OnceLock<Compiled> = OnceLock::new();
-    COMPILED.get_or_init(|| {
-        let schema = schema();
-        let validator = jsonschema::validator_for(&schema)
-            .expect("the schema is generated from constant types, and a test compiles it");
-        Compiled { schema, validator }
-    })
+    COMPILED.get_or_init(|| compile(schema()))
 }
 
 /// Returns true if `env.` and `file.` references are resolved in the field at `path`.
@@ -71,11 +62,15 @@ pub(crate) fn entity_validator(kind: EntityKind) -> &'static Compiled {
     // One kind at a time, because a node's first write may be an urgent revocation.
     static COMPILED: OnceLock<BTreeMap<EntityKind, OnceLock<Compiled>>> = OnceLock::new();
     let all = COMPILED.get_or_init(|| EntityKind::ALL.map(|it| (it, OnceLock::new())).into());
-    all[&kind].get_or_init(|| of_entity(kind))
+    all[&kind].get_or_init(|| compile(entity_schema(kind)))
 }
 
-fn of_entity(kind: EntityKind) -> Compiled {
-    let schema = entity_schema(kind);
+fn generator() -> SchemaGenerator {
+    let settings = SchemaSettings::draft2020_12();
+    settings.with_transform(NullIsNoValue).into_generator()
+}
+
+fn compile(schema: Value) -> Compiled {
     let validator = jsonschema::validator_for(&schema)
         .expect("the schema is generated from constant types, and a test compiles it");
     Compiled { schema, validator }
@@ -83,10 +78,7 @@ fn of_entity(kind: EntityKind) -> Compiled {
 
 /// The schema of one entity, as the API takes it.
 pub fn entity_schema(kind: EntityKind) -> Value {
-    let generator = SchemaSettings::draft2020_12()
-        .with_transform(NullIsNoValue)
-        .into_generator();
-    let mut schema = kind.schema(generator).to_value();
+    let mut schema = kind.schema(generator()).to_value();
     if let Some(fields) = schema.as_object_mut() {
         fields.remove("$schema");
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gateway_net::upstream::cloud::region_in;
 use gateway_net::upstream::{
-    EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, Timeouts, UpstreamConfig,
+    EndpointConfig, HealthCheckConfig, Http2, ResponseTimeout, Secret, Timeouts, UpstreamConfig,
 };
 use gateway_protocol::vendor::{self, MANTLE, ResponsesApi};
 use http::uri::PathAndQuery;
@@ -224,24 +224,19 @@ fn plan(
         node.private.check(checks, at, &endpoint.base_url);
     }
     let auth = auth(checks, at, provider, dialect, &endpoints);
+    let for_all_models = |name: &str| CredentialRef {
+        name: name.into(),
+        weight: 1,
+        models: AllowList::all(),
+    };
     if let Some(auth) = &auth {
-        credentials.push(CredentialRef {
-            name: auth.name().into(),
-            weight: 1,
-            models: AllowList::all(),
-        });
+        credentials.push(for_all_models(auth.name()));
         secrets.push(auth.placeholder());
     }
     if credentials.is_empty() {
         // A model server without authentication ignores the value.
-        credentials.push(CredentialRef {
-            name: file::ProviderKey::MAIN.into(),
-            weight: 1,
-            models: AllowList::all(),
-        });
-        secrets.push(gateway_net::upstream::Secret::new(
-            "no-key-is-configured".to_owned(),
-        ));
+        credentials.push(for_all_models(file::ProviderKey::MAIN));
+        secrets.push(Secret::new("no-key-is-configured".to_owned()));
     }
     let server = provider.server().and_then(|it| it.server.as_ref());
     let vendor = Vendor::of(checks.references, provider);
@@ -313,7 +308,7 @@ fn credentials(
     names: &EntityNames,
     at: &FieldPath,
     provider: &file::Provider,
-) -> (Vec<CredentialRef>, Vec<gateway_net::upstream::Secret>) {
+) -> (Vec<CredentialRef>, Vec<Secret>) {
     let mut seen = BTreeMap::new();
     let mut credentials = Vec::with_capacity(provider.keys.len());
     let mut secrets = Vec::with_capacity(provider.keys.len());
