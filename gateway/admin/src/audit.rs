@@ -43,7 +43,7 @@ pub trait AuditReader: Send + Sync {
 }
 
 /// One row of the audit log.
-#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedChange {
     /// Its number, without gaps.
     pub seq: u64,

@@ -6,31 +6,19 @@ use gateway_config::EntityKind;
 use http::StatusCode;
 use maud::{Markup, html};
 use policy::Timestamp;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::Page;
 use super::time_range::{self, TimeRange, local_time};
 use super::widgets::{empty, filter, problems, select, table, text};
+use crate::audit::AuditedChange;
 
 const FILTERS: [&str; 4] = ["actor", "action", "kind", "search"];
 /// Suggestions. The filter accepts any other action too.
 const ACTIONS: [&str; 8] = [
     "create", "replace", "delete", "rotate", "revoke", "override", "reload", "call",
 ];
-
-#[derive(Deserialize)]
-struct AuditRow {
-    at: String,
-    actor: String,
-    peer: String,
-    action: String,
-    kind: String,
-    name: String,
-    before: Option<Value>,
-    after: Option<Value>,
-}
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let range = TimeRange::of_page(&api, "")?;
@@ -65,21 +53,17 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
         .with_actions(range.tabs(&api, "/audit")))
 }
 
-fn changes(api: &Api, page: &Listed<AuditRow>) -> Markup {
-    let rows: Vec<Vec<Markup>> = page
-        .data
-        .iter()
-        .map(|row| {
-            vec![
-                Timestamp::from_rfc3339(&row.at)
-                    .map(|at| local_time(api, at))
-                    .unwrap_or_default(),
-                html! { (row.actor) br; small { (row.peer) } },
-                html! { (row.action) " " (row.kind.replace('_', " ")) " " strong { (row.name) } },
-                differences(row.before.as_ref(), row.after.as_ref()),
-            ]
-        })
-        .collect();
+fn changes(api: &Api, page: &Listed<AuditedChange>) -> Markup {
+    let rows = page.data.iter().map(|row| {
+        vec![
+            Timestamp::from_rfc3339(&row.at)
+                .map(|at| local_time(api, at))
+                .unwrap_or_default(),
+            html! { (row.actor) br; small { (row.peer) } },
+            html! { (row.action) " " (row.kind.replace('_', " ")) " " strong { (row.name) } },
+            differences(row.before.as_ref(), row.after.as_ref()),
+        ]
+    });
     let kept = [&FILTERS[..], &time_range::PARAMETERS].concat();
     html! {
         (table("Changes, newest first", &["Time", "By", "Change", "Differences"], rows))
