@@ -173,6 +173,15 @@ impl Api {
         self.call(Method::GET, path, None).await
     }
 
+    /// Posts a body to a path below `/api`.
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &Value,
+    ) -> Result<T, ApiRefusal> {
+        self.call(Method::POST, path, Some(body)).await
+    }
+
     /// Calls a path below `/api`.
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
@@ -250,6 +259,10 @@ impl Api {
                 })
             }
         }
+    }
+
+    pub(super) fn not_found(&self, message: &str) -> ApiRefusal {
+        self.refusal(StatusCode::NOT_FOUND, vec![message.to_owned()])
     }
 
     fn failed(&self) -> ApiRefusal {

@@ -3,7 +3,6 @@
 use axum::Form;
 use gateway_proxy::explanation::ExplainResponse;
 use gateway_proxy::limit_status::Amount;
-use http::Method;
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::json;
@@ -35,7 +34,7 @@ pub(super) async fn run(api: Api, Form(form): Form<ExplainForm>) -> Result<Page,
     if let Ok(tokens) = form.max_tokens.parse::<u64>() {
         body["max_tokens"] = json!(tokens);
     }
-    let response: ExplainResponse = api.call(Method::POST, "/explain", Some(&body)).await?;
+    let response: ExplainResponse = api.post("/explain", &body).await?;
     Ok(page(&api, &form, Some(&response)).await)
 }
 

@@ -7,7 +7,6 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::Redirect;
 use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord, EntityChange};
-use http::Method;
 use maud::{Markup, html};
 use policy::Timestamp;
 use serde::Deserialize;
@@ -92,13 +91,7 @@ pub(super) async fn roll_back(
     Form(form): Form<Confirmation>,
 ) -> Result<Redirect, ApiRefusal> {
     let body = json!({"state": form.state});
-    let outcome: ApplyOutcome = api
-        .call(
-            Method::POST,
-            &format!("/applies/{id}/rollback"),
-            Some(&body),
-        )
-        .await?;
+    let outcome: ApplyOutcome = api.post(&format!("/applies/{id}/rollback"), &body).await?;
     Ok(Redirect::to(&format!(
         "/history/{}",
         outcome.record.map_or(id, |record| record.id)

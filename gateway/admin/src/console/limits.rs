@@ -4,7 +4,7 @@ use axum::Form;
 use axum::response::Redirect;
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
-use http::{Method, StatusCode};
+use http::Method;
 use maud::{Markup, html};
 use policy::CounterId;
 use serde::Deserialize;
@@ -121,12 +121,7 @@ pub(super) async fn watchlist(api: Api) -> Result<Page, ApiRefusal> {
 async fn find(api: &Api) -> Result<LimitStanding, ApiRefusal> {
     let id = api.parameter("id");
     let page: Listed<LimitStanding> = api.get(&url("/limits", [("search", id)])).await?;
-    let unknown = || {
-        api.refusal(
-            StatusCode::NOT_FOUND,
-            vec!["There is no such limit.".to_owned()],
-        )
-    };
+    let unknown = || api.not_found("There is no such limit.");
     page.data
         .into_iter()
         .find(|it| it.id == id)

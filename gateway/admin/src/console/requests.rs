@@ -161,12 +161,7 @@ pub(super) async fn show(api: Api, Path(id): Path<String>) -> Result<Page, ApiRe
     let page: Listed<UsageRecord> = api
         .get(&url("/requests", [("id", &*id), ("limit", "1")]))
         .await?;
-    let unknown = || {
-        api.refusal(
-            StatusCode::NOT_FOUND,
-            vec!["No request has this id.".to_owned()],
-        )
-    };
+    let unknown = || api.not_found("No request has this id.");
     let record = page.data.first().ok_or_else(unknown)?;
     let usage = serde_json::json!(record)["usage"].take();
     let tokens = usage

@@ -96,9 +96,7 @@ pub(in crate::console) async fn change(
                 "" if editor.kind == EntityKind::Site => json!({}),
                 grace => json!({"grace": grace}),
             };
-            let rotated = api
-                .call(Method::POST, &format!("{one}/rotate"), Some(&grace))
-                .await?;
+            let rotated = api.post(&format!("{one}/rotate"), &grace).await?;
             Ok(written(&api, editor.kind, &rotated).await)
         }
         "test_model" => Ok(super::model_test::show(&api, editor.name, field("model"))
@@ -156,13 +154,7 @@ async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
         if editor.kind == EntityKind::Provider && editor.tab == Tab::Form {
             vendors::apply_defaults(&mut body);
         }
-        return api
-            .call(
-                Method::POST,
-                &format!("/{}", editor.kind.path()),
-                Some(&body),
-            )
-            .await;
+        return api.post(&format!("/{}", editor.kind.path()), &body).await;
     }
     let path = api_path(editor.kind.path(), editor.name);
     // Even a write of the same body would store its defaults, and lower a token's ceiling to the reader's.

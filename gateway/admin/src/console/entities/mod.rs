@@ -19,7 +19,6 @@ use gateway_config::EntityKind;
 use gateway_config::entity_kinds::READ_ONLY_FIELDS;
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
-use http::StatusCode;
 use maud::{Markup, html};
 use policy::{CounterId, ScopeKind};
 use serde_json::Value;
@@ -63,12 +62,7 @@ pub(super) fn standings(entity: &Value) -> Vec<LimitStanding> {
 }
 
 fn kind_at(api: &Api, path: &str) -> Result<EntityKind, ApiRefusal> {
-    EntityKind::from_path(path).ok_or_else(|| {
-        api.refusal(
-            StatusCode::NOT_FOUND,
-            vec!["There is no such page.".to_owned()],
-        )
-    })
+    EntityKind::from_path(path).ok_or_else(|| api.not_found("There is no such page."))
 }
 
 fn may(api: &Api, kind: EntityKind, operation: &str) -> bool {

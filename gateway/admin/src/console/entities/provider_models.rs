@@ -239,7 +239,7 @@ async fn write(
     let mut warnings = Vec::new();
     for (model, entry) in entries {
         let about_model = |message: &String| format!("the model {model}: {message}");
-        let saved = api.call(Method::POST, "/models", Some(&entry)).await;
+        let saved = api.post("/models", &entry).await;
         let saved: Value = saved.map_err(|refusal| {
             api.refusal(
                 refusal.status,
