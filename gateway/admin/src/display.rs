@@ -36,6 +36,13 @@ pub fn counted(number: u64, noun: &str) -> String {
     )
 }
 
+pub(crate) fn capitalized(mut text: String) -> String {
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
 pub fn duration(millis: u64) -> String {
     match millis {
         ..1_000 => format!("{millis} ms"),

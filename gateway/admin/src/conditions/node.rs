@@ -9,6 +9,7 @@ use gateway_config::file::AlertKind;
 
 use super::Condition;
 use crate::cluster::{ClusterResponse, DegradedResponse, cluster_response};
+use crate::display::capitalized;
 use crate::{AdminContext, AdminState, Degraded};
 
 /// The reason for a node that has gone without announcing it.
@@ -169,10 +170,7 @@ fn degraded(problem: &DegradedResponse, own_name: &str) -> Condition {
         .find(|(degraded, _)| degraded.as_str() == reason);
     let kind = alerted.map_or(AlertKind::Node, |(_, kind)| *kind);
     let id = format!("degraded {reason} {}", nodes.join(","));
-    let mut text = format!("{message}.");
-    if let Some(initial) = text.get_mut(..1) {
-        initial.make_ascii_uppercase();
-    }
+    let text = capitalized(format!("{message}."));
     Condition {
         nodes: if nodes.is_empty() {
             vec![own_name.to_owned()]

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::header;
 use maud::{DOCTYPE, Markup, html};
 
+use crate::display::capitalized;
 use crate::identity::Identity;
 
 /// Pages load only files of this port, and no other site can embed them.
@@ -97,11 +98,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
 
 /// `virtual-keys` as a title.
 pub(super) fn title(path: &str) -> String {
-    let mut text = path.replace(['-', '_'], " ").replace("mcp ", "MCP ");
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
+    capitalized(path.replace(['-', '_'], " ").replace("mcp ", "MCP "))
 }
 
 /// Marks a response as a page of the console.

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::amounts::DOLLARS_ADVICE;
 use super::fields::{Field, Input, Section};
+use crate::display::capitalized;
 
 /// A field, a row or a section.
 struct FormPart {
@@ -170,11 +171,4 @@ fn sentence(sections: &[Section], message: &str) -> String {
     } else {
         text + "."
     }
-}
-
-fn capitalized(mut text: String) -> String {
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
 }
