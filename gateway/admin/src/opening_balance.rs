@@ -101,13 +101,8 @@ async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, Api
     let report = reports::read(shared, &query, TimeZone::UTC).await?;
     let recorded = models.map_or(report.total.cost_nano_usd, |models| {
         let covered = report.data.iter().filter(|row| {
-            let name = |group: &str| {
-                row.group
-                    .get(group)
-                    .and_then(Option::as_deref)
-                    .unwrap_or_default()
-            };
-            covers_record(&live.policy, &models, name("provider"), name("model"))
+            let (provider, model) = (row.value_of("provider"), row.value_of("model"));
+            covers_record(&live.policy, &models, provider, model)
         });
         covered.map(|row| row.totals.cost_nano_usd).sum()
     });

@@ -117,12 +117,7 @@ async fn figures(
 
 fn model_table(api: &Api, models: &Report, axis: &TimeAxis<'_>) -> Markup {
     let rows = models.data.iter().map(|row| {
-        let [provider, model] = ["provider", "model"].map(|name| {
-            row.group
-                .get(name)
-                .and_then(Option::as_deref)
-                .unwrap_or_default()
-        });
+        let (provider, model) = (row.value_of("provider"), row.value_of("model"));
         let requests = |number: u64, outcome: &str| {
             let url = axis.requests_url(&[
                 ("provider", provider),

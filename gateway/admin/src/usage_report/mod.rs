@@ -64,6 +64,16 @@ pub struct ReportRow {
     pub totals: ReportTotals,
 }
 
+impl ReportRow {
+    /// Returns the value of a group; empty if the requests have none.
+    pub(crate) fn value_of(&self, group: &str) -> &str {
+        self.group
+            .get(group)
+            .and_then(Option::as_deref)
+            .unwrap_or_default()
+    }
+}
+
 /// Sums over requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportTotals {
@@ -190,10 +200,9 @@ impl Report {
             writer.write_record(["from", "to"].into_iter().chain(groups).chain(SUMS))?;
         }
         for row in &self.data {
-            let group = |name| row.group.get(name).and_then(Option::as_deref);
             let mut fields = vec![row.from.clone(), row.to.clone()];
-            let groups = self.group_by.iter().map(group);
-            fields.extend(groups.map(|value| without_formula(value.unwrap_or_default())));
+            let values = self.group_by.iter().map(|group| row.value_of(group));
+            fields.extend(values.map(without_formula));
             let totals = &row.totals;
             let mean = |mean: Option<u64>| mean.map(|mean| mean.to_string()).unwrap_or_default();
             fields.extend([
