@@ -20,10 +20,7 @@ pub(crate) fn find(snapshot: &Snapshot, id: &str, now: Timestamp) -> Vec<LimitSt
         return Vec::new();
     };
     let scope = snapshot.scope(counter.scope, &counter.entity, now);
-    let standings = scope.into_iter().flat_map(|scope| {
-        let standings: Vec<_> = scope_statuses(&scope, now).collect();
-        standings
-    });
+    let standings = scope.iter().flat_map(|scope| scope_statuses(scope, now));
     standings.filter(|standing| standing.id == id).collect()
 }
 

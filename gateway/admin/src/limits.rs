@@ -129,8 +129,7 @@ fn page(
         Some(_) => BTreeMap::new(),
         None => snapshot
             .base_scopes()
-            .cloned()
-            .flat_map(|scope| scope_statuses(&scope, now).collect::<Vec<_>>())
+            .flat_map(|scope| scope_statuses(scope, now))
             .filter(|standing| standing.id.parse().is_ok_and(has_base))
             .filter(|standing| after.is_none_or(|after| *standing.id > *after))
             .map(|standing| (standing.id.clone(), standing))

@@ -33,7 +33,7 @@ const SIGN_IN_AGE_MAX: Duration = Duration::from_secs(600);
 const KEY_LIFE: Duration = Duration::from_secs(30 * 86_400);
 
 /// The form of the page `/login`.
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 pub(crate) struct LoginRequest {
     /// Where the command waits.
     port: u16,
@@ -76,16 +76,13 @@ pub(crate) async fn allow(
     let now = shared.state.clock.now();
     let session = session.filter(|(_, ends)| now.since(session::began(*ends)) <= SIGN_IN_AGE_MAX);
     let Some((Session::Person { issuer, person }, ends)) = session else {
-        let query = serde_json::to_value(&form).unwrap_or_default();
-        let query = query.as_object().into_iter().flatten();
-        let mut text = form_urlencoded::Serializer::new(String::new());
-        for (name, value) in query {
-            let value = value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned);
-            text.append_pair(name, &value);
-        }
-        let page = format!("/login?{}", text.finish());
+        let query = form_urlencoded::Serializer::new(String::new())
+            .append_pair("challenge", &form.challenge)
+            .append_pair("device", &form.device)
+            .append_pair("port", &form.port.to_string())
+            .append_pair("state", &form.state)
+            .finish();
+        let page = format!("/login?{query}");
         let next: String = form_urlencoded::byte_serialize(page.as_bytes()).collect();
         return Redirect::to(&format!("/sign-in?refused=account&next={next}")).into_response();
     };
