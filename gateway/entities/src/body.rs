@@ -189,10 +189,7 @@ pub(super) fn not_sealed(error: &BodyError) -> EntityWriteError {
 
 /// A refusal for one reason.
 pub(super) fn invalid(pointer: &str, message: &str) -> EntityWriteError {
-    EntityWriteError::Invalid(vec![PointerProblem {
-        pointer: pointer.to_owned(),
-        message: message.to_owned(),
-    }])
+    EntityWriteError::Invalid(vec![PointerProblem::new(pointer, message)])
 }
 
 /// Replaces a credential by its hash: of the value that was sent, else the
@@ -235,10 +232,7 @@ fn credential(
         },
         (Some(Value::String(text)), false) => {
             match judged_value(text) {
-                Err(message) => problems.push(PointerProblem {
-                    pointer: "/value".to_owned(),
-                    message,
-                }),
+                Err(message) => problems.push(PointerProblem::new("/value", message)),
                 Ok(()) => {
                     let hash = hash_of(text);
                     fields.remove("value");
@@ -250,10 +244,8 @@ fn credential(
         // Both fields, or a wrong type, which `form` reports.
         (Some(_), has_hash) => {
             if has_hash {
-                problems.push(PointerProblem {
-                    pointer: "/sha256".to_owned(),
-                    message: "cannot be combined with `value`: give only one of them".to_owned(),
-                });
+                let message = "cannot be combined with `value`: give only one of them";
+                problems.push(PointerProblem::new("/sha256", message));
             }
             None
         }
@@ -312,19 +304,13 @@ fn form(kind: EntityKind, body: &Value) -> Vec<PointerProblem> {
     }
     match kind.validate(body) {
         Ok(()) => Vec::new(),
-        Err(error) => vec![PointerProblem {
-            pointer: String::new(),
-            message: error.to_string(),
-        }],
+        Err(error) => vec![PointerProblem::new("", error.to_string())],
     }
 }
 
 /// A problem of the entity itself.
 fn told(problem: Problem) -> PointerProblem {
-    PointerProblem {
-        pointer: problem.path,
-        message: problem.message,
-    }
+    PointerProblem::new(problem.path, problem.message)
 }
 
 /// Reports references where the file might have them.
@@ -332,10 +318,7 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
     for pointer in reference_fields(kind, body) {
         let text = body.pointer(&pointer).and_then(Value::as_str);
         if text.is_some_and(is_reference) {
-            problems.push(PointerProblem {
-                pointer,
-                message: NO_REFERENCE.to_owned(),
-            });
+            problems.push(PointerProblem::new(pointer, NO_REFERENCE));
         }
     }
 }

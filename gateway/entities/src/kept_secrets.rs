@@ -17,10 +17,8 @@ pub(super) fn credential_redirect(
 ) -> Option<PointerProblem> {
     // A value from a copy of the database would be decrypted for any address.
     if !key_ids(kind.store_word(), body).is_empty() {
-        return Some(PointerProblem {
-            pointer: String::new(),
-            message: "has an encrypted value: give the secret itself, or `***`".to_owned(),
-        });
+        let message = "has an encrypted value: give the secret itself, or `***`";
+        return Some(PointerProblem::new("", message));
     }
     let moved = changed_destination(kind, stored?, body)?;
     // Without a stored body, every `***` is reported.

@@ -167,6 +167,15 @@ pub struct PointerProblem {
     pub message: String,
 }
 
+impl PointerProblem {
+    pub fn new(pointer: impl Into<String>, message: impl Into<String>) -> Self {
+        Self {
+            pointer: pointer.into(),
+            message: message.into(),
+        }
+    }
+}
+
 /// Why a write failed. Nothing has changed on this node. After `Store`, the
 /// change may still have reached the store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -465,15 +465,9 @@ pub(super) fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> 
     };
     let told = problems.into_iter().map(|problem| {
         if problem.entity() == Some(&own) {
-            return PointerProblem {
-                pointer: problem.path,
-                message: problem.message,
-            };
+            return PointerProblem::new(problem.path, problem.message);
         }
-        PointerProblem {
-            pointer: String::new(),
-            message: problem.to_string(),
-        }
+        PointerProblem::new("", problem.to_string())
     });
     EntityWriteError::Invalid(told.collect())
 }

@@ -275,7 +275,7 @@ impl Api {
             status,
             problems: messages
                 .iter()
-                .map(|message| problem_at("", message))
+                .map(|message| PointerProblem::new("", message))
                 .collect(),
             messages,
             page: self.page.clone(),
@@ -284,18 +284,11 @@ impl Api {
     }
 }
 
-pub(super) fn problem_at(pointer: &str, message: &str) -> PointerProblem {
-    PointerProblem {
-        pointer: pointer.to_owned(),
-        message: message.to_owned(),
-    }
-}
-
 /// Returns the problems of an error response, or its message.
 fn problems_in(body: &[u8]) -> Vec<PointerProblem> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let problem = |pointer: Option<&str>, source: &Value| {
-        problem_at(
+        PointerProblem::new(
             pointer.unwrap_or_default(),
             source["message"].as_str().unwrap_or_default(),
         )

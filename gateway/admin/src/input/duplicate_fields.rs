@@ -46,10 +46,8 @@ impl Finder {
         let known = self.found.iter();
         let mut known = known.map(|problem| problem.pointer.as_str());
         if self.found.len() < MOST && known.all(|pointer| pointer != self.pointer) {
-            self.found.push(PointerProblem {
-                pointer: self.pointer.clone(),
-                message: "occurs twice; remove one of them".to_owned(),
-            });
+            let message = "occurs twice; remove one of them";
+            self.found.push(PointerProblem::new(&self.pointer, message));
         }
     }
 }

@@ -83,10 +83,7 @@ pub(crate) fn parse_or_default<T: DeserializeOwned + Default>(body: &[u8]) -> Re
 
 /// Returns the error for a body with one problem, at a JSON pointer.
 pub(crate) fn problem(pointer: &str, message: &str) -> ApiError {
-    ApiError::invalid_body(vec![PointerProblem {
-        pointer: pointer.to_owned(),
-        message: message.to_owned(),
-    }])
+    ApiError::invalid_body(vec![PointerProblem::new(pointer, message)])
 }
 
 pub(crate) fn unknown() -> ApiError {

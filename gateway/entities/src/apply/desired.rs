@@ -11,7 +11,7 @@ use super::entity_step::Compared;
 use super::outside_edits::{OutsideEdits, secrets_of};
 use super::step::{ChangeSet, Step, label, problems_of};
 use super::transaction::Transaction;
-use super::{ApplyError, ApplyRequest, Planner, general_problem};
+use super::{ApplyError, ApplyRequest, Planner};
 use crate::body::invalid;
 use crate::{EntityKind, EntityWriteError, PointerProblem, shown};
 use gateway_config::problem::Problem;
@@ -106,7 +106,7 @@ impl Planner<'_> {
         let found = shown(self.live, kind, name);
         // The message names no entity, because it may belong to another team.
         let actor = self.authority.authorise(self.live, kind, found.as_ref(), None).map_err(|reason| {
-            ApplyError::Forbidden(vec![general_problem(format!("source '{source}' has entities that you may not remove ({reason}); check --source"))])
+            ApplyError::forbidden(format!("source '{source}' has entities that you may not remove ({reason}); check --source"))
         })?;
         if request.entities.is_empty() && !request.allow_empty {
             return Err(ApplyError::invalid(format!(
@@ -216,7 +216,7 @@ pub(super) fn in_request(
                 pointer: format!("/entities/{position}/body{}", problem.path),
                 message: problem.message,
             },
-            None => general_problem(problem.to_string()),
+            None => PointerProblem::new("", problem.to_string()),
         }
     });
     located.collect()

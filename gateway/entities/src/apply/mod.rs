@@ -168,15 +168,12 @@ fn first_message(problems: &[PointerProblem]) -> &str {
 }
 
 impl ApplyError {
-    fn invalid(message: impl Into<String>) -> Self {
-        Self::Invalid(vec![general_problem(message.into())])
+    fn forbidden(message: String) -> Self {
+        Self::Forbidden(vec![PointerProblem::new("", message)])
     }
-}
 
-fn general_problem(message: String) -> PointerProblem {
-    PointerProblem {
-        pointer: String::new(),
-        message,
+    fn invalid(message: impl Into<String>) -> Self {
+        Self::Invalid(vec![PointerProblem::new("", message)])
     }
 }
 

@@ -13,7 +13,7 @@ use super::desired::in_request;
 use super::history::PastStep;
 use super::step::{ChangeSet, Step, label};
 use super::transaction::Transaction;
-use super::{ApplyError, ChangeAction, Planner, general_problem};
+use super::{ApplyError, ChangeAction, Planner};
 use crate::kept_secrets::credential_redirect;
 use crate::records::RecordWrite;
 use crate::restore::HOLDER_FIELDS;
@@ -164,9 +164,9 @@ impl Planner<'_> {
             .authority
             .authorise(self.live, kind, found.as_ref(), masked.as_mut())
             .map_err(|reason| {
-                ApplyError::Forbidden(vec![general_problem(format!(
+                ApplyError::forbidden(format!(
                     "you may not change all entities of this apply: {reason}"
-                ))])
+                ))
             })?;
         if let (EntityKind::AdminToken, Some(target), Some(restricted)) = (kind, target, masked) {
             copy_field(target, &restricted, "ceiling");

@@ -4,6 +4,7 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
 use gateway_config::EntityKind;
+use gateway_entities::PointerProblem;
 use http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::KeyChoices;
 use crate::client::url;
-use crate::console::api::{Api, ApiRefusal, problem_at};
+use crate::console::api::{Api, ApiRefusal};
 use crate::console::limits;
 use crate::console::widgets::{copyable, entity_url, select};
 use crate::entities::WARNING_HEADER;
@@ -114,13 +115,8 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
     editor.body = match serde_json::from_str(editor.body.as_str().unwrap_or_default()) {
         Ok(fields) => Value::Object(fields),
         Err(error) => {
-            return editor
-                .page(
-                    api,
-                    &[problem_at("", &format!("This is not valid JSON: {error}"))],
-                )
-                .await
-                .into_response();
+            let problem = PointerProblem::new("", format!("This is not valid JSON: {error}"));
+            return editor.page(api, &[problem]).await.into_response();
         }
     };
     if editor.tab == Tab::Form {
@@ -173,7 +169,7 @@ fn write_warnings(kind: EntityKind, entity: &Value) -> Markup {
     html! {
         @for warning in entity["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             @let (pointer, message) = warning.split_once(": ").filter(|_| warning.starts_with('/')).unwrap_or(("", warning));
-            p.notice { strong { "Warning. " } (FieldError::locate(fields::of(kind), entity, &problem_at(pointer, message)).text()) }
+            p.notice { strong { "Warning. " } (FieldError::locate(fields::of(kind), entity, &PointerProblem::new(pointer, message)).text()) }
         }
     }
 }
