@@ -385,3 +385,19 @@ pub(super) fn node(place: &Arc<Path>, value: &Value) -> ConfigNode {
         },
     }
 }
+
+/// Removes a field, and returns its value; null if the body has none.
+pub(super) fn remove_field(body: &mut Value, field: &str) -> Value {
+    let removed = body.as_object_mut().and_then(|fields| fields.remove(field));
+    removed.unwrap_or_default()
+}
+
+/// Gives `target` the field of `from`, or removes it if `from` has none.
+pub(super) fn copy_field(target: &mut Value, from: &Value, field: &str) {
+    if let Some(fields) = target.as_object_mut() {
+        match from.get(field) {
+            Some(value) => fields.insert(field.to_owned(), value.clone()),
+            None => fields.remove(field),
+        };
+    }
+}

@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::EntityKind;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
+use crate::body::remove_field;
 use gateway_config::encryption::mask_body;
 use gateway_config::file::ConfigFile;
 use gateway_config::live::LiveConfig;
@@ -85,9 +86,7 @@ fn entities(kind: EntityKind, file: &ConfigFile, live: &LiveConfig) -> BTreeMap<
 
 fn without_secrets(provider: &mut Value) {
     for key in provider["keys"].as_array_mut().into_iter().flatten() {
-        if let Some(key) = key.as_object_mut() {
-            key.remove("value");
-        }
+        remove_field(key, "value");
     }
 }
 

@@ -3,7 +3,7 @@
 use policy::{CounterId, Limit, Period, Timestamp, Unit};
 use serde_json::json;
 
-use super::body::{EntityDraft, invalid};
+use super::body::{EntityDraft, invalid, remove_field};
 use super::write::{PendingChange, with_key};
 use super::{Actor, EntityService, EntityWriteError};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
@@ -106,14 +106,9 @@ pub(super) fn validate_override(
         (None, Some(periods)) => Some(end(&limit, now, periods)?),
         (None, None) => None,
     };
-    if let Some(fields) = draft.body.as_object_mut() {
-        fields.remove("periods");
-        if let Some(until) = until {
-            fields.insert(
-                "until".to_owned(),
-                TimestampText::from_timestamp(until).0.into(),
-            );
-        }
+    remove_field(&mut draft.body, "periods");
+    if let Some(until) = until {
+        draft.body["until"] = TimestampText::from_timestamp(until).0.into();
     }
     Ok(draft)
 }

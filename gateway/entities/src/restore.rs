@@ -6,6 +6,7 @@
 use cluster::{Entity, EntityWrite, Expect};
 use serde_json::Value;
 
+use crate::body::copy_field;
 use gateway_config::index::{EntityKind, RecordKind};
 
 /// If one of these fields changed with the value, the name was given to somebody else.
@@ -64,15 +65,11 @@ fn credential(earlier: &Value, later: &Value) -> Option<Value> {
     if differs("sha256") && HOLDER_FIELDS.into_iter().any(differs) {
         return None;
     }
-    let mut kept = earlier.as_object()?.clone();
-    for field in ["sha256", "retiring"] {
-        match later.get(field) {
-            Some(value) => kept.insert(field.to_owned(), value.clone()),
-            None => kept.remove(field),
-        };
-    }
+    let mut kept = Value::Object(earlier.as_object()?.clone());
+    copy_field(&mut kept, later, "sha256");
+    copy_field(&mut kept, later, "retiring");
     if later["active"] == false {
-        kept.insert("active".to_owned(), false.into());
+        kept["active"] = false.into();
     }
-    Some(kept.into())
+    Some(kept)
 }

@@ -10,7 +10,7 @@ use gateway_net::upstream::Secret;
 use policy::Timestamp;
 use serde_json::{Value, json};
 
-use super::body::{hash_of, invalid};
+use super::body::{hash_of, invalid, remove_field};
 use super::write::{PendingChange, writable};
 use super::{Actor, EntityKind, EntityService, EntityWriteError, WriteOutcome, value};
 use gateway_config::encryption::successor_token;
@@ -48,9 +48,7 @@ impl EntityService {
                 ("rotate", Some(token))
             }
             SiteRotation::Finish => {
-                if let Some(fields) = body.as_object_mut() {
-                    fields.remove("retiring");
-                }
+                remove_field(&mut body, "retiring");
                 ("replace", None)
             }
         };

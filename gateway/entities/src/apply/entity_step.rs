@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 use super::files::resolved_body;
-use super::outside_edits::{OutsideEdits, remove_field};
+use super::outside_edits::OutsideEdits;
 use super::step::{Step, label};
 use super::{ApplyRequest, ChangeAction, Planner};
-use crate::body::{hash_of, invalid, not_sealed, reference_fields, validate};
+use crate::body::{hash_of, invalid, not_sealed, reference_fields, remove_field, validate};
 use crate::kept_secrets::credential_redirect;
 use crate::{Actor, EntityKind, EntityWriteError, KeyRestriction, value};
 use gateway_config::difference::ConfigChange;

@@ -10,6 +10,7 @@ use policy::Timestamp;
 use serde_json::{Value, json};
 
 use crate::EntityKind;
+use crate::body::remove_field;
 use gateway_config::encryption::{SECRET_FIELDS, masked_body, restore_masked, secret_values};
 
 /// The stored state of an entity, and what its source had made of it.
@@ -190,7 +191,9 @@ impl SecretPart<'_> {
     fn set(&self, body: &mut Value, value: Option<Value>) {
         match (self, value) {
             (Self::Field(field), Some(value)) => body[field] = value,
-            (Self::Field(field), None) => remove_field(body, field),
+            (Self::Field(field), None) => {
+                remove_field(body, field);
+            }
             (Self::Member("keys", name), value) => {
                 let mut keys = items(body, "keys").to_vec();
                 let at = keys.iter().position(|key| key["name"] == *name);
@@ -199,9 +202,9 @@ impl SecretPart<'_> {
             }
             (Self::Member(field, name), Some(value)) => body[field][name] = value,
             (Self::Member(field, name), None) => {
-                body.get_mut(field)
-                    .into_iter()
-                    .for_each(|it| remove_field(it, name));
+                if let Some(members) = body.get_mut(field) {
+                    remove_field(members, name);
+                }
             }
         }
     }
@@ -233,12 +236,6 @@ fn remove_items(body: &mut Value, field: &str, is_removed: impl Fn(&Value) -> bo
         body[field] = rest.into();
     }
     true
-}
-
-pub(super) fn remove_field(body: &mut Value, field: &str) {
-    if let Some(fields) = body.as_object_mut() {
-        fields.remove(field);
-    }
 }
 
 #[cfg(test)]

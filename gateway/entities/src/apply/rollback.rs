@@ -14,6 +14,7 @@ use super::history::PastStep;
 use super::step::{ChangeSet, Step, label};
 use super::transaction::Transaction;
 use super::{ApplyError, ChangeAction, Planner};
+use crate::body::copy_field;
 use crate::kept_secrets::credential_redirect;
 use crate::records::RecordWrite;
 use crate::restore::HOLDER_FIELDS;
@@ -320,15 +321,6 @@ fn changed_fields(kind: EntityKind, one: &Value, other: &Value) -> BTreeSet<Stri
         .into_iter()
         .filter_map(|change| change.fields.into_iter().nth(depth))
         .collect()
-}
-
-fn copy_field(target: &mut Value, from: &Value, field: &str) {
-    if let Some(fields) = target.as_object_mut() {
-        match from.get(field) {
-            Some(value) => fields.insert(field.to_owned(), value.clone()),
-            None => fields.remove(field),
-        };
-    }
 }
 
 /// Drops the steps that have a problem, or else those that a problem names. Returns false if there

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{PRICE_SETTINGS, legacy};
 use crate::EntityKind;
 use crate::active_config::ActiveConfigState;
-use crate::body::reference_fields;
+use crate::body::{reference_fields, remove_field};
 use gateway_config::file::{self, ConfigFile};
 use gateway_config::index::HubPrices;
 use gateway_config::index::HubSettings;
@@ -226,11 +226,6 @@ impl BaseEntity {
             legacy,
         }
     }
-}
-
-pub(super) fn remove_field(body: &mut Value, field: &str) -> Value {
-    let removed = body.as_object_mut().and_then(|fields| fields.remove(field));
-    removed.unwrap_or_default()
 }
 
 fn read_base(

@@ -20,8 +20,9 @@ use policy::{CounterId, ScopeKind, Snapshot};
 use serde_json::{Value, json};
 
 use super::GENERAL_SETTINGS;
-use super::catalog::{BaseEntity, Catalog, CatalogKey, bundle_entity, remove_field};
+use super::catalog::{BaseEntity, Catalog, CatalogKey, bundle_entity};
 use crate::active_config::ActiveConfig;
+use crate::body::remove_field;
 use crate::{EntityKind, EntityService};
 use gateway_config::content::side_call_filter;
 use gateway_config::index::RecordKind;
