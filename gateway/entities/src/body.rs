@@ -278,6 +278,11 @@ pub(super) fn hash_of(text: &str) -> String {
     hex::encode(KeyHash::new(text.as_bytes()).0)
 }
 
+/// Parses a hash in hexadecimal digits.
+pub(super) fn parse_hash(text: &str) -> Option<KeyHash> {
+    hex::FromHex::from_hex(text).ok().map(KeyHash)
+}
+
 const NO_REFERENCE: &str =
     "references (`env.`, `file.`) work only in the configuration file: give the value itself";
 

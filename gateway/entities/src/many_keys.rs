@@ -14,6 +14,7 @@ use policy::{CounterId, KeyHash, VirtualKey};
 use serde_json::value::RawValue;
 
 use super::EntityKind;
+use super::body::parse_hash;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use gateway_config::index::EntityIndex;
 use gateway_config::index::RecordKind;
@@ -148,8 +149,7 @@ fn split(body: &str, name: &str) -> Option<(KeyHash, String)> {
     let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_str(body).ok()?;
     let mut text = |field| serde_json::from_str::<&str>(fields.remove(field)?.get()).ok();
     let (named, sha256) = (text("name")?, text("sha256")?);
-    let mut hash = [0; 32];
-    hex::decode_to_slice(sha256, &mut hash).ok()?;
+    let hash = parse_hash(sha256)?;
     if named != name || fields.contains_key("retiring") {
         return None;
     }
@@ -157,7 +157,7 @@ fn split(body: &str, name: &str) -> Option<(KeyHash, String)> {
     for (field, value) in fields {
         common.extend(["\"", field, "\":", value.get(), ","]);
     }
-    Some((KeyHash(hash), common))
+    Some((hash, common))
 }
 
 /// Returns true if no other key has this value.

@@ -13,6 +13,7 @@ use gateway_telemetry::tags::Tags;
 use policy::{CounterId, KeyHash, VirtualKey};
 use tokio::sync::Notify;
 
+use super::body::parse_hash;
 use super::many_keys::add_many_keys;
 use super::write::{duplicate_key, with_key_tolerating};
 use super::{
@@ -117,12 +118,11 @@ impl EntityService {
     /// Refuses a key that a peer revoked, without waiting for the store or for
     /// a write that holds the lock.
     pub(crate) fn apply_peer_revocation(&self, hash: &str, change: &Change) {
-        let mut key = [0; 32];
-        if hex::decode_to_slice(hash, &mut key).is_err() {
+        let Some(key) = parse_hash(hash) else {
             tracing::warn!(hash, "ignored a revocation without a valid key hash");
             return;
-        }
-        self.running.refuse(&[KeyHash(key)]);
+        };
+        self.running.refuse(&[key]);
         if let Some(notifier) = self.running.notifier.get() {
             notifier.revocation_applied(hash);
         }
@@ -425,9 +425,8 @@ impl AffectedConfig {
             }
             RebuildScope::Nothing => {}
             RebuildScope::Refusal => {
-                let mut hash = [0; 32];
-                if hex::decode_to_slice(&**name, &mut hash).is_ok() {
-                    self.revoked.push((KeyHash(hash), there));
+                if let Some(hash) = parse_hash(name) {
+                    self.revoked.push((hash, there));
                 }
             }
         }
@@ -443,11 +442,7 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
     tracing::error!(key = %name, problem = why, "a virtual key cannot be used on this node");
     let stored = live.entries.stored(EntityKind::VirtualKey, name);
     // The body may have a field of a later version. Its previous version must not stay in use then.
-    let hash = stored.and_then(|stored| {
-        let mut hash = [0; 32];
-        hex::decode_to_slice(stored.value()["sha256"].as_str()?, &mut hash).ok()?;
-        Some(KeyHash(hash))
-    });
+    let hash = stored.and_then(|stored| parse_hash(stored.value()["sha256"].as_str()?));
     live.dangling.set_key(name, &[]);
     live.unresolved.insert_mut(Arc::clone(name), why.into());
     let Some(hash) = hash else { return };

@@ -17,13 +17,14 @@ use cluster::site::{
     BearerToken, BundleStatus, BundleUpdate, RevisionMismatch, SiteConfig, SiteLimits, wire,
 };
 use cluster::{Entity, EntityWrite, Expect};
-use policy::{KeyHash, ScopeKind};
+use policy::ScopeKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::status;
 use crate::active_config::ActiveConfigState;
+use crate::body::parse_hash;
 use crate::remote_changes::{AffectedConfig, update_index};
 use crate::{Actor, EntityKind, EntityService};
 use gateway_config::encryption::{KeyRing, key_ids};
@@ -92,7 +93,7 @@ impl EntityService {
                 entity.kind == RecordKind::Revocation.store_word()
             })
             .filter(|entity| entity.body.is_some())
-            .filter_map(|entity| hex::FromHex::from_hex(entity.name).ok().map(KeyHash));
+            .filter_map(|entity| parse_hash(&entity.name));
         for hash in hashes.filter(|hash| !live.is_revoked(hash)) {
             let name = live.policy.key(&hash).map_or("", |key| &key.name);
             let change = self.audit_row(
