@@ -20,7 +20,7 @@ use gateway_config::encryption::KeyRing;
 use gateway_config::index::SideEffect;
 use gateway_config::live::LiveConfig;
 use gateway_config::load::Document;
-use gateway_config::reference::FileValues;
+use gateway_config::reference::{Environment, FileValues};
 use gateway_config::resolve::{ResolveContext, StartupConfig};
 
 /// Shared by `Reloader` and `EntityService`.
@@ -138,6 +138,11 @@ impl ActiveConfig {
         previous: Option<&'a LiveConfig>,
     ) -> ResolveContext<'a> {
         self.parts.resolve_with(state.revision + 1, previous)
+    }
+
+    /// Returns the environment with the values that secret files had at the last reload.
+    pub(crate) fn environment_in_use(&self, state: &ActiveConfigState) -> Environment {
+        self.parts.environment.with_files(state.file_values.clone())
     }
 
     /// Activates a configuration, and reports it as `event`. The caller must hold the lock.

@@ -56,7 +56,7 @@ impl Reloader {
         let environment = &self.running.parts.environment;
         let state = self.running.lock();
         let in_use = state.document.clone();
-        let environment_in_use = environment.with_files(state.file_values.clone());
+        let environment_in_use = self.running.environment_in_use(&state);
         let startup = state.startup.clone();
         let ring = state.ring.clone();
         let live = self.running.live.load_full();
@@ -172,11 +172,7 @@ impl EntityService {
     /// Prepares the replay of a planned apply. Blocks.
     pub fn preview(&self, planned: PlannedApply) -> Result<Preview, Vec<Problem>> {
         let state = self.running.lock();
-        let environment = self
-            .running
-            .parts
-            .environment
-            .with_files(state.file_values.clone());
+        let environment = self.running.environment_in_use(&state);
         let reloader = Reloader {
             running: Arc::clone(&self.running),
         };

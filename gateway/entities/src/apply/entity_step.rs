@@ -171,7 +171,7 @@ impl Planner<'_> {
         self.decrypt(kind, name, ownership.last_applied?).ok()
     }
 
-    fn encrypt(
+    pub(super) fn encrypt(
         &self,
         kind: EntityKind,
         name: &str,
@@ -287,10 +287,7 @@ impl Planner<'_> {
 
     /// Returns an entity of the node's file as it would be stored.
     fn body_in_file(&self, kind: EntityKind, index: usize) -> Result<Value, EntityWriteError> {
-        let environment = self
-            .context
-            .environment
-            .with_files(self.state.file_values.clone());
+        let environment = self.service.running.environment_in_use(self.state);
         let mut body = resolved_body(
             &self.state.document,
             kind,

@@ -6,7 +6,7 @@
 use super::Planner;
 use super::ownership::ownership_write;
 use super::step::{Step, problems_of};
-use crate::body::{invalid, node, not_sealed};
+use crate::body::{invalid, node};
 use crate::records::RecordWrite;
 use crate::write::{PendingChange, check_deletion, resolve_key};
 use crate::{EntityKind, EntityWriteError, prompts};
@@ -56,10 +56,7 @@ impl Planner<'_> {
         for write in &writes {
             write.apply(&mut entries, 0);
         }
-        let environment = self
-            .context
-            .environment
-            .with_files(self.state.file_values.clone());
+        let environment = self.service.running.environment_in_use(self.state);
         let context = ResolveContext {
             previous: Some(&start),
             environment: &environment,
@@ -97,7 +94,7 @@ impl Planner<'_> {
     }
 
     fn body_to_store(&self, step: &Step) -> Result<Option<String>, EntityWriteError> {
-        let Some(mut body) = step.after.clone() else {
+        let Some(body) = step.after.clone() else {
             check_deletion(self.live, step.kind, &step.name)?;
             if step.kind == EntityKind::AdminToken
                 && step.name == step.actor.name
@@ -113,10 +110,7 @@ impl Planner<'_> {
         if let (EntityKind::Prompt, Some(before)) = (step.kind, &step.before) {
             prompts::check_change(self.live, before, &body)?;
         }
-        self.state
-            .ring
-            .seal_body(step.kind.store_word(), &step.name, &mut body)
-            .map_err(|error| not_sealed(&error))?;
+        let body = self.encrypt(step.kind, &step.name, body)?;
         Ok(Some(body.to_string()))
     }
 

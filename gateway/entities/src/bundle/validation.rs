@@ -71,11 +71,7 @@ impl EntityService {
     ) -> Result<LiveConfig, Vec<Problem>> {
         let mut excluded = read_settings(&mut entries);
         // A secret file that has vanished since the last reload must not hold up the hub's changes.
-        let environment = self
-            .running
-            .parts
-            .environment
-            .with_files(state.file_values.clone());
+        let environment = self.running.environment_in_use(state);
         let context = ResolveContext {
             environment: &environment,
             ..self.running.resolve_with(state, Some(live))
