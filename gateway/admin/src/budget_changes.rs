@@ -10,6 +10,7 @@ use std::sync::Arc;
 use gateway_config::EntityKind;
 use gateway_config::live::LiveConfig;
 use gateway_entities::apply::PlannedApply;
+use gateway_entities::current_limit;
 use policy::{CounterId, Limit, LimitCounter, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::display::{self, money};
@@ -100,14 +101,7 @@ impl BudgetChanges {
             }
         }
         let changes = ids.into_iter().filter_map(|id| {
-            let [before, after] = policies.map(|policy| {
-                let scope = policy.scope(id.scope, &id.entity, now)?;
-                scope
-                    .limits
-                    .iter()
-                    .find(|it| it.id.without_generation() == id)
-                    .cloned()
-            });
+            let [before, after] = policies.map(|policy| current_limit(policy, &id, now));
             let terms = |limit: &Option<Limit>| {
                 let it = limit.as_ref()?;
                 Some((

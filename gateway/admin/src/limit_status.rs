@@ -1,6 +1,6 @@
 //! The limits of an entity with their state.
 
-use gateway_entities::{EntityKind, EntityView};
+use gateway_entities::{EntityKind, EntityView, current_limit};
 use gateway_proxy::limit_status::{HeldBySites, LimitStanding, amount};
 use policy::{CounterId, Enforcement, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
@@ -84,10 +84,6 @@ pub(crate) async fn add_site_leases(shared: &AdminContext, limits: &mut [LimitSt
 /// Returns the counter of a strict budget, with the generation that its `id` leaves out.
 fn strict_budget(snapshot: &Snapshot, id: &str, now: Timestamp) -> Option<CounterId> {
     let id: CounterId = id.parse().ok()?;
-    let scope = snapshot.scope(id.scope, &id.entity, now)?;
-    let limit = scope
-        .limits
-        .iter()
-        .find(|limit| limit.id.without_generation() == id)?;
-    (id.unit == Unit::Usd && limit.enforcement == Enforcement::Strict).then(|| limit.id.clone())
+    let limit = current_limit(snapshot, &id, now)?;
+    (id.unit == Unit::Usd && limit.enforcement == Enforcement::Strict).then_some(limit.id)
 }

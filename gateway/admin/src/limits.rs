@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::{Extension, Json};
-use gateway_entities::EntityWriteError;
+use gateway_entities::{EntityWriteError, key_of_limit};
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{CounterId, ScopeKind, Snapshot, Timestamp, VirtualKey};
 use schemars::JsonSchema;
@@ -124,7 +124,7 @@ fn page(
             next: None,
         };
     }
-    let after_key = after.and_then(key_of);
+    let after_key = after.and_then(key_of_limit);
     let base: BTreeMap<String, LimitStanding> = match after_key {
         Some(_) => BTreeMap::new(),
         None => snapshot
@@ -153,12 +153,6 @@ fn page(
         .filter(|it| query.has_name(&it.id));
     let (data, next) = take_page(rest, limit, |last| last.id.clone());
     LimitPage { data, next }
-}
-
-/// The virtual key that has the limit with this id, if one has it.
-pub(crate) fn key_of(id: &str) -> Option<String> {
-    let counter: CounterId = id.parse().ok()?;
-    counter.virtual_key().map(str::to_owned)
 }
 
 fn of_key(key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {

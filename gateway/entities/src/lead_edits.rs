@@ -48,7 +48,8 @@ pub(super) fn check(
         Some(after) => {
             check_locks(live, &before, &after)?;
             check_identities(live, next, name)?;
-            check_overrides(&limits_of_key(live, name), &limits_of_key(next, name), now)
+            let [old, new] = [live, next].map(|config| limits_of_key(&config.policy, name));
+            check_overrides(&old, &new, now)
         }
         // The lead could create it again without its locks.
         None if before.get("locked").is_some() => Err(KeyRestriction::LockedKey),

@@ -60,6 +60,7 @@ use gateway_config::index::StoredEntity;
 pub use gateway_config::index::{EntityKind, Holdings, Lockout};
 use gateway_net::upstream::Secret;
 pub use lead_edits::KeyRestriction;
+pub use limits::{current_limit, key_of_limit, limits_of_key};
 pub use notifier::ClusterNotifier;
 pub use opening_balance::{BudgetBalance, budget_balance};
 pub(crate) use records::FileKeys;

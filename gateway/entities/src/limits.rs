@@ -1,6 +1,6 @@
 //! Overrides and resets of limits.
 
-use policy::{CounterId, Limit, Period, Timestamp, Unit};
+use policy::{CounterId, Limit, Period, Snapshot, Timestamp, Unit};
 use serde_json::json;
 
 use super::body::{EntityDraft, invalid, remove_field};
@@ -55,15 +55,27 @@ pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit>
     if id.generation != 0 || id.to_string() != text {
         return None;
     }
-    let scope = live.policy.scope(id.scope, &id.entity, now)?;
-    let limits = scope.limits.iter();
-    let mut found = limits.filter(|limit| limit.id.without_generation() == id);
-    found.next().cloned()
+    current_limit(&live.policy, &id, now)
+}
+
+/// Returns the limit in its current generation. `id` has no generation.
+pub fn current_limit(policy: &Snapshot, id: &CounterId, now: Timestamp) -> Option<Limit> {
+    let scope = policy.scope(id.scope, &id.entity, now)?;
+    let mut limits = scope.limits.iter();
+    limits
+        .find(|limit| limit.id.without_generation() == *id)
+        .cloned()
+}
+
+/// Returns the virtual key that has the limit with this id, if one has it.
+pub fn key_of_limit(id: &str) -> Option<String> {
+    let counter: CounterId = id.parse().ok()?;
+    counter.virtual_key().map(str::to_owned)
 }
 
 /// Returns the limits of a key, including those at its providers and from its access profile.
-pub(super) fn limits_of_key(live: &LiveConfig, name: &str) -> Vec<Limit> {
-    let key = live.policy.seen_key(name);
+pub fn limits_of_key(policy: &Snapshot, name: &str) -> Vec<Limit> {
+    let key = policy.seen_key(name);
     let scopes = key.iter().flat_map(|key| key.scopes());
     scopes
         .flat_map(|scope| scope.limits.iter().cloned())
@@ -126,24 +138,6 @@ fn end(limit: &Limit, now: Timestamp, periods: u32) -> Result<Timestamp, EntityW
         return Err(invalid("/periods", message));
     }
     Ok(period.start(period.epoch(now).saturating_add(i64::from(periods))))
-}
-
-/// Resolves the configuration after a limit changed: its key, or the whole
-/// base.
-pub(super) fn next(
-    running: &ActiveConfig,
-    state: &ActiveConfigState,
-    live: &LiveConfig,
-    entries: EntityIndex,
-    id: &str,
-) -> Result<LiveConfig, Vec<Problem>> {
-    let id: Option<CounterId> = id.parse().ok();
-    let key = id.as_ref().and_then(CounterId::virtual_key);
-    let Some(name) = key else {
-        let into = running.resolve_with(state, Some(live));
-        return resolve::base(&state.document, live, &entries, &state.ring, &into);
-    };
-    rebuild_key(running, state, live, entries, name)
 }
 
 /// Resolves the configuration after one key, of the API or the file, changed.

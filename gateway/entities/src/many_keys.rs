@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use policy::{CounterId, KeyHash, VirtualKey};
+use policy::{KeyHash, VirtualKey};
 use serde_json::value::RawValue;
 
 use super::EntityKind;
 use super::body::parse_hash;
+use super::limits::key_of_limit;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use gateway_config::index::EntityIndex;
 use gateway_config::index::RecordKind;
@@ -80,11 +81,7 @@ fn adjusted_keys(entries: &EntityIndex) -> BTreeSet<String> {
     let resets = entries.all_stored(RecordKind::LimitReset);
     let overrides = entries.all_stored(EntityKind::LimitOverride);
     let limits = resets.chain(overrides).map(|(limit, _)| limit);
-    let keys = limits.filter_map(|limit| {
-        let id: CounterId = limit.parse().ok()?;
-        id.virtual_key().map(str::to_owned)
-    });
-    keys.collect()
+    limits.filter_map(|limit| key_of_limit(limit)).collect()
 }
 
 fn resolve_all(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use cluster::{Change, Entity};
 use cluster_store::StoreError;
 use gateway_telemetry::tags::Tags;
-use policy::{CounterId, KeyHash, VirtualKey};
+use policy::{KeyHash, VirtualKey};
 use tokio::sync::Notify;
 
 use super::body::parse_hash;
@@ -414,15 +414,12 @@ impl AffectedConfig {
             RebuildScope::Key => {
                 self.keys.insert(Arc::clone(name));
             }
-            RebuildScope::Limit => {
-                let id: Option<CounterId> = name.parse().ok();
-                match id.as_ref().and_then(CounterId::virtual_key) {
-                    Some(key) => {
-                        self.keys.insert(key.into());
-                    }
-                    None => self.base = true,
+            RebuildScope::Limit => match limits::key_of_limit(name) {
+                Some(key) => {
+                    self.keys.insert(key.into());
                 }
-            }
+                None => self.base = true,
+            },
             RebuildScope::Nothing => {}
             RebuildScope::Refusal => {
                 if let Some(hash) = parse_hash(name) {

@@ -12,6 +12,7 @@ use policy::KeyHash;
 use serde_json::Value;
 
 use super::body::{EntityDraft, invalid, validate};
+use super::limits::{key_of_limit, rebuild_key};
 use super::new_fields::RELEASES;
 use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
@@ -368,16 +369,15 @@ pub(super) fn next(
     class: RecordKind,
     name: &str,
 ) -> Result<LiveConfig, Vec<Problem>> {
-    match class {
-        RecordKind::Entity(EntityKind::VirtualKey) => with_key(running, state, live, entries, name),
-        RecordKind::Entity(EntityKind::LimitOverride) | RecordKind::LimitReset => {
-            super::limits::next(running, state, live, entries, name)
-        }
-        _ => {
-            let into = running.resolve_with(state, Some(live));
-            resolve::base(&state.document, live, &entries, &state.ring, &into)
-        }
+    if class == EntityKind::VirtualKey.into() {
+        return with_key(running, state, live, entries, name);
     }
+    let is_limit = class == EntityKind::LimitOverride.into() || class == RecordKind::LimitReset;
+    if is_limit && let Some(key) = key_of_limit(name) {
+        return rebuild_key(running, state, live, entries, &key);
+    }
+    let into = running.resolve_with(state, Some(live));
+    resolve::base(&state.document, live, &entries, &state.ring, &into)
 }
 
 /// Resolves the configuration after one key of the API was changed or removed.

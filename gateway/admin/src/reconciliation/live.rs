@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use cluster_store::{CounterFilter, CounterUsage};
+use gateway_entities::key_of_limit;
 use policy::{CounterId, Limit, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::limit_status::find;
-use crate::limits::key_of;
 
 /// Most limits; the store has no more counters for a reconciliation either.
 const MOST_LIMITS: usize = 50_000;
@@ -54,7 +54,7 @@ pub(super) fn usage(
     }
     let key = match filter {
         CounterFilter::Key(name) => Some(name.clone()),
-        CounterFilter::Limit(id) => key_of(&id.to_string()),
+        CounterFilter::Limit(id) => key_of_limit(&id.to_string()),
         CounterFilter::All | CounterFilter::Team(_) => None,
     };
     let one = key.and_then(|name| snapshot.seen_key(&name));

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_config::EntityKind;
 use gateway_entities::apply::{ChangeAction, EntityChange};
+use gateway_entities::limits_of_key;
 use policy::{Limit, Snapshot, Unit};
 use serde::{Deserialize, Serialize};
 
@@ -152,14 +153,6 @@ impl ChangeReach {
         let announced = self.announced.entry(owner.to_owned()).or_default();
         announced.extend(causes.iter().copied().map(str::to_owned));
     }
-}
-
-fn limits_of_key(policy: &Snapshot, name: &str) -> Vec<Limit> {
-    let key = policy.seen_key(name);
-    let scopes = key.iter().flat_map(|key| key.scopes());
-    scopes
-        .flat_map(|scope| scope.limits.iter().cloned())
-        .collect()
 }
 
 fn admits_as_much(new: &Limit, old: &Limit) -> bool {
