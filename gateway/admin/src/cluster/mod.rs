@@ -9,7 +9,6 @@ mod response;
 mod rollout;
 mod sites;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -97,12 +96,6 @@ impl ClusterBackend for ClusterHandle {
 
     fn is_stalled(&self) -> bool {
         ClusterHandle::is_stalled(self)
-    }
-}
-
-impl fmt::Debug for dyn ClusterBackend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").finish_non_exhaustive()
     }
 }
 
