@@ -1,5 +1,5 @@
-"""A cluster of real nodes for `cluster-figures`, `bench-cpu` and `run`: one Postgres, one node each
-on 127.0.0.1, 127.0.0.2 and so on, on the same free ports.
+"""A cluster of real nodes for the load tests: one Postgres, and one node each on 127.0.0.1,
+127.0.0.2 and so on, on the same free ports.
 
 Promise: every process is one of the `Processes` that are passed in, and ends with them.
 """
