@@ -242,13 +242,10 @@ impl<'a> Estimate<'a> {
     }
 
     fn estimate(&self, profile: &RequestProfile, choices: &[Choice]) -> Vec<Candidate> {
-        let mut candidates = demand::candidates(
-            &self.call.live.policy,
-            &self.call.services.predictor,
-            &self.call.caller.key,
-            profile,
-            choices.iter().map(|choice| choice.model),
-        );
+        let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
+        let predictor = &self.call.services.predictor;
+        let candidate = |it: &Choice| demand::candidate(policy, predictor, key, profile, it.model);
+        let mut candidates = Vec::from_iter(choices.iter().map(candidate));
         let named = NamedModels {
             named: &self.facts.named_models,
             terms: &self.facts.named_terms,

@@ -278,28 +278,25 @@ pub(crate) fn cache_user<'a>(
     (team, &*snapshot.provider(model.provider).name, &*model.name)
 }
 
-/// One candidate for each of `models`, in their order, for a request with `key`.
-pub(crate) fn candidates(
+/// The candidate of one model, for a request with `key`.
+pub(crate) fn candidate(
     snapshot: &Snapshot,
     predictor: &UsagePredictor,
     key: &VirtualKey,
     profile: &RequestProfile,
-    models: impl IntoIterator<Item = ModelId>,
-) -> Vec<Candidate> {
-    let candidate = |id: ModelId| {
-        let model = snapshot.model(id);
-        let dialect = snapshot.provider(model.provider).dialect;
-        let predicted = predictor.output.predict(&key.name, &model.name);
-        let prompt = model.estimate.estimate(profile.prompt_bytes);
-        let demand = Demand {
-            cached: predictor
-                .cache
-                .predict(cache_user(snapshot, key, model), prompt),
-            ..profile.demand(model, dialect, predicted)
-        };
-        Candidate { model: id, demand }
+    id: ModelId,
+) -> Candidate {
+    let model = snapshot.model(id);
+    let dialect = snapshot.provider(model.provider).dialect;
+    let predicted = predictor.output.predict(&key.name, &model.name);
+    let prompt = model.estimate.estimate(profile.prompt_bytes);
+    let demand = Demand {
+        cached: predictor
+            .cache
+            .predict(cache_user(snapshot, key, model), prompt),
+        ..profile.demand(model, dialect, predicted)
     };
-    models.into_iter().map(candidate).collect()
+    Candidate { model: id, demand }
 }
 
 #[cfg(test)]

@@ -11,15 +11,15 @@ use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{NamedTerms, min_output_tokens};
 use gateway_protocol::{ApiOperation, ClientProtocol};
 use policy::{
-    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId, Rejection,
-    RetryAction, RouteExplanation, RuleOutcome, Scope, ScopeKind, Snapshot, Tenant, Timestamp,
-    TokenCount, UsagePredictor, VirtualKey,
+    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId, RetryAction,
+    RouteExplanation, RuleOutcome, Scope, ScopeKind, Snapshot, Tenant, Timestamp, TokenCount,
+    UsagePredictor, VirtualKey,
 };
 
 use crate::intake::auth::{is_key_header, key_error_reply};
 use crate::intake::route::{client_protocol, endpoint_at_path};
-use crate::limits::clamp;
 use crate::limits::demand::{self, RequestProfile};
+use crate::operator::dry_run::{Admission, DryRun};
 use crate::operator::explanation::{
     ExplainRequest, ExplainResponse, ExplainedChoice, ExplainedDemand, ExplainedKey,
     ExplainedLimit, ExplainedRefusal, ExplainedRetries, ExplainedRetryRule, ExplainedRule,
@@ -111,7 +111,7 @@ fn decide(
         .map(|step| step.rule.as_ref().to_owned());
     explanation.region = region(policy);
     explanation.skipped = routed.skipped.iter().map(of_skipped).collect();
-    let mut choices = routed
+    let choices = routed
         .outcome
         .map_err(|refusal| route_error_reply(refusal, &question.model))?;
     let mut profile = RequestProfile {
@@ -121,18 +121,26 @@ fn decide(
     }
     .with_units(question.prompt_bytes);
     profile.by_model = content::changed_profiles(live, &profile, &choices);
-    let judged = AdmissionDryRun {
+    let mut run = DryRun {
+        policy,
+        key: Arc::clone(key),
+        user: user_scope,
+        now,
+        choices,
+        profile,
+    };
+    let judged = check_limits(
         live,
         predictor,
-        key,
-        user: user_scope.as_ref(),
+        &mut run,
         is_visible,
-        now,
-    }
-    .evaluate(profile, &mut choices, &mut explanation.skipped);
-    explanation.clamped_to = judged.clamp;
-    explanation.limits = shown_limits(&judged.foreseen.common, is_visible);
-    explanation.shares = own_shares(policy, key, &judged.foreseen, now);
+        &mut explanation.skipped,
+    );
+    let choices = run.choices;
+    let chosen = choices.get(*judged.verdict.outcome.as_ref().unwrap_or(&0));
+    explanation.clamped_to = chosen.and_then(|it| run.profile.clamp.of(policy.model(it.model)));
+    explanation.limits = shown_limits(&judged.verdict.common, is_visible);
+    explanation.shares = own_shares(policy, key, &judged.verdict, now);
     explanation.choices = shown_choices(live, &choices, &judged, is_visible);
     for (shown, choice) in explanation.choices.iter_mut().zip(&choices) {
         shown.changes = content::changes(live, choice.model, endpoint);
@@ -141,7 +149,7 @@ fn decide(
             .extend(content::exemptions(live, key, choice.model));
     }
     explanation.retries = retries(live, &choices);
-    match judged.foreseen.outcome {
+    match judged.verdict.outcome {
         Ok(chosen) => {
             explanation.chosen = choices.get(chosen).map(|one| full_name(live, one.model));
             let conversation = balancing::conversation(live, question);
@@ -169,13 +177,13 @@ fn decide(
 fn shown_choices(
     live: &LiveConfig,
     choices: &[Choice],
-    judged: &DryRunResult,
+    judged: &Admission<AdmissionPreview>,
     is_visible: LimitVisibility<'_>,
 ) -> Vec<ExplainedChoice> {
     choices
         .iter()
         .zip(&judged.candidates)
-        .zip(&judged.foreseen.choices)
+        .zip(&judged.verdict.choices)
         .map(|((choice, candidate), limits)| of_choice(live, choice, candidate, limits, is_visible))
         .collect()
 }
@@ -223,77 +231,38 @@ fn route(
     route
 }
 
-/// Evaluates the limits for a routed request.
-struct AdmissionDryRun<'a> {
-    live: &'a LiveConfig,
-    predictor: &'a UsagePredictor,
-    key: &'a VirtualKey,
-    user: Option<&'a Arc<Scope>>,
-    is_visible: LimitVisibility<'a>,
-    now: Timestamp,
-}
-
-struct DryRunResult {
-    candidates: Vec<Candidate>,
-    foreseen: AdmissionPreview,
-    clamp: Option<u64>,
-}
-
-impl AdmissionDryRun<'_> {
-    fn describe(&self, rejection: &Rejection) -> String {
-        if (self.is_visible)(rejection.scope, &rejection.entity) {
+/// Checks the request against its limits. Choices that a budget removes are added to `skipped`.
+fn check_limits(
+    live: &LiveConfig,
+    predictor: &UsagePredictor,
+    run: &mut DryRun<'_>,
+    is_visible: LimitVisibility<'_>,
+    skipped: &mut Vec<ExplainedSkip>,
+) -> Admission<AdmissionPreview> {
+    let key = Arc::clone(&run.key);
+    let least = min_output_tokens(run.profile.endpoint, b"", None);
+    let admission = run.admit(policy::preview, Some(least), |profile, model| {
+        let mut candidate = demand::candidate(&live.policy, predictor, &key, profile, model);
+        let named = NamedModels {
+            named: &[],
+            terms: &NamedTerms::default(),
+        };
+        let model = live.policy.model(model);
+        named_models::add_demand(live, model, named, profile, &mut candidate.demand);
+        candidate
+    });
+    for (rejection, removed) in &admission.narrowed_by {
+        let why = if is_visible(rejection.scope, &rejection.entity) {
             rejection.to_string()
         } else {
             HIDDEN_LIMIT.to_owned()
-        }
+        };
+        skipped.extend(removed.iter().map(|choice| ExplainedSkip {
+            model: full_name(live, choice.model),
+            why: why.clone(),
+        }));
     }
-
-    /// Checks the request against its limits, and narrows it as admission does. Choices that a
-    /// budget removes move to `skipped`.
-    fn evaluate(
-        &self,
-        mut profile: RequestProfile,
-        choices: &mut Vec<Choice>,
-        skipped: &mut Vec<ExplainedSkip>,
-    ) -> DryRunResult {
-        let policy = &self.live.policy;
-        loop {
-            let mut candidates = Vec::new();
-            for choice in choices.iter() {
-                profile.select(choice.model);
-                candidates.extend(demand::candidates(
-                    policy,
-                    self.predictor,
-                    self.key,
-                    &profile,
-                    [choice.model],
-                ));
-            }
-            let named = NamedModels {
-                named: &[],
-                terms: &NamedTerms::default(),
-            };
-            named_models::add_to_candidates(self.live, named, &profile, &mut candidates);
-            let foreseen = policy::preview(policy, self.key, self.user, &candidates, self.now);
-            let least = min_output_tokens(profile.endpoint, b"", None);
-            if let Err(rejection) = &foreseen.outcome
-                && let Some(paid) =
-                    clamp::narrow(&mut profile, Some(least), choices, &candidates, rejection)
-            {
-                skipped.extend(paid.iter().map(|choice| ExplainedSkip {
-                    model: full_name(self.live, choice.model),
-                    why: self.describe(rejection),
-                }));
-                continue;
-            }
-            let chosen = choices.get(*foreseen.outcome.as_ref().unwrap_or(&0));
-            return DryRunResult {
-                clamp: chosen.and_then(|choice| profile.clamp.of(policy.model(choice.model))),
-                candidates,
-                foreseen,
-            };
-        }
-    }
+    admission
 }
 
 /// Finds an endpoint by its name or path, with or without a protocol's prefix.

@@ -8,19 +8,18 @@
 //! The simulation takes the likely branch, and reports an [`Uncertainty`] if the other one is possible.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::UsageRecord;
 use gateway_entities::preview::PolicySandbox;
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
-    ActualUsage, Admitted, Candidate, Choice, Enforcement, LimitCheck, Model, ModelId, NanoUsd,
-    OnTight, Rejection, Reservation, RouteRequest, Scope, Snapshot, Timestamp, Unit, VirtualKey,
+    ActualUsage, Admitted, Candidate, Enforcement, LimitCheck, Model, ModelId, NanoUsd, OnTight,
+    Rejection, Reservation, RouteRequest, Snapshot, Timestamp, Unit,
 };
 
-use crate::limits::clamp;
 use crate::limits::demand::RequestProfile;
+use crate::operator::dry_run::DryRun;
 use crate::provider::translate::is_prompt_too_long;
 use crate::routing::provider_api::serves;
 use crate::routing::route_lookup::route_request;
@@ -82,12 +81,8 @@ pub enum Uncertainty {
 
 /// A record on its way through one policy.
 struct RoutedRequest<'a> {
-    policy: &'a Snapshot,
+    run: DryRun<'a>,
     record: &'a UsageRecord,
-    key: Arc<VirtualKey>,
-    user: Option<Arc<Scope>>,
-    choices: Vec<Choice>,
-    profile: RequestProfile,
     uncertainties: Vec<Uncertainty>,
 }
 
@@ -155,7 +150,7 @@ impl Simulation {
         Ok(request
             .unbounded_candidates()
             .iter()
-            .map(|candidate| request.check_limits(candidate))
+            .map(|candidate| request.run.ask(policy::check_limits, candidate))
             .collect())
     }
 }
@@ -201,13 +196,17 @@ impl<'a> RoutedRequest<'a> {
         if route.choices.is_empty() {
             return Err(SimulatedRefusal::Model);
         }
-        Ok(Self {
+        let run = DryRun {
             policy,
-            record,
             key,
             user,
+            now,
             choices: route.choices,
             profile: recorded_profile(record, endpoint),
+        };
+        Ok(Self {
+            run,
+            record,
             uncertainties: Vec::new(),
         })
     }
@@ -228,13 +227,13 @@ impl<'a> RoutedRequest<'a> {
             ..
         } = self.admit()?;
         let mut refusal = SimulatedRefusal::Model;
-        for index in chosen..self.choices.len() {
-            let model = self.choices[index].model;
+        for index in chosen..self.run.choices.len() {
+            let model = self.run.choices[index].model;
             if index > chosen
                 && let Err(rejection) = reservation.move_to(
-                    self.policy,
-                    &self.key,
-                    &self.candidate(&self.profile, model),
+                    self.run.policy,
+                    &self.run.key,
+                    &candidate(self.run.policy, self.record, &self.run.profile, model),
                     false,
                     now,
                 )
@@ -242,10 +241,11 @@ impl<'a> RoutedRequest<'a> {
                 refusal = self.refusal_by(&rejection);
             } else if self.is_usable(index) {
                 let cost = self
+                    .run
                     .policy
                     .model(model)
                     .price
-                    .cost(&self.record.usage, self.profile.terms.as_terms());
+                    .cost(&self.record.usage, self.run.profile.terms.as_terms());
                 return Ok((
                     SimulatedResponse {
                         model: Some(model),
@@ -262,9 +262,9 @@ impl<'a> RoutedRequest<'a> {
     fn serve_from_cache(&mut self) -> Result<(SimulatedResponse, Reservation), SimulatedRefusal> {
         let cost = NanoUsd::ZERO;
         let admitted = policy::admit_tool_call(
-            self.policy,
-            &self.key,
-            self.user.as_ref(),
+            self.run.policy,
+            &self.run.key,
+            self.run.user.as_ref(),
             None,
             cost,
             self.record.started_at,
@@ -279,54 +279,33 @@ impl<'a> RoutedRequest<'a> {
 
     fn admit(&mut self) -> Result<Admitted, SimulatedRefusal> {
         self.note_tight_limits();
-        loop {
-            let candidates: Vec<_> = self
-                .choices
-                .iter()
-                .map(|choice| self.candidate(&self.profile, choice.model))
-                .collect();
-            let decision = policy::admit(
-                self.policy,
-                &self.key,
-                self.user.as_ref(),
-                &candidates,
-                self.record.started_at,
-            );
-            let rejection = match decision.into_result() {
-                Ok(admitted) => return Ok(admitted),
-                Err(rejection) => rejection,
-            };
-            let refusal = self.refusal_by(&rejection);
-            // No record says how short a response may be.
-            if clamp::narrow(
-                &mut self.profile,
-                None,
-                &mut self.choices,
-                &candidates,
-                &rejection,
-            )
-            .is_none()
-            {
-                return Err(refusal);
-            }
+        let (policy, record) = (self.run.policy, self.record);
+        // No record says how short a response may be.
+        let admission = self.run.admit(policy::admit, None, |profile, model| {
+            candidate(policy, record, profile, model)
+        });
+        for (rejection, _) in &admission.narrowed_by {
+            self.refusal_by(rejection);
         }
+        let decision = admission.verdict.into_result();
+        decision.map_err(|rejection| self.refusal_by(&rejection))
     }
 
     /// Returns true if an attempt would go to this choice. The last one gets prompts of any length.
     fn is_usable(&mut self, index: usize) -> bool {
-        let choice = &self.choices[index];
-        let model = self.policy.model(choice.model);
-        let has_alternative = index + 1 < self.choices.len();
+        let choice = &self.run.choices[index];
+        let model = self.run.policy.model(choice.model);
+        let has_alternative = index + 1 < self.run.choices.len();
         let is_too_long =
-            |bytes| has_alternative && is_prompt_too_long(model, self.profile.endpoint, bytes);
-        let bytes = self.profile.prompt_bytes;
+            |bytes| has_alternative && is_prompt_too_long(model, self.run.profile.endpoint, bytes);
+        let bytes = self.run.profile.prompt_bytes;
         if is_too_long(bytes / 2) != is_too_long(bytes.saturating_mul(2)) {
             self.uncertainties.push(Uncertainty::PromptLength {
-                model: qualified_name(self.policy, model),
+                model: qualified_name(self.run.policy, model),
                 max_input_tokens: model.max_input_tokens,
             });
         }
-        let provider = self.policy.provider(model.provider);
+        let provider = self.run.policy.provider(model.provider);
         !is_too_long(bytes)
             && policy::credential(
                 provider,
@@ -339,55 +318,27 @@ impl<'a> RoutedRequest<'a> {
             .is_some()
     }
 
-    fn candidate(&self, profile: &RequestProfile, id: ModelId) -> Candidate {
-        let model = self.policy.model(id);
-        let dialect = self.policy.provider(model.provider).dialect;
-        Candidate {
-            model: id,
-            demand: policy::Demand {
-                cached: policy::Tokens(self.record.usage.cache_read),
-                is_cache_confirmed: true,
-                ..profile.demand(model, dialect, profile.max_output_tokens)
-            },
-        }
-    }
-
     /// The candidates if the client has sent no `max_tokens`.
     fn unbounded_candidates(&self) -> Vec<Candidate> {
         let profile = RequestProfile {
             max_output_tokens: None,
-            ..self.profile.clone()
+            ..self.run.profile.clone()
         };
-        self.choices
+        self.run
+            .choices
             .iter()
-            .map(|choice| self.candidate(&profile, choice.model))
+            .map(|choice| candidate(self.run.policy, self.record, &profile, choice.model))
             .collect()
-    }
-
-    fn check_limits(&self, candidate: &Candidate) -> Vec<LimitCheck> {
-        policy::check_limits(
-            self.policy,
-            &self.key,
-            self.user.as_ref(),
-            candidate,
-            self.record.started_at,
-        )
     }
 
     fn note_tight_limits(&mut self) {
         let candidates = self.unbounded_candidates();
-        if !policy::is_near_strict_limit(
-            self.policy,
-            &self.key,
-            self.user.as_ref(),
-            &candidates,
-            self.record.started_at,
-        ) {
+        if !self.run.ask(policy::is_near_strict_limit, &candidates[..]) {
             return;
         }
         let checks = candidates
             .iter()
-            .flat_map(|candidate| self.check_limits(candidate));
+            .flat_map(|candidate| self.run.ask(policy::check_limits, candidate));
         let tight: Vec<_> = checks
             .filter(|check| !check.fits && !check.shadow)
             .map(|check| check.standing)
@@ -411,6 +362,25 @@ impl<'a> RoutedRequest<'a> {
             });
         }
         SimulatedRefusal::Limit(rejection.id_text())
+    }
+}
+
+/// The demand of a request at one model, with the cached tokens that its record has.
+fn candidate(
+    policy: &Snapshot,
+    record: &UsageRecord,
+    profile: &RequestProfile,
+    id: ModelId,
+) -> Candidate {
+    let model = policy.model(id);
+    let dialect = policy.provider(model.provider).dialect;
+    Candidate {
+        model: id,
+        demand: policy::Demand {
+            cached: policy::Tokens(record.usage.cache_read),
+            is_cache_confirmed: true,
+            ..profile.demand(model, dialect, profile.max_output_tokens)
+        },
     }
 }
 

@@ -137,7 +137,11 @@ impl World {
         let now = self.services.clock.now();
         let models = (0..live.policy.models().len() as u32).map(ModelId);
         let predictor = &self.services.predictor;
-        let candidates = demand::candidates(&live.policy, predictor, key, &profile, models);
+        let candidates = Vec::from_iter(
+            models
+                .into_iter()
+                .map(|model| demand::candidate(&live.policy, predictor, key, &profile, model)),
+        );
         let AdmissionDecision::Admit(admitted) =
             policy::admit(&live.policy, key, None, &candidates, now)
         else {

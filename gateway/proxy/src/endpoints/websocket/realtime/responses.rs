@@ -322,7 +322,13 @@ impl Responses {
         let key = &self.call.caller.key;
         let user = self.call.caller.user_scope.as_ref();
         let predictor = &self.call.services.predictor;
-        let mut candidates = demand::candidates(&live.policy, predictor, key, profile, [model]);
+        let mut candidates = vec![demand::candidate(
+            &live.policy,
+            predictor,
+            key,
+            profile,
+            model,
+        )];
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }
