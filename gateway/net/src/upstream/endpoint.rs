@@ -211,8 +211,8 @@ impl Endpoint {
     fn below(&self, base: &str, path: &str, query: Option<&str>) -> Uri {
         let base = gateway_protocol::rerank_prefix(base, path);
         let target = match query {
-            Some(query) => format!("{base}{path}?{query}"),
-            None => format!("{base}{path}"),
+            Some(query) => [&*base, path, "?", query].concat(),
+            None => [&*base, path].concat(),
         };
         let target = PathAndQuery::try_from(target)
             .or_else(|_| PathAndQuery::try_from(format!("{base}{path}")))

@@ -70,8 +70,7 @@ pub(super) async fn cors_preflight(
     }
     let headers = cross_origin.preflight_headers(&head.headers);
     let head = headers.map(|it| response::with_status(StatusCode::NO_CONTENT, it));
-    response::write_head(session, head).await?;
-    response::write_body(session, Bytes::new(), true).await?;
+    Box::pin(response::send_whole(session, head, Bytes::new())).await?;
     Ok(Flow::Responded)
 }
 
@@ -98,7 +97,7 @@ pub(super) async fn validate(
         // Some clients probe this path before their first request.
         RequestTarget::Root => {
             let body = Bytes::from_static(br#"{"service":"tyr"}"#);
-            response::send_json(session, &request.ctx, body).await?;
+            Box::pin(response::send_json(session, &request.ctx, body)).await?;
             Ok(Flow::Responded)
         }
         RequestTarget::Unknown { nearest } => Err(path_not_found(nearest.as_deref()).into()),

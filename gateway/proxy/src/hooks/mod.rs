@@ -2,7 +2,8 @@
 //!
 //! Each hook is an `async fn(&mut ServerSession, &mut ProxyRequest) -> HookResult`. It lets the request
 //! continue, responds itself, or returns the error for the client. To add one, write it in a file of
-//! this directory and list it in [`HOOKS`].
+//! this directory and list it in [`HOOKS`]. Every request allocates the future of a hook, so box what
+//! few requests await.
 
 use futures_util::future::BoxFuture;
 use gateway_protocol::ApiOperation;

@@ -27,6 +27,9 @@ use queue::{AdmissionQueue, Verdict};
 /// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
 const TCP_CLOSED_STATES: [u8; 2] = [7, 8];
 
+/// After a shorter wait, asking the kernel whether the client has left is not worth the system call.
+const SHORT_WAIT: Duration = Duration::from_millis(5);
+
 thread_local! {
     /// Each thread that serves requests has a runtime of its own, and tasks never move.
     static QUEUE: ThreadQueue = ThreadQueue::default();
@@ -104,10 +107,16 @@ pub(crate) async fn admit(
     if QUEUE.with(|queue| queue.lock().try_admit()) {
         return Ok(());
     }
-    check_open(session)?;
+    let entered = clock::monotonic();
+    let is_busy = QUEUE.with(|queue| queue.lock().is_busy(entered));
+    if is_busy {
+        check_open(session)?;
+    }
     let verdict = QUEUE.with(|queue| queue.enter(bounds.max_thread_delay));
     let verdict = verdict.await;
-    check_open(session)?;
+    if is_busy || entered.elapsed() > SHORT_WAIT {
+        check_open(session)?;
+    }
     match verdict {
         Ok(Verdict::Admit) => Ok(()),
         Ok(Verdict::Refuse) | Err(_) => Err(refusal("this node is overloaded; retry later").into()),

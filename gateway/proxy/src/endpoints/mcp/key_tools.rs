@@ -44,7 +44,7 @@ pub(crate) trait ToolRunner: Send + Sync {
 
 /// The tools that Tyr adds to a request.
 pub(crate) struct KeyTools {
-    server: GatewayServer,
+    server: Box<GatewayServer>,
     options: ChatTools,
     tools: Vec<Tool>,
 }
@@ -58,8 +58,8 @@ impl KeyTools {
             protocol: ClientProtocol::OpenAi,
             ..ctx.call().ok()?
         };
-        let server = GatewayServer::new(call, headers.clone());
-        let tools = server.tools().await.into_values();
+        let server = Box::new(GatewayServer::new(call, headers.clone()));
+        let tools = Box::pin(server.tools()).await.into_values();
         let tools: Vec<Tool> = tools.into_iter().map(tool).collect();
         (!tools.is_empty()).then_some(KeyTools {
             server,

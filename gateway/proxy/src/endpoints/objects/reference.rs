@@ -44,8 +44,8 @@ pub(crate) async fn holder(
         let objects = &ctx.services.objects;
         let found = match field {
             // Many of these ids are unknown to Tyr, and their requests should not wait.
-            "file_id" | COMPARED => objects.find_now(owner, id).await,
-            _ => objects.find(owner, id).await,
+            "file_id" | COMPARED => Box::pin(objects.find_now(owner, id)).await,
+            _ => Box::pin(objects.find(owner, id)).await,
         };
         let object = match found {
             Ok(FoundObject::Own(_)) if field == COMPARED => continue,

@@ -97,6 +97,11 @@ impl<T> AdmissionQueue<T> {
         open < self.most_connections && !self.is_empty()
     }
 
+    /// Returns true if a request that has to wait may not start in the next cycle.
+    pub(super) fn is_busy(&self, now: Instant) -> bool {
+        self.waiting.len() >= REQUESTS_PER_CYCLE || self.is_overloaded(now)
+    }
+
     fn is_overloaded(&self, now: Instant) -> bool {
         self.overloaded_until.is_some_and(|end| now < end)
     }
