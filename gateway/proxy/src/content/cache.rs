@@ -11,7 +11,7 @@ use gateway_net::clock;
 use moka::Expiry;
 use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::NanoUsd;
 use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
@@ -124,10 +124,6 @@ impl ResponseCache {
             self.entries.invalidate_all();
         }
     }
-
-    fn in_flight(&self) -> MutexGuard<'_, HashMap<Digest, watch::Sender<()>>> {
-        self.in_flight.lock()
-    }
 }
 
 impl CacheFill {
@@ -137,7 +133,7 @@ impl CacheFill {
         key: Digest,
         ttl: Duration,
     ) -> (Self, Option<watch::Receiver<()>>) {
-        let (waiters, first) = match services.cache.in_flight().entry(key) {
+        let (waiters, first) = match services.cache.in_flight.lock().entry(key) {
             Entry::Occupied(first) => (None, Some(first.get().subscribe())),
             Entry::Vacant(free) => (Some(free.insert(watch::Sender::new(())).clone()), None),
         };
@@ -180,7 +176,7 @@ impl CacheFill {
 impl Drop for CacheFill {
     fn drop(&mut self) {
         if self.waiters.is_some() {
-            self.services.cache.in_flight().remove(&self.key);
+            self.services.cache.in_flight.lock().remove(&self.key);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_store::{StoredObject, UsageRecord};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{Demand, NanoUsd, Reservation, Usage};
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +49,7 @@ pub(crate) struct JobDetails {
 /// The jobs that this node watches.
 #[derive(Debug, Default)]
 pub struct PendingJobs {
+    /// Each change is one insertion or removal.
     table: Mutex<JobTable>,
 }
 
@@ -113,7 +114,7 @@ impl Job {
 impl PendingJobs {
     /// Refuses a request that would start a job if the node has no room for it.
     pub(crate) fn check_room(&self) -> Result<(), ErrorReply> {
-        if self.lock().watched.len() < WATCHED_MAX {
+        if self.table.lock().watched.len() < WATCHED_MAX {
             return Ok(());
         }
         let message = format!(
@@ -130,7 +131,7 @@ impl PendingJobs {
     /// table has filled up since `check_room`. The requests in flight bound that excess.
     pub(crate) fn add(&self, job: Job, reservation: Reservation) {
         let now = Instant::now();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if let Entry::Vacant(free) = table.watched.entry(job.key()) {
             free.insert(WatchedJob {
                 job,
@@ -146,7 +147,7 @@ impl PendingJobs {
     /// Returns jobs that are due for a poll, at most `room`.
     pub(crate) fn take_due(&self, room: usize) -> Vec<Job> {
         let now = Instant::now();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let due = table
             .watched
             .values_mut()
@@ -160,7 +161,7 @@ impl PendingJobs {
 
     /// Sets the time of the next poll of a job that still runs.
     pub(crate) fn postpone(&self, job: &Job) {
-        if let Some(watched) = self.lock().watched.get_mut(&job.key()) {
+        if let Some(watched) = self.table.lock().watched.get_mut(&job.key()) {
             watched.is_polled = false;
             watched.pause = (watched.pause * 3 / 2).min(LONGEST_PAUSE);
             watched.next_poll = Instant::now() + watched.pause;
@@ -171,7 +172,7 @@ impl PendingJobs {
     /// Returns false if this node does not watch it.
     pub(crate) fn hasten(&self, object: &StoredObject) -> bool {
         let key = (object.id.clone(), object.owner.clone());
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let watched = table.watched.get_mut(&key);
         watched.map(|it| it.next_poll = Instant::now()).is_some()
     }
@@ -179,12 +180,12 @@ impl PendingJobs {
     /// Leaves all jobs to the process that replaces this one. It has the same node key, so it claims
     /// them at once, and a job that both settled would count twice in its limits.
     pub fn hand_over(&self) {
-        self.lock().is_handed_over = true;
+        self.table.lock().is_handed_over = true;
     }
 
     /// Ends the watch of a job, to settle it. Returns its reservation once.
     pub(crate) fn take(&self, job: &Job) -> Option<Reservation> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if table.is_handed_over {
             return None;
         }
@@ -201,7 +202,7 @@ impl PendingJobs {
     /// another node has taken over. `claimed`: up to [`WATCHED_MAX`] of this node's jobs in the store.
     pub(crate) fn compare(&self, claimed: Vec<StoredObject>) -> Vec<Job> {
         let now = Instant::now();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let JobTable {
             watched, settled, ..
         } = &mut *table;
@@ -222,11 +223,6 @@ impl PendingJobs {
         drop(table);
         let new = claimed.into_values().map(Arc::new);
         new.filter_map(Job::read).take(room).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, JobTable> {
-        // Each change is one insertion or removal.
-        self.table.lock()
     }
 }
 
@@ -308,7 +304,7 @@ mod tests {
         for (listed, is_kept) in [(WATCHED_MAX, true), (WATCHED_MAX - 1, false)] {
             let jobs = PendingJobs::default();
             jobs.add(job.clone(), Reservation::of_nothing(Timestamp(0)));
-            jobs.lock().watched.get_mut(&job.key()).unwrap().added -= LONGEST_PAUSE;
+            jobs.table.lock().watched.get_mut(&job.key()).unwrap().added -= LONGEST_PAUSE;
             let others = (0..listed).map(|number| StoredObject {
                 id: number.to_string(),
                 ..StoredObject::clone(&job.object)

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use gateway_config::content::Guardrail;
 use gateway_config::file::GuardrailAction;
 use gateway_content::checker::Direction;
-use parking_lot::MutexGuard;
 
 use super::Guardrails;
 use crate::reply::error_reply::ErrorReply;
@@ -36,7 +35,7 @@ impl Guardrails {
     }
 
     pub(crate) fn set_destination(&self, provider: &Arc<str>) {
-        let mut state = self.destination_state();
+        let mut state = self.destination.lock();
         state.provider = Some(provider.clone());
         state.has_changed_reasoning = false;
         for guardrail in &self.chosen {
@@ -49,23 +48,23 @@ impl Guardrails {
     /// Returns true if a guardrail has checked every version of the request.
     pub(super) fn has_always_applied(&self, guardrail: &Guardrail) -> bool {
         self.chosen.iter().any(|it| it.name == guardrail.name)
-            && !self.destination_state().skipped.contains(&guardrail.name)
+            && !self.destination.lock().skipped.contains(&guardrail.name)
     }
 
     pub(crate) fn applies(&self, guardrail: &Guardrail) -> bool {
         guardrail.except_providers.is_empty()
-            || guardrail.applies_at(self.destination_state().provider.as_deref())
+            || guardrail.applies_at(self.destination.lock().provider.as_deref())
     }
 
     /// Records that the request goes on as it was checked for the current destination.
     pub(crate) fn note_admission(&self) {
-        let mut state = self.destination_state();
+        let mut state = self.destination.lock();
         state.admitted_for = state.provider.clone();
     }
 
     /// Returns true if other guardrails apply now than to the request that was admitted.
     pub(crate) fn differ_from_admission(&self) -> bool {
-        let state = self.destination_state();
+        let state = self.destination.lock();
         self.chosen.iter().any(|guardrail| {
             guardrail.applies_at(state.provider.as_deref())
                 != guardrail.applies_at(state.admitted_for.as_deref())
@@ -73,7 +72,7 @@ impl Guardrails {
     }
 
     pub(crate) fn note_refusal(&self, guardrail: &Arc<Guardrail>, refusal: &ErrorReply) {
-        let mut state = self.destination_state();
+        let mut state = self.destination.lock();
         if state
             .refusals
             .iter()
@@ -85,7 +84,7 @@ impl Guardrails {
 
     /// Returns an earlier refusal that also holds for the current destination.
     pub(crate) fn known_refusal(&self) -> Option<ErrorReply> {
-        let state = self.destination_state();
+        let state = self.destination.lock();
         let mut refusals = state.refusals.iter();
         refusals
             .find(|(guardrail, _)| guardrail.applies_at(state.provider.as_deref()))
@@ -93,11 +92,11 @@ impl Guardrails {
     }
 
     pub(crate) fn note_changed_reasoning(&self) {
-        self.destination_state().has_changed_reasoning = true;
+        self.destination.lock().has_changed_reasoning = true;
     }
 
     pub(crate) fn has_changed_reasoning(&self) -> bool {
-        self.destination_state().has_changed_reasoning
+        self.destination.lock().has_changed_reasoning
     }
 
     /// Returns the guardrails that may have left values in a body which are not meant for `service`.
@@ -116,14 +115,10 @@ impl Guardrails {
     pub(crate) fn claim_background_checks(&self, direction: Direction) -> Vec<Arc<Guardrail>> {
         let mut due = Vec::from_iter(self.in_background(direction).cloned());
         if direction == Direction::Request {
-            let observers = &mut self.destination_state().observers;
+            let observers = &mut self.destination.lock().observers;
             due.retain(|guardrail| !observers.contains(&guardrail.name));
             observers.extend(due.iter().map(|guardrail| guardrail.name.clone()));
         }
         due
-    }
-
-    fn destination_state(&self) -> MutexGuard<'_, DestinationState> {
-        self.destination.lock()
     }
 }

@@ -40,7 +40,6 @@ impl RecentObjects {
     /// it; the store has both.
     pub(super) fn get(&self, owner: &str, id: &str) -> Option<Arc<StoredObject>> {
         let shard = self.shard(id).lock();
-        let shard = shard;
         let found = shard.newer.get(id).or_else(|| shard.older.get(id))?;
         (found.owner == owner).then(|| Arc::clone(found))
     }
@@ -48,14 +47,12 @@ impl RecentObjects {
     /// Returns true if another owner had an object with this id last.
     pub(super) fn is_foreign(&self, owner: &str, id: &str) -> bool {
         let shard = self.shard(id).lock();
-        let shard = shard;
         let found = shard.newer.get(id).or_else(|| shard.older.get(id));
         found.is_some_and(|found| found.owner != owner)
     }
 
     pub(super) fn insert(&self, object: Arc<StoredObject>) {
-        let shard = self.shard(&object.id).lock();
-        let mut shard = shard;
+        let mut shard = self.shard(&object.id).lock();
         if shard.newer.len() >= GENERATION_MAX {
             shard.older = std::mem::take(&mut shard.newer);
         }

@@ -25,7 +25,7 @@ use gateway_protocol::conversation::Caller;
 use gateway_protocol::openai::responses::websocket::{
     ClientMessage, CreateMessage, InvalidMessage, empty_response, error_message, read_message,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use counted_stream::{CountedStream, Traffic};
 pub(crate) use handshake::{Socket, accept};
@@ -324,7 +324,7 @@ impl Connection {
     async fn start(&mut self, message: CreateMessage) {
         let stream_id = message.stream_id.clone();
         let previous = message.previous_response_id.as_deref();
-        let previous = previous.map(|id| self.history().find(id));
+        let previous = previous.map(|id| self.history.lock().find(id));
         let history = match previous {
             None => None,
             Some(Previous::Items(items)) => Some(items),
@@ -365,10 +365,6 @@ impl Connection {
         }
     }
 
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock()
-    }
-
     /// Answers a message that only announces its input: there is nothing to prepare.
     async fn keep_input(&mut self, message: CreateMessage, history: Option<Bytes>) {
         let caller = Caller {
@@ -382,7 +378,8 @@ impl Connection {
         let input = message.into_request(history.as_deref()).input;
         let id = format!("resp_{}", caller.request_id);
         // A copy, because the input shares its memory with the rest of the message.
-        self.history()
+        self.history
+            .lock()
             .keep(stream_id, id, Some(Bytes::copy_from_slice(&input)));
         // The next message may have arrived already, and copies take long.
         drop(input);

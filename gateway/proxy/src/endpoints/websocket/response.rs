@@ -226,8 +226,7 @@ impl ResponseMessages<'_> {
             let parts = parts.into_iter().filter(|part| !part.is_empty());
             parts.collect::<Vec<_>>().join(&b","[..]).into()
         });
-        let history = self.recipient.history.lock();
-        let mut history = history;
+        let mut history = self.recipient.history.lock();
         history.keep(self.recipient.stream_id.clone(), finished.id, items);
     }
 
