@@ -3,7 +3,7 @@
 pub(crate) mod batches;
 pub(crate) mod mcp;
 pub(crate) mod models;
-pub(crate) mod object_account;
+mod object_account;
 pub mod object_directory;
 pub(crate) mod objects;
 pub(crate) mod tool_loop;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cluster_store::StoredObject;
 use gateway_config::live::LiveConfig;
-use gateway_net::upstream::{ResponseBody, Upstream};
+use gateway_net::upstream::ResponseBody;
 use gateway_protocol::vendor::ResponsesApi;
 use http::{Response, StatusCode};
 use policy::{Dialect, Timestamp, VirtualKey};
@@ -15,30 +15,9 @@ use policy::{Dialect, Timestamp, VirtualKey};
 use crate::intake::auth::CallerIdentity;
 use crate::intake::route::ObjectKind;
 use crate::provider::attempt::error::AttemptError;
-use crate::provider::side_call::{SideCall, SideTargets, UsedTarget};
+use crate::provider::side_call::{ObjectAccount, SideCall, SideTargets};
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::services::Services;
-
-/// See the module.
-#[derive(Debug)]
-pub(crate) struct ObjectAccount {
-    pub(crate) upstream: Arc<Upstream>,
-    pub(crate) credential: Arc<str>,
-    /// Pinned to this account.
-    pub(crate) targets: SideTargets,
-    endpoint: u64,
-}
-
-impl From<UsedTarget> for ObjectAccount {
-    fn from(target: UsedTarget) -> Self {
-        Self {
-            upstream: Arc::clone(target.pinned.upstream()),
-            credential: target.credential,
-            targets: target.pinned,
-            endpoint: target.endpoint,
-        }
-    }
-}
 
 impl ObjectAccount {
     /// Returns the account that has an object.
@@ -71,11 +50,11 @@ impl ObjectAccount {
 
     /// Returns the account that has an object, if it is configured.
     pub(crate) fn configured(live: &Arc<LiveConfig>, object: &StoredObject) -> Option<Self> {
-        Some(Self::from(UsedTarget {
+        Some(Self {
             credential: object.credential.as_str().into(),
             endpoint: object.endpoint,
-            pinned: SideTargets::of_object(live, object)?,
-        }))
+            targets: SideTargets::of_object(live, object)?,
+        })
     }
 
     /// Returns the targets for a new object that no model decides about: those of the key's first
@@ -126,7 +105,7 @@ impl ObjectAccount {
             id: id.to_owned(),
             kind: kind.as_str().to_owned(),
             owner: owner.to_owned(),
-            provider: self.upstream.config.name.to_string(),
+            provider: self.targets.upstream().config.name.to_string(),
             credential: self.credential.to_string(),
             endpoint: self.endpoint,
             created_at: now,

@@ -43,13 +43,13 @@ pub(crate) async fn read_whole(
 ) -> Result<Response<Bytes>, ErrorReply> {
     let mut held = HeldBytes::new(&ctx.services);
     let lost = |why: &str| {
-        let provider = &account.upstream.config.name;
+        let provider = &account.targets.upstream().config.name;
         let message = format!("provider '{provider}': {why}");
         ErrorReply::new(ErrorReason::UpstreamFailed, message)
     };
     let (mut parts, mut body) = response.into_parts();
     let mut document = BytesMut::new();
-    let idle = account.upstream.config.timeouts.idle;
+    let idle = account.targets.upstream().config.timeouts.idle;
     loop {
         let frame = tokio::time::timeout(idle, body.frame()).await;
         let Some(frame) = frame.map_err(|_| lost("the response stalled"))? else {

@@ -31,10 +31,10 @@ use pingora_core::protocols::http::ServerSession;
 
 pub(crate) use self::reference::{ObjectHolder, holder};
 pub(crate) use self::relay::relay;
-pub(crate) use crate::endpoints::object_account::ObjectAccount;
 use crate::endpoints::object_directory::{FoundObject, LookupError};
 use crate::intake::auth::{CallerIdentity, upstream_query};
 use crate::intake::route::{ObjectEffect, ObjectKind, ObjectRequest};
+pub(crate) use crate::provider::side_call::ObjectAccount;
 use crate::provider::side_call::{SideCall, SideTargets};
 use crate::provider::upstream_response::Body;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
@@ -82,7 +82,7 @@ impl<B> ObjectResponse<B> {
         } else {
             EndReason::UpstreamError
         };
-        guard.outcome.provider = Some(self.account.upstream.config.name.clone());
+        guard.outcome.provider = Some(self.account.targets.upstream().config.name.clone());
         guard.outcome.credential = Some(self.account.credential.clone());
         guard.outcome.attempts = self.attempts;
         (self.account, self.response)
@@ -212,7 +212,7 @@ pub(crate) async fn send(
         }
     };
     Ok(ObjectResponse {
-        account: sent.target.into(),
+        account: sent.account,
         attempts: sent.attempts,
         response,
     })

@@ -45,7 +45,7 @@ pub(crate) async fn relay(
         .and_then(ResponseDecoder::new);
     let head = response::relayed_head(session, None, &parts, events, ctx, ctx.started_at);
     response::write_head(session, head).await?;
-    let idle = account.upstream.config.timeouts.idle;
+    let idle = account.targets.upstream().config.timeouts.idle;
     let mut cut = ctx.services.cut.clone();
     let mut on_whole = Some(on_whole);
     while !body.is_over() {

@@ -22,7 +22,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use tokio::time::timeout_at;
 
-pub(crate) use self::targets::{SideTargets, UsedTarget};
+pub(crate) use self::targets::{ObjectAccount, SideTargets};
 use crate::intake::headers::{self, ForwardedHeaders, UpstreamHeaderOptions};
 use crate::provider::attempt::availability::{SentAttempt, record_attempt};
 use crate::provider::attempt::error::AttemptError;
@@ -54,7 +54,7 @@ pub(crate) struct SideCall<'a> {
 
 /// The provider's response to the last attempt.
 pub(crate) struct SideResponse {
-    pub target: UsedTarget,
+    pub account: ObjectAccount,
     pub attempts: u32,
     /// The caller bounds the time for the body.
     pub result: Result<Response<ResponseBody>, Box<ProviderError>>,
@@ -174,7 +174,7 @@ impl<'a> SideCall<'a> {
             }
         }
         Ok(SideResponse {
-            target: self.targets.used(plan.target),
+            account: self.targets.used(plan.target),
             attempts,
             result: match result {
                 Ok(response) => Ok(response),

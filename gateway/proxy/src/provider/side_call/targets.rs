@@ -81,12 +81,12 @@ impl SideTargets {
         self.live.policy.provider(self.provider)
     }
 
-    pub(super) fn used(&self, target: Target) -> UsedTarget {
+    pub(super) fn used(&self, target: Target) -> ObjectAccount {
         let endpoint = self.upstream().endpoints[target.endpoint].id;
-        UsedTarget {
+        ObjectAccount {
             credential: Arc::clone(&self.provider().credentials[target.credential].name),
             endpoint,
-            pinned: Self {
+            targets: Self {
                 credentials: vec![target.credential],
                 pinned_endpoint: Some(endpoint),
                 ..self.clone()
@@ -95,15 +95,15 @@ impl SideTargets {
     }
 }
 
-/// The target that has responded to a side call.
+/// The target that has responded to a side call, or that has a stored object.
 #[derive(Debug)]
-pub(crate) struct UsedTarget {
+pub(crate) struct ObjectAccount {
     /// The name of the credential.
     pub credential: Arc<str>,
     /// The id of the endpoint.
     pub endpoint: u64,
     /// Sends further calls to the same target.
-    pub pinned: SideTargets,
+    pub targets: SideTargets,
 }
 
 /// Draws the first of the allowed credentials by weight. The others follow, the heaviest first.
