@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cluster_store::{Basis, EndReason, UsageDetails};
 use gateway_config::live::LiveConfig;
 use gateway_config::prices::is_same_model;
@@ -15,7 +16,6 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use policy::{BillingUnit, NanoUsd, Price, Usage};
 
-use super::poll::get;
 use super::settle::JobResult;
 use crate::endpoints::batches::{described_file, listed, shown_batch, state_of};
 use crate::endpoints::objects::ObjectAccount;
@@ -27,23 +27,16 @@ use crate::state::services::Services;
 /// Longest result that is read, in bytes. The usage of longer ones is estimated.
 const LINE_MAX: usize = 8 * 1024 * 1024;
 
-/// Returns how a batch ended; `None` if it still runs, or the provider does not say.
-pub(super) async fn ask(
+/// Reads the provider's response to a poll. `None`: the batch still runs, or its results cannot be read.
+pub(super) async fn read(
     services: &Services,
     job: &Job,
     estimate: &BatchEstimate,
     account: &ObjectAccount,
+    kind: ObjectKind,
+    body: &Bytes,
 ) -> Option<JobResult> {
-    let kind = ObjectKind::named(&job.object.kind)?;
-    let path = format!("{}/{}", kind.collection(), job.object.id);
-    let (status, body) = get(services, job, account, &path).await?;
-    match status {
-        StatusCode::OK => {}
-        // Its owner has deleted it.
-        StatusCode::NOT_FOUND => return Some(lost(estimate)),
-        _ => return None,
-    }
-    let mut state = state_of(kind, &body);
+    let mut state = state_of(kind, body);
     if !state.has_ended {
         return None;
     }
@@ -51,7 +44,9 @@ pub(super) async fn ask(
     let called = estimate.path.as_deref().and_then(openai::batch::endpoint);
     state.endpoint = called.or(state.endpoint);
     let results = match kind {
-        ObjectKind::MessageBatch => Some(format!("{path}/results")),
+        ObjectKind::MessageBatch => {
+            Some(format!("{}/{}/results", kind.collection(), job.object.id))
+        }
         _ => state
             .output_file
             .as_ref()
@@ -85,7 +80,7 @@ pub(super) async fn ask(
     }
     Some(JobResult {
         objects,
-        body: listed(&shown_batch(kind, &body)),
+        body: listed(&shown_batch(kind, body)),
         ..bill.result(&state)
     })
 }

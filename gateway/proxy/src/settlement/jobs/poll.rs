@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_store::StoredObject;
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
@@ -11,6 +10,7 @@ use http_body_util::{BodyExt, Limited};
 use super::settle::{JobResult, settle};
 use super::{batch, response};
 use crate::endpoints::objects::ObjectAccount;
+use crate::intake::route::ObjectKind;
 use crate::settlement::pending_jobs::Job;
 use crate::state::services::Services;
 
@@ -53,42 +53,36 @@ pub(super) fn give_up(services: &Services, job: &Job) -> bool {
     if age < GIVE_UP {
         return false;
     }
-    let result = match &job.details.batch {
+    settle(services, job, lost(services, job));
+    true
+}
+
+/// What a job is charged with that the provider does not know any more, or that never ended.
+fn lost(services: &Services, job: &Job) -> JobResult {
+    match &job.details.batch {
         Some(estimate) => batch::lost(estimate),
         None => response::lost(services, job),
-    };
-    settle(services, job, result);
-    true
+    }
 }
 
 /// Returns how the job ended; `None` if it still runs, or the provider does not say.
 async fn ask(services: &Services, job: &Job, account: &ObjectAccount) -> Option<JobResult> {
-    if let Some(estimate) = &job.details.batch {
-        return batch::ask(services, job, estimate, account).await;
-    }
-    let path = format!("/responses/{}", job.object.id);
-    let (status, body) = get(services, job, account, &path).await?;
-    match status {
-        StatusCode::OK => response::read(services, job, &body),
-        // Its owner has deleted it.
-        StatusCode::NOT_FOUND => Some(response::lost(services, job)),
-        _ => None,
-    }
-}
-
-/// Sends a request with the account's credential; `None` if there is no complete answer.
-pub(super) async fn get(
-    services: &Services,
-    job: &Job,
-    account: &ObjectAccount,
-    path: &str,
-) -> Option<(StatusCode, Bytes)> {
+    let kind = ObjectKind::named(&job.object.kind)?;
+    let path = format!("{}/{}", kind.collection(), job.object.id);
     let id = &job.details.record.request_id;
-    let response = match account.get(services, id, path).await? {
-        Ok(response) => response,
-        Err(status) => return Some((status, Bytes::new())),
+    let body = match account.get(services, id, &path).await? {
+        Ok(response) if response.status() == StatusCode::OK => response.into_body(),
+        // Its owner has deleted it.
+        Err(StatusCode::NOT_FOUND) => return Some(lost(services, job)),
+        _ => return None,
     };
-    let (parts, body) = response.into_parts();
-    let body = Limited::new(body, BODY_MAX).collect().await.ok()?;
-    Some((parts.status, body.to_bytes()))
+    let body = Limited::new(body, BODY_MAX)
+        .collect()
+        .await
+        .ok()?
+        .to_bytes();
+    match &job.details.batch {
+        Some(estimate) => batch::read(services, job, estimate, account, kind, &body).await,
+        None => response::read(services, job, &body),
+    }
 }
