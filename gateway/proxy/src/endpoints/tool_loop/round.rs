@@ -109,48 +109,36 @@ async fn receive(
     let SubrequestHandle { tx, mut rx, .. } = handle;
     let _ = tx.send(HttpTask::Body(Some(body), true)).await;
     let mut body = Body::Missing;
+    let mut size = 0;
     while let Some(task) = until_disconnect(session, rx.recv()).await? {
-        match (task, &mut body) {
-            (HttpTask::Header(head, _), _) if head.status.is_informational() => {}
-            (HttpTask::Header(head, _), _) => {
+        match task {
+            HttpTask::Header(head, _) if !head.status.is_informational() => {
                 body = open(session, *head, reply).await?;
             }
-            (HttpTask::Body(Some(bytes), _), Body::Passed) => {
-                write_body(session, bytes, false).await?;
-            }
-            (
-                HttpTask::Body(Some(bytes), _),
-                Body::Document(document) | Body::Error(_, document),
-            ) => {
-                if document.len() + bytes.len() > RESPONSE_MAX {
-                    return reply
-                        .fail(session, "the response is too large")
-                        .await
-                        .map(|()| None);
-                }
-                document.extend_from_slice(&bytes);
-            }
-            (HttpTask::Body(Some(bytes), _), Body::Events(reader)) => {
-                match reader.push(bytes, reply) {
-                    Ok(()) => reply.send(session).await?,
-                    Err(error) => {
-                        return reply.fail(session, &error.to_string()).await.map(|()| None);
+            HttpTask::Body(Some(bytes), _) => {
+                size += bytes.len();
+                match &mut body {
+                    Body::Missing | Body::Ended => {}
+                    Body::Passed => write_body(session, bytes, false).await?,
+                    _ if size > RESPONSE_MAX => {
+                        return fail(session, reply, "the response is too large").await;
                     }
+                    Body::Document(document) | Body::Error(_, document) => {
+                        document.extend_from_slice(&bytes);
+                    }
+                    Body::Events(reader) => match reader.push(bytes, reply) {
+                        Ok(()) => reply.send(session).await?,
+                        Err(error) => return fail(session, reply, &error.to_string()).await,
+                    },
                 }
             }
             _ => {}
         }
     }
     match body {
-        Body::Missing => reply
-            .fail(session, "the request failed")
-            .await
-            .map(|()| None),
+        Body::Missing => fail(session, reply, "the request failed").await,
         Body::Ended => Ok(None),
-        Body::Error(status, error) => {
-            let why = describe_error(status, &error);
-            reply.fail(session, &why).await.map(|()| None)
-        }
+        Body::Error(status, error) => fail(session, reply, &describe_error(status, &error)).await,
         Body::Passed => {
             write_body(session, Bytes::new(), true).await?;
             Ok(None)
@@ -166,6 +154,15 @@ async fn receive(
         }
         Body::Events(reader) => end_stream(session, reader, reply).await,
     }
+}
+
+/// Ends the round and the client's response with an error.
+async fn fail(
+    session: &mut ServerSession,
+    reply: &mut Reply,
+    why: &str,
+) -> Result<Option<Response>, RequestError> {
+    reply.fail(session, why).await.map(|()| None)
 }
 
 fn describe_error(status: StatusCode, body: &[u8]) -> String {
@@ -189,12 +186,10 @@ async fn end_stream(
         // The client gets the provider's own error.
         return reply.end_stream(session).await.map(|()| None);
     }
-    let response = reader.end();
-    if response.is_none() {
-        let why = "the response stream was interrupted";
-        reply.fail(session, why).await?;
+    match reader.end() {
+        Some(response) => Ok(Some(response)),
+        None => fail(session, reply, "the response stream was interrupted").await,
     }
-    Ok(response)
 }
 
 /// Decides by the head what is done with the body.
@@ -230,19 +225,8 @@ struct EventReader {
     whole: WholeEvents,
     /// All events so far.
     events: Vec<StreamEvent>,
-    /// Bytes that were read.
-    size: usize,
     /// The first event has passed.
     has_begun: bool,
-}
-
-/// Why a stream cannot be read any further.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-enum StreamTooLarge {
-    #[error(transparent)]
-    Event(#[from] EventTooLarge),
-    #[error("the response is too large")]
-    Response,
 }
 
 impl EventReader {
@@ -251,16 +235,11 @@ impl EventReader {
             reader: translation::stream_reader(endpoint),
             whole: WholeEvents::new(RESPONSE_MAX),
             events: Vec::new(),
-            size: 0,
             has_begun: false,
         }
     }
 
-    fn push(&mut self, bytes: Bytes, reply: &mut Reply) -> Result<(), StreamTooLarge> {
-        self.size += bytes.len();
-        if self.size > RESPONSE_MAX {
-            return Err(StreamTooLarge::Response);
-        }
+    fn push(&mut self, bytes: Bytes, reply: &mut Reply) -> Result<(), EventTooLarge> {
         let batches = self.whole.push(bytes)?;
         self.read(batches, reply);
         Ok(())
