@@ -8,25 +8,16 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::exchange::{exchange, reply};
 use super::files::StoredFile;
-use super::plan::{Planner, READERS};
+use super::plan::{PlannedBatch, Planner, READERS};
 use super::read::id_of;
 use crate::endpoints::objects::{self, ClientHead, ObjectAccount};
 use crate::intake::auth::CallerIdentity;
 use crate::intake::body;
 use crate::intake::route::{ObjectKind, ObjectRequest};
-use crate::provider::side_call::SideTargets;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::settlement::guard::RequestGuard;
-use crate::settlement::pending_jobs::BatchEstimate;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
-
-/// A file for a provider.
-struct PreparedUpload {
-    targets: SideTargets,
-    body: Bytes,
-    batch: Option<BatchEstimate>,
-}
 
 pub(super) async fn serve(
     session: &mut ServerSession,
@@ -54,20 +45,16 @@ pub(super) async fn serve(
             requests.transpose().map_err(invalid_body)
         }
     });
-    let PreparedUpload {
-        targets,
-        body,
-        batch,
-    } = match reading.await? {
+    let (targets, body, batch) = match reading.await? {
         Some(requests) => {
             let planner = Planner::new(session, ctx.call()?);
-            plan(ctx, planner, requests, body).await?
+            let planned = plan(ctx, planner, requests, body).await?;
+            (planned.targets, planned.body, Some(planned.estimate))
         }
-        None => PreparedUpload {
-            targets: ObjectAccount::targets_for_new(&ctx.live, caller, ObjectKind::File)?,
-            body,
-            batch: None,
-        },
+        None => {
+            let targets = ObjectAccount::targets_for_new(&ctx.live, caller, ObjectKind::File)?;
+            (targets, body, None)
+        }
     };
     if body.as_ptr() as usize != received {
         // The copy with other names of the models.
@@ -92,17 +79,12 @@ async fn plan(
     mut planner: Planner,
     requests: BatchRequests,
     body: Bytes,
-) -> Result<PreparedUpload, ErrorReply> {
+) -> Result<PlannedBatch, ErrorReply> {
     let stored = StoredState {
         files: requests.files.clone(),
         ..StoredState::default()
     };
     planner.holder = objects::holder(ctx, planner.owner(), &stored).await?;
     let planning = READERS.run_if_large(body.len(), move || planner.plan(&requests, &body));
-    let planned = planning.await?;
-    Ok(PreparedUpload {
-        targets: planned.targets,
-        body: planned.body,
-        batch: Some(planned.estimate),
-    })
+    planning.await
 }
