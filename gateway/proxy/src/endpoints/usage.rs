@@ -4,11 +4,11 @@
 //! other keys, teams, customers or users. Reading it uses up no limit.
 
 use bytes::Bytes;
-use policy::{Enforcement, NanoUsd, Snapshot, Standing, Timestamp, Unit};
+use policy::{Enforcement, Snapshot, Standing, Timestamp};
 use serde_json::{Value, json};
 
 use crate::intake::auth::CallerIdentity;
-use crate::operator::limit_status::dollars;
+use crate::operator::limit_status;
 
 /// The caller's limits and how much of each is left.
 pub(crate) fn document(snapshot: &Snapshot, caller: &CallerIdentity, now: Timestamp) -> Bytes {
@@ -31,10 +31,7 @@ pub(crate) fn document(snapshot: &Snapshot, caller: &CallerIdentity, now: Timest
 
 /// Money is in US dollars as exact decimal text; other amounts are integers.
 fn entry(standing: &Standing) -> Value {
-    let amount = |amount: u64| match standing.unit {
-        Unit::Usd => json!(dollars(NanoUsd(amount))),
-        _ => json!(amount),
-    };
+    let amount = |amount| limit_status::amount(standing.unit, amount);
     let mut entry = json!({
         "scope": standing.scope.as_str(),
         "name": standing.name,

@@ -109,6 +109,11 @@ impl LimitStanding {
     pub fn resets_at(&self) -> Option<&str> {
         self.resets_at.as_deref()
     }
+
+    /// Returns true if it counts without refusing requests.
+    pub fn is_shadow(&self) -> bool {
+        self.shadow
+    }
 }
 
 /// An amount of nano-dollars or of anything else, by `unit`.
@@ -137,13 +142,6 @@ impl fmt::Display for LimitStanding {
             Some(until) => write!(f, " until {until}"),
             None => Ok(()),
         }
-    }
-}
-
-impl LimitStanding {
-    /// Returns true if it counts without refusing requests.
-    pub fn is_shadow(&self) -> bool {
-        self.shadow
     }
 }
 
@@ -194,14 +192,8 @@ impl From<&Standing> for LimitStanding {
 
 /// "10", "0.15", "0.000000001": exact, without trailing zeros.
 pub(crate) fn dollars(amount: NanoUsd) -> String {
-    const NANOS: u64 = 1_000_000_000;
-    let whole = amount.0 / NANOS;
-    let nanos = amount.0 % NANOS;
-    if nanos == 0 {
-        return whole.to_string();
-    }
-    let text = format!("{whole}.{nanos:09}");
-    text.trim_end_matches('0').to_owned()
+    let text = amount.to_decimal();
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 #[cfg(test)]

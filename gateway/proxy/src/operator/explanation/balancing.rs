@@ -70,10 +70,7 @@ fn target_reasons(live: &LiveConfig, choice: &Choice, conversation: Option<u64>)
         upstream,
         provider,
         model: Some(&model.upstream_name),
-        request: RequestTraits {
-            size: None,
-            caller: None,
-        },
+        request: RequestTraits::default(),
         credentials: AllowedCredentials::ForModel {
             name: &model.name,
             pinned: choice.credential.as_deref(),
