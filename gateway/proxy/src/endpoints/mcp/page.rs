@@ -3,7 +3,6 @@
 //! A cursor is the last name of the page before, so any node can go on, also after a change.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Unbounded};
 
 /// Most entries of a page.
 const PAGE: usize = 500;
@@ -27,19 +26,12 @@ impl<T> MergedList<T> {
     }
 
     /// Returns the entries after `cursor`, and the next cursor if there are more.
-    pub(super) fn page(mut self, cursor: Option<String>) -> (Vec<T>, Option<String>) {
-        if let Some(cursor) = cursor {
-            let after = (Excluded(cursor), Unbounded);
-            let first = self.0.range::<String, _>(after).next();
-            self.0 = match first.map(|(name, _)| name.clone()) {
-                Some(first) => self.0.split_off(&first),
-                None => BTreeMap::new(),
-            };
-        }
-        let rest = self.0.keys().nth(PAGE).cloned();
-        let more = rest.map(|rest| self.0.split_off(&rest));
-        let next = more.and_then(|_| self.0.keys().next_back().cloned());
-        (self.0.into_values().collect(), next)
+    pub(super) fn page(self, cursor: Option<String>) -> (Vec<T>, Option<String>) {
+        let is_earlier = |name: &String| cursor.as_ref().is_some_and(|cursor| name <= cursor);
+        let mut rest = self.0.into_iter().skip_while(|(name, _)| is_earlier(name));
+        let (mut names, entries): (Vec<String>, Vec<T>) = rest.by_ref().take(PAGE).unzip();
+        let next = rest.next().and_then(|_| names.pop());
+        (entries, next)
     }
 }
 
