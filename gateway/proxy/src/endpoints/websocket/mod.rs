@@ -334,7 +334,9 @@ impl Connection {
                     Previous::TooLarge => "is too large to be kept",
                     _ => "is not known on this connection",
                 };
-                return self.refuse_previous(why, &message).await;
+                let text = format!("the previous response {why}: send the whole input");
+                let reply = ErrorReply::invalid(text).param(Some("previous_response_id"));
+                return self.refuse(&reply, stream_id.as_deref()).await;
             }
         };
         if !message.generates {
@@ -387,13 +389,6 @@ impl Connection {
         for event in events {
             self.send(event).await;
         }
-    }
-
-    async fn refuse_previous(&mut self, why: &str, message: &CreateMessage) {
-        let text = format!("the previous response {why}: send the whole input");
-        let reply = ErrorReply::invalid(text);
-        let reply = reply.param(Some("previous_response_id"));
-        self.refuse(&reply, message.stream_id.as_deref()).await;
     }
 
     async fn refuse(&mut self, reply: &ErrorReply, stream_id: Option<&str>) {

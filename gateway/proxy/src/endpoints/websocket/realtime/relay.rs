@@ -323,17 +323,14 @@ impl Ending {
         use EndReason::{ClientGone, Success};
         match stop {
             Stop::Closed(_) => Self::new(CloseCode::Normal, "", Success, ClientGone),
-            Stop::Lost(reason) => {
-                let (code, reason) = reason.unwrap_or((CloseCode::Away, "the client is silent"));
-                Self::new(code, reason, ClientGone, ClientGone)
-            }
+            Stop::Lost(reason) => Self::client_lost(reason),
             Stop::Stalled | Stop::Refused(_) => Self::provider_lost(),
         }
     }
 
     /// The provider's messages have ended.
     fn of_provider(stop: Stop) -> Self {
-        use EndReason::{ClientGone, Refused, Success, UpstreamError};
+        use EndReason::{Refused, Success, UpstreamError};
         match stop {
             Stop::Closed(frame) => {
                 let reason = "the provider has closed the session";
@@ -347,12 +344,7 @@ impl Ending {
                 Self::new(code, reason, UpstreamError, UpstreamError)
             }
             Stop::Lost(_) => Self::provider_lost(),
-            Stop::Stalled => Self::new(
-                CloseCode::Away,
-                "the client is silent",
-                ClientGone,
-                ClientGone,
-            ),
+            Stop::Stalled => Self::client_lost(None),
             Stop::Refused(refusal) => Ending {
                 refusal: Some(refusal),
                 ..Self::new(
@@ -363,6 +355,11 @@ impl Ending {
                 )
             },
         }
+    }
+
+    fn client_lost(reason: Option<(CloseCode, &'static str)>) -> Self {
+        let (code, reason) = reason.unwrap_or((CloseCode::Away, "the client is silent"));
+        Self::new(code, reason, EndReason::ClientGone, EndReason::ClientGone)
     }
 
     fn provider_lost() -> Self {
