@@ -2,16 +2,26 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use serde_json::value::RawValue;
 
 use super::calls::{is_name, past_name};
 use super::messages::cache_point;
 use super::model::Model;
 use super::schema;
-use super::wire::{ClaudeToolChoice, InputSchema, Schema, Tool, ToolChoice, ToolConfig, ToolSpec};
+use super::wire::{ClaudeToolChoice, InputSchema, Tool, ToolChoice, ToolConfig, ToolSpec};
 use crate::anthropic::call_instruction;
 use crate::conversation::{
     self, AllowedTools, Content, Notes, Request, ToolKind, TranslationError,
 };
+
+/// The schema of a custom tool: one string, `input`.
+static ANY_TEXT: LazyLock<Cow<'static, RawValue>> = LazyLock::new(conversation::schema::any_text);
+
+/// The schema of a function without arguments.
+static NO_ARGUMENTS: LazyLock<Cow<'static, RawValue>> =
+    LazyLock::new(|| conversation::schema::object(None));
 
 /// The tools of a request.
 #[derive(Debug, Default)]
@@ -142,18 +152,18 @@ fn write_tool<'a>(
         return Err(TranslationError::unsupported(field, reason));
     }
     let schema = match &tool.kind {
-        ToolKind::Custom => Schema::TEXT,
+        ToolKind::Custom => Cow::Borrowed(&**ANY_TEXT),
         ToolKind::Function { parameters, strict } => {
             if *strict == Some(true) {
                 notes.ignore("tools[].strict");
             }
             let given = parameters.as_deref();
             match given.map(|given| conversation::schema::flat_object(Some(given))) {
-                None => Schema::EMPTY,
+                None => Cow::Borrowed(&**NO_ARGUMENTS),
                 Some(given) if model.profile.takes_nova_extensions => {
-                    Schema::Given(schema::for_nova(given, inlined_left))
+                    schema::for_nova(given, inlined_left)
                 }
-                Some(given) => Schema::Given(given),
+                Some(given) => given,
             }
         }
     };
@@ -187,7 +197,7 @@ fn past_tools(request: &Request) -> Vec<Tool<'_>> {
             name,
             description: None,
             input_schema: InputSchema {
-                json: Schema::EMPTY,
+                json: Cow::Borrowed(&**NO_ARGUMENTS),
             },
         })
     });

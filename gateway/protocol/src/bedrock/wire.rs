@@ -154,54 +154,8 @@ pub(super) struct ToolSpec<'a> {
 
 #[derive(Debug, Serialize)]
 pub(super) struct InputSchema<'a> {
-    pub(super) json: Schema<'a>,
-}
-
-/// The schema of a tool's arguments: always that of an object.
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-pub(super) enum Schema<'a> {
-    /// As the caller wrote it.
-    Given(Cow<'a, RawValue>),
-    /// One string, `input`, for custom tools.
-    Text {
-        r#type: &'static str,
-        properties: TextProperties,
-        required: [&'static str; 1],
-    },
-    /// No arguments.
-    Empty {
-        r#type: &'static str,
-        properties: NoProperties,
-    },
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct TextProperties {
-    pub(super) input: PropertyType,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct PropertyType {
-    pub(super) r#type: &'static str,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct NoProperties {}
-
-impl Schema<'_> {
-    pub(super) const TEXT: Self = Schema::Text {
-        r#type: "object",
-        properties: TextProperties {
-            input: PropertyType { r#type: "string" },
-        },
-        required: ["input"],
-    };
-
-    pub(super) const EMPTY: Self = Schema::Empty {
-        r#type: "object",
-        properties: NoProperties {},
-    };
+    /// The schema of a tool's arguments: always that of an object.
+    pub(super) json: Cow<'a, RawValue>,
 }
 
 #[derive(Debug, Serialize)]
