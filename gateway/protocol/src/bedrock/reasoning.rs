@@ -3,8 +3,8 @@
 use super::messages::own_reasoning;
 use super::model::Model;
 use super::settings::Settings;
-use super::wire::{Effort as EffortField, NovaReasoning, Thinking};
-use crate::anthropic::messages::thinking_budget;
+use super::wire::{Effort as EffortField, NovaReasoning};
+use crate::anthropic::messages::{Thinking, thinking_budget};
 use crate::conversation::{Content, Effort, Message, Notes, Request, Role, Target};
 use crate::vendor::ReasoningField;
 

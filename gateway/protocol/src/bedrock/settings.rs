@@ -2,8 +2,8 @@
 
 use super::model::Model;
 use super::reasoning::write_reasoning;
-use super::wire::{InferenceConfig, ModelFields, NovaInference, Thinking};
-use crate::anthropic::messages;
+use super::wire::{InferenceConfig, ModelFields, NovaInference};
+use crate::anthropic::messages::{self, Thinking};
 use crate::conversation::{Notes, Request, StopFilter, Target, TranslationError};
 
 /// The settings of a request: Converse's own, and those of the model's protocol.

@@ -10,8 +10,9 @@ use super::calls::{is_name, past_name};
 use super::messages::cache_point;
 use super::model::Model;
 use super::schema;
-use super::wire::{ClaudeToolChoice, InputSchema, Tool, ToolChoice, ToolConfig, ToolSpec};
+use super::wire::{InputSchema, Tool, ToolChoice, ToolConfig, ToolSpec};
 use crate::anthropic::call_instruction;
+use crate::anthropic::messages::ToolChoiceBody;
 use crate::conversation::{
     self, AllowedTools, Content, Notes, Request, ToolKind, TranslationError,
 };
@@ -28,7 +29,7 @@ static NO_ARGUMENTS: LazyLock<Cow<'static, RawValue>> =
 pub(super) struct Tools<'a> {
     pub(super) config: Option<ToolConfig<'a>>,
     /// Claude's own field for the choice. Converse has neither `none` nor a limit to one call.
-    pub(super) claude_choice: Option<ClaudeToolChoice<'a>>,
+    pub(super) claude_choice: Option<ToolChoiceBody<'a>>,
     /// The model must call a tool.
     pub(super) is_forced: bool,
     /// Asks in the system prompt for a call that cannot be forced.
@@ -123,15 +124,15 @@ fn accepted_choice<'a>(
     Ok((Choice::Auto, name.map(call_instruction)))
 }
 
-fn claude_choice(choice: Choice<'_>, is_single: bool) -> ClaudeToolChoice<'_> {
+fn claude_choice(choice: Choice<'_>, is_single: bool) -> ToolChoiceBody<'_> {
     let (kind, name) = match choice {
         Choice::Auto => ("auto", None),
         Choice::None => ("none", None),
         Choice::Any => ("any", None),
         Choice::Named(name) => ("tool", Some(name)),
     };
-    ClaudeToolChoice {
-        r#type: kind,
+    ToolChoiceBody {
+        kind,
         name,
         disable_parallel_tool_use: is_single && kind != "none",
     }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use crate::anthropic::messages::{Thinking, ToolChoiceBody};
 use crate::conversation::Text;
 
 #[serde_with::skip_serializing_none]
@@ -206,7 +207,7 @@ pub(super) struct ModelFields<'a> {
     /// Claude.
     pub(super) output_config: Option<Effort>,
     /// Claude. It replaces Converse's `toolChoice`, which has fewer options.
-    pub(super) tool_choice: Option<ClaudeToolChoice<'a>>,
+    pub(super) tool_choice: Option<ToolChoiceBody<'a>>,
     /// Claude.
     pub(super) top_k: Option<u64>,
     /// Nova.
@@ -224,33 +225,11 @@ pub(super) struct ModelFields<'a> {
 }
 
 #[derive(Debug, PartialEq, Serialize)]
-#[serde(tag = "type", rename_all = "lowercase")]
-pub(super) enum Thinking {
-    Enabled {
-        budget_tokens: u64,
-    },
-    Adaptive {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        display: Option<&'static str>,
-    },
-    Disabled,
-}
-
-#[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Effort {
     pub(super) effort: &'static str,
     /// `auto`: GPT writes a summary of its reasoning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) summary: Option<&'static str>,
-}
-
-#[derive(Debug, PartialEq, Serialize)]
-pub(super) struct ClaudeToolChoice<'a> {
-    pub(super) r#type: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) name: Option<&'a str>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) disable_parallel_tool_use: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize)]

@@ -6,9 +6,9 @@ use super::schema;
 use super::settings::write_settings;
 use super::tools::write_tools;
 use super::wire::{
-    Block, Body, FormatStructure, JsonSchema, OutputConfig, ServiceTier, TextFormat, Thinking,
+    Block, Body, FormatStructure, JsonSchema, OutputConfig, ServiceTier, TextFormat,
 };
-use crate::anthropic::messages::output_schema;
+use crate::anthropic::messages::{Thinking, output_schema};
 use crate::conversation::{Notes, OutputFormat, Request, Target, TranslationError, write_body};
 
 /// Writes the body of a request. The model and the choice to stream are in the path.

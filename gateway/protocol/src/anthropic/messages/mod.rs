@@ -17,5 +17,7 @@ pub(crate) use citations::without_foreign_citations;
 pub(crate) use merge::Merger;
 pub(crate) use read_request::read_request;
 pub(crate) use read_response::{Reader, read_response};
-pub(crate) use write_request::{stops_at, thinking_budget, write_request};
+pub(crate) use write_request::{
+    Thinking, ToolChoiceBody, stops_at, thinking_budget, write_request,
+};
 pub(crate) use write_response::{Writer, write_response};

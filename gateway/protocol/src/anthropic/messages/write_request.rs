@@ -55,19 +55,20 @@ struct ToolBody<'a> {
     cache_control: Option<CacheControl>,
 }
 
-#[derive(Serialize)]
-struct ToolChoiceBody<'a> {
+/// Claude takes this and [`Thinking`] in Converse requests too.
+#[derive(Debug, PartialEq, Serialize)]
+pub(crate) struct ToolChoiceBody<'a> {
     #[serde(rename = "type")]
-    kind: &'static str,
+    pub(crate) kind: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    disable_parallel_tool_use: bool,
+    pub(crate) disable_parallel_tool_use: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-enum Thinking {
+pub(crate) enum Thinking {
     Adaptive {
         #[serde(skip_serializing_if = "Option::is_none")]
         display: Option<&'static str>,
