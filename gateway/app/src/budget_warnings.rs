@@ -1,6 +1,5 @@
 //! Logs the earlier spend of budgets that a reload of the files has added.
 
-use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -11,26 +10,20 @@ use policy::Clock;
 
 /// What the check after a reload reads.
 #[derive(Clone)]
-pub struct BudgetWarnings {
-    pub live: Arc<ArcSwap<LiveConfig>>,
-    pub usage: Arc<dyn UsageReader>,
-    pub clock: Arc<dyn Clock>,
+pub(crate) struct BudgetWarnings {
+    pub(crate) live: Arc<ArcSwap<LiveConfig>>,
+    pub(crate) usage: Arc<dyn UsageReader>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl BudgetWarnings {
     /// Compares the running configuration with an earlier one. That happens on another thread, so that
     /// a slow store delays no further change.
-    pub fn log_since(&self, before: Arc<LiveConfig>) {
+    pub(crate) fn log_since(&self, before: Arc<LiveConfig>) {
         let Self { live, usage, clock } = self.clone();
         tokio::task::spawn_blocking(move || {
             NewBudgets::between(before, &live.load_full(), &ChangedPart::All, clock.now())
                 .warn(&*usage)
         });
-    }
-}
-
-impl fmt::Debug for BudgetWarnings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BudgetWarnings").finish_non_exhaustive()
     }
 }

@@ -25,45 +25,44 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The counts of the store, if it was unreachable at the start.
 #[derive(Debug)]
-pub struct StoreRecovery {
+pub(crate) struct StoreRecovery {
     /// Knows when the store is reachable again.
-    pub node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
     /// The counters that include these counts; `None` in a cluster, which reads
     /// them itself.
-    pub counters: Option<Arc<CounterTable>>,
+    pub(crate) counters: Option<Arc<CounterTable>>,
     /// True until the counts are known; for `/readyz`.
-    pub pending: Arc<AtomicBool>,
+    pub(crate) pending: Arc<AtomicBool>,
 }
 
 /// What the watcher checks each second.
-#[derive(Debug)]
-pub struct WatchTargets {
+pub(crate) struct WatchTargets {
     /// Reloads the files when they change.
-    pub reloader: Arc<Reloader>,
+    pub(crate) reloader: Arc<Reloader>,
     /// Applies what other processes write.
-    pub entity_service: Arc<EntityService>,
+    pub(crate) entity_service: Arc<EntityService>,
     /// Learns when that is done.
-    pub freezes: Option<Arc<FreezeDetector>>,
+    pub(crate) freezes: Option<Arc<FreezeDetector>>,
     /// Checks the budgets that a reload adds.
-    pub budgets: BudgetWarnings,
+    pub(crate) budgets: BudgetWarnings,
     /// The certificates of the node.
-    pub tls: Vec<Arc<TlsIdentity>>,
+    pub(crate) tls: Vec<Arc<TlsIdentity>>,
     /// After a hot upgrade without a cluster.
-    pub predecessor_usage: Option<PredecessorUsage>,
+    pub(crate) predecessor_usage: Option<PredecessorUsage>,
     /// After a start without the store.
-    pub recovery: StoreRecovery,
+    pub(crate) recovery: StoreRecovery,
 }
 
 /// The thread `tyr-config`.
 #[derive(Debug)]
-pub struct ConfigWatcher {
+pub(crate) struct ConfigWatcher {
     thread: JoinHandle<()>,
 }
 
 impl ConfigWatcher {
     /// Watches until `stopped` is true. `background_tasks` run on the
     /// same thread.
-    pub fn start(
+    pub(crate) fn start(
         watched: WatchTargets,
         background_tasks: impl Future<Output = ()> + Send + 'static,
         stopped: watch::Receiver<bool>,
@@ -88,7 +87,7 @@ impl ConfigWatcher {
     }
 
     /// Waits for the thread's end.
-    pub fn join(self) {
+    pub(crate) fn join(self) {
         if self.thread.join().is_err() {
             tracing::error!("the thread tyr-config panicked");
         }
@@ -167,7 +166,7 @@ impl StoreRecovery {
 }
 
 /// Reloads all certificates.
-pub fn reload_tls(certificates: &[Arc<TlsIdentity>]) {
+pub(crate) fn reload_tls(certificates: &[Arc<TlsIdentity>]) {
     for error in certificates.iter().filter_map(|it| it.reload().err()) {
         tracing::error!(%error, "cannot reload the certificate; the old one stays in use");
     }

@@ -26,11 +26,11 @@ use policy::CounterTable;
 
 /// The usage that the old process settles while it drains.
 #[derive(Debug)]
-pub struct PredecessorUsage {
+pub(crate) struct PredecessorUsage {
     /// The old process.
-    pub predecessor: Predecessor,
+    pub(crate) predecessor: Predecessor,
     /// The counters that include its usage.
-    pub counters: Arc<CounterTable>,
+    pub(crate) counters: Arc<CounterTable>,
 }
 
 impl PredecessorUsage {
@@ -60,7 +60,7 @@ pub(crate) fn is_socket(path: &Path) -> bool {
 /// Removes the upgrade socket of a new process that died while it waited there:
 /// it would look like a live one. Only for the process that has locked
 /// `data_dir`.
-pub fn clear_upgrade_socket(path: &Path) {
+pub(crate) fn clear_upgrade_socket(path: &Path) {
     if is_socket(path)
         && let Err(error) = std::fs::remove_file(path)
     {

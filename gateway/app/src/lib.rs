@@ -6,12 +6,12 @@ mod alerts;
 mod arguments;
 mod budget_warnings;
 mod cli;
-pub mod commands;
+mod commands;
 mod conditions;
-pub mod config_watcher;
-pub mod hot_upgrade;
+mod config_watcher;
+mod hot_upgrade;
 mod model_discovery;
-pub mod shutdown;
-pub mod startup;
+mod shutdown;
+mod startup;
 
 pub use cli::run;

@@ -59,7 +59,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// Waits until requests that were cut have settled. Threads of the data port drop
 /// their tasks, and nothing else waits for these.
-pub fn wait_until_settled(metrics: &Metrics) {
+pub(crate) fn wait_until_settled(metrics: &Metrics) {
     let start = clock::monotonic();
     while metrics.in_flight_now() > 0 {
         if start.elapsed() > SETTLE_WAIT {
@@ -74,7 +74,7 @@ pub fn wait_until_settled(metrics: &Metrics) {
 /// Lets SIGTERM and SIGINT end the process at once while the returned value is true,
 /// that is until it serves. The system does so by default, except for the first
 /// process of a container.
-pub fn exit_while_starting() -> io::Result<Arc<AtomicBool>> {
+pub(crate) fn exit_while_starting() -> io::Result<Arc<AtomicBool>> {
     let starting = Arc::new(AtomicBool::new(true));
     for signal in [SIGTERM, SIGINT] {
         register_conditional_shutdown(signal, 0, Arc::clone(&starting))?;
@@ -84,38 +84,38 @@ pub fn exit_while_starting() -> io::Result<Arc<AtomicBool>> {
 
 /// Ends the server.
 #[derive(Debug)]
-pub struct GracefulShutdown {
+pub(crate) struct GracefulShutdown {
     /// See [`exit_while_starting`].
-    pub starting: Arc<AtomicBool>,
+    pub(crate) starting: Arc<AtomicBool>,
     /// Fails first.
-    pub readiness: Arc<Readiness>,
+    pub(crate) readiness: Arc<Readiness>,
     /// Knows how many requests are in flight.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// Has the pending jobs, which a new process takes over.
-    pub services: Arc<Services>,
+    pub(crate) services: Arc<Services>,
     /// The data port's connections.
-    pub connections: Arc<ConnectionLimiter>,
+    pub(crate) connections: Arc<ConnectionLimiter>,
     /// Ends with the last of them, once the data port is closed.
-    pub data_port: Liveness,
+    pub(crate) data_port: Liveness,
     /// The data port's sockets.
-    pub sockets: ListeningSockets,
+    pub(crate) sockets: ListeningSockets,
     /// Receives the error if the data port cannot be opened, which stops the node.
-    pub port_failure: watch::Receiver<Option<Arc<PortError>>>,
+    pub(crate) port_failure: watch::Receiver<Option<Arc<PortError>>>,
     /// Where a new process waits for the sockets.
-    pub upgrade_socket: PathBuf,
+    pub(crate) upgrade_socket: PathBuf,
     /// Time for load balancers to see that readiness fails.
-    pub shutdown_delay: Duration,
+    pub(crate) shutdown_delay: Duration,
     /// Maximum time for requests to end.
-    pub grace: Duration,
+    pub(crate) grace: Duration,
     /// Closes the data port: it accepts nothing new, and open requests continue.
-    pub leave: watch::Sender<bool>,
+    pub(crate) leave: watch::Sender<bool>,
     /// Cuts the requests that are left.
-    pub cut: watch::Sender<bool>,
+    pub(crate) cut: watch::Sender<bool>,
     /// Closes the admin port of the old process after a hot upgrade: from then on
     /// the new one answers for the node.
-    pub close_admin: watch::Sender<bool>,
+    pub(crate) close_admin: watch::Sender<bool>,
     /// The other nodes, which learn that this one leaves.
-    pub cluster: Option<ClusterHandle>,
+    pub(crate) cluster: Option<ClusterHandle>,
 }
 
 /// How the process ends.

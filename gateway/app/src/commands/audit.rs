@@ -8,7 +8,7 @@ use cluster_store::audit::{AuditKey, VerifyError};
 use super::{CommandError, OpenedStore, open_existing, print_outcome};
 
 /// Verifies the hash chain of the audit log.
-pub fn verify_audit(conf: &Path) -> ExitCode {
+pub(crate) fn verify_audit(conf: &Path) -> ExitCode {
     print_outcome(open_existing(conf).and_then(|opened| audit_report(&opened)))
 }
 

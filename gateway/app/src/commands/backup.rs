@@ -16,7 +16,7 @@ use super::{
 
 /// The arguments of `tyr backup`.
 #[derive(Debug, clap::Args)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// The new file, or a directory in which it is named by the time.
     file: PathBuf,
     /// One YAML file, or a directory whose `*.yaml` files are merged.
@@ -26,7 +26,7 @@ pub struct BackupArgs {
 
 /// The arguments of `tyr restore`.
 #[derive(Debug, clap::Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// A backup, or the snapshot from before a migration.
     file: PathBuf,
     /// One YAML file, or a directory whose `*.yaml` files are merged.
@@ -38,12 +38,12 @@ pub struct RestoreArgs {
 }
 
 /// Copies the database, even while its node runs.
-pub fn backup(arguments: &BackupArgs) -> ExitCode {
+pub(crate) fn backup(arguments: &BackupArgs) -> ExitCode {
     print_outcome(write_backup(arguments))
 }
 
 /// Replaces the database of a stopped node.
-pub fn restore(arguments: &RestoreArgs) -> ExitCode {
+pub(crate) fn restore(arguments: &RestoreArgs) -> ExitCode {
     print_outcome(restore_backup(arguments))
 }
 

@@ -12,7 +12,7 @@ use super::{CommandError, print_outcome};
 
 /// Runs a broker until SIGTERM or SIGINT. It reads only `cluster.broker` of the
 /// configuration.
-pub fn broker(conf: &Path) -> ExitCode {
+pub(crate) fn broker(conf: &Path) -> ExitCode {
     print_outcome(serve(conf).map(|()| String::new()))
 }
 

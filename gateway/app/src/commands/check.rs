@@ -14,7 +14,7 @@ use crate::startup::check_store;
 
 /// Validates a configuration and prints all its problems. With `strict`, warnings fail the check. With
 /// `is_source`, or if the files have only entities and no `version`, they are those of an apply.
-pub fn check(conf: &Path, resolve: bool, strict: bool, is_source: bool) -> ExitCode {
+pub(crate) fn check(conf: &Path, resolve: bool, strict: bool, is_source: bool) -> ExitCode {
     let environment = Environment::of_process();
     let references = if resolve {
         References::Resolve(&environment)
@@ -67,6 +67,6 @@ fn check_node(
 }
 
 /// Prints the JSON Schema of the YAML.
-pub fn schema() -> ExitCode {
+pub(crate) fn schema() -> ExitCode {
     super::print(&gateway_config::schema_text())
 }

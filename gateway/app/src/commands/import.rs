@@ -20,7 +20,7 @@ const DATABASE_FLAG: &str = "--database";
 
 /// A configuration of another gateway.
 #[derive(Debug, Subcommand)]
-pub enum ImportSource {
+pub(crate) enum ImportSource {
     /// Bifrost's `config.json`.
     Bifrost {
         /// The file.
@@ -49,7 +49,7 @@ pub enum ImportSource {
 }
 
 /// Converts the configuration and prints the result; notes go to stderr.
-pub fn import_configuration(source: &ImportSource) -> ExitCode {
+pub(crate) fn import_configuration(source: &ImportSource) -> ExitCode {
     let imported = match source {
         ImportSource::Bifrost { file } => import_file(Format::Bifrost, file),
         ImportSource::Litellm {

@@ -28,7 +28,7 @@ const DATABASE: &str = "data/tyr.db";
 const KEY_FILE: &str = "virtual-key";
 
 /// Writes a first configuration to a new file.
-pub fn init(path: &Path) -> ExitCode {
+pub(crate) fn init(path: &Path) -> ExitCode {
     print_outcome(write_configuration(path))
 }
 
@@ -72,7 +72,7 @@ fn write_configuration(path: &Path) -> Result<String, CommandError> {
 }
 
 /// Returns the configuration file of commands without `--conf`. It may not exist.
-pub fn usual_configuration() -> PathBuf {
+pub(crate) fn usual_configuration() -> PathBuf {
     let mut files = [USUAL, FIRST].into_iter().map(PathBuf::from);
     let found = files.find(|file| file.exists());
     found.unwrap_or_else(|| USUAL.into())
@@ -80,7 +80,7 @@ pub fn usual_configuration() -> PathBuf {
 
 /// Returns the configuration to serve with if none was named: the usual file, or one that is
 /// made from the environment. The error is for the operator.
-pub fn default_configuration() -> Result<PathBuf, String> {
+pub(crate) fn default_configuration() -> Result<PathBuf, String> {
     let usual = usual_configuration();
     if usual.exists() {
         return Ok(usual);

@@ -14,7 +14,7 @@ use super::{CommandError, print_error, print_warnings};
 const KEYS: &str = "/api/virtual-keys";
 
 #[derive(Debug, clap::Subcommand)]
-pub enum KeysCommand {
+pub(crate) enum KeysCommand {
     /// List virtual keys with their state and budgets.
     List {
         /// Only the keys of this team.
@@ -38,7 +38,7 @@ pub enum KeysCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct NewKey {
+pub(crate) struct NewKey {
     name: String,
     /// The team that it belongs to.
     #[arg(long)]

@@ -20,7 +20,7 @@ use super::{CommandError, opening_balances};
 const SHARES_HINT: &str = "`tyr limits shares` shows demand, share and use of the fair limits.\n";
 
 #[derive(Debug, clap::Subcommand)]
-pub enum LimitsCommand {
+pub(crate) enum LimitsCommand {
     /// List limits and budgets with their ids and usage.
     List {
         /// Only the limits of this team and its keys.

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The arguments of `tyr login`.
 #[derive(Debug, clap::Args)]
-pub struct LoginArguments {
+pub(crate) struct LoginArguments {
     /// URL of the console.
     #[arg(long, default_value_t = super::node::default_url())]
     admin: String,
@@ -48,7 +48,7 @@ struct Login {
 }
 
 /// Signs a person in, and stores their virtual key.
-pub fn login(arguments: &LoginArguments) -> ExitCode {
+pub(crate) fn login(arguments: &LoginArguments) -> ExitCode {
     match signed_in(arguments) {
         Ok(text) => print(&text),
         Err(error) => {
@@ -59,7 +59,7 @@ pub fn login(arguments: &LoginArguments) -> ExitCode {
 }
 
 /// Prints the virtual key of `tyr login`.
-pub fn token() -> ExitCode {
+pub(crate) fn token() -> ExitCode {
     let stored = read().filter(|login| {
         let end = login.expires_at.at();
         end.is_some_and(|end| SystemClock.now() < end)
@@ -74,7 +74,7 @@ pub fn token() -> ExitCode {
 }
 
 /// The session of `tyr login`, for commands that use the admin API.
-pub fn session() -> Option<String> {
+pub(crate) fn session() -> Option<String> {
     read().map(|login| login.session)
 }
 
@@ -83,7 +83,7 @@ pub(super) fn admin_url() -> Option<String> {
 }
 
 /// Revokes the key of `tyr login`, and removes it from this machine.
-pub fn logout(arguments: &LoginArguments) -> ExitCode {
+pub(crate) fn logout(arguments: &LoginArguments) -> ExitCode {
     let Some((login, file)) = read().zip(path()) else {
         return print("You are not signed in.\n");
     };

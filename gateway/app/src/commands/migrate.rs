@@ -10,7 +10,7 @@ use super::{CommandError, open, print_outcome, settings};
 
 /// Migrates the schema of the store, even with `store.migrate: false`. With
 /// `from`, copies all data of a SQLite file into it.
-pub fn migrate(conf: &Path, from: Option<&str>) -> ExitCode {
+pub(crate) fn migrate(conf: &Path, from: Option<&str>) -> ExitCode {
     print_outcome(match from {
         None => migrate_schema(conf),
         Some(from) => copy_from_sqlite(conf, from),

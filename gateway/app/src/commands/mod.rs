@@ -9,8 +9,8 @@ mod audit;
 mod backup;
 mod broker;
 mod check;
-pub mod cluster;
-pub mod explain;
+pub(crate) mod cluster;
+pub(crate) mod explain;
 mod import;
 mod init;
 mod keys;
@@ -21,7 +21,7 @@ mod migrate;
 mod node;
 mod opening_balances;
 mod plan;
-pub mod prompts;
+pub(crate) mod prompts;
 mod providers;
 mod rotate;
 mod sites;
@@ -39,22 +39,22 @@ use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};
 
-pub use self::audit::verify_audit;
-pub use self::backup::{BackupArgs, RestoreArgs, backup, restore};
-pub use self::broker::broker;
-pub use self::check::{check, schema};
-pub use self::import::{ImportSource, import_configuration};
-pub use self::init::{default_configuration, init, usual_configuration};
-pub use self::login::{LoginArguments, login, logout, session, token};
-pub use self::migrate::migrate;
+pub(crate) use self::audit::verify_audit;
+pub(crate) use self::backup::{BackupArgs, RestoreArgs, backup, restore};
+pub(crate) use self::broker::broker;
+pub(crate) use self::check::{check, schema};
+pub(crate) use self::import::{ImportSource, import_configuration};
+pub(crate) use self::init::{default_configuration, init, usual_configuration};
+pub(crate) use self::login::{LoginArguments, login, logout, session, token};
+pub(crate) use self::migrate::migrate;
 use self::node::NodeArgs;
-pub use self::plan::{PlanArgs, plan};
-pub use self::rotate::rotate_keys;
+pub(crate) use self::plan::{PlanArgs, plan};
+pub(crate) use self::rotate::rotate_keys;
 use crate::startup::store_config;
 
 /// The commands for daily work with a running gateway.
 #[derive(Debug, clap::Subcommand)]
-pub enum AdminCommand {
+pub(crate) enum AdminCommand {
     /// Store the entities of YAML files for all nodes, in one transaction.
     Apply {
         #[command(flatten)]
@@ -135,7 +135,7 @@ pub enum AdminCommand {
 
 impl AdminCommand {
     /// `token` is an admin token, or the session of `tyr login`.
-    pub fn run(&self, token: Option<String>) -> ExitCode {
+    pub(crate) fn run(&self, token: Option<String>) -> ExitCode {
         let (Self::Status { node }
         | Self::Apply { node, .. }
         | Self::History { node, .. }
@@ -165,7 +165,7 @@ impl AdminCommand {
 }
 
 /// Prints the completions of a command line for a shell.
-pub fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -> ExitCode {
+pub(crate) fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut cli, "tyr", &mut script);
     print(&String::from_utf8_lossy(&script))

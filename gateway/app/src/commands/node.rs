@@ -11,7 +11,7 @@ const PAGE_MAX: usize = 1_000;
 
 /// The node to call, and the output format.
 #[derive(Debug, clap::Args)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Address of the node's admin port; also from TYR_ADMIN_URL or `tyr login`.
     #[arg(long, global = true, default_value_t = default_url())]
     pub(super) admin: String,

@@ -28,7 +28,7 @@ const UNKNOWN: [&str; 5] = [
 ];
 
 #[derive(Debug, clap::Args)]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// The new YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = super::usual_configuration())]
     conf: PathBuf,
@@ -67,7 +67,7 @@ struct Report {
 }
 
 /// Exits with 0 if nothing changes, 2 if something does, and 1 for an invalid file or any other error.
-pub fn plan(arguments: &PlanArgs, token: Option<String>) -> ExitCode {
+pub(crate) fn plan(arguments: &PlanArgs, token: Option<String>) -> ExitCode {
     let client = AdminClient::new(&arguments.node.admin, token).map_err(CommandError::from);
     let report = client.and_then(|client| match &arguments.source {
         Some(name) => plan_source(arguments, name, &client),

@@ -14,7 +14,7 @@ use super::node::{NodeArgs, list, printable, table};
 use super::{CommandError, print, print_error};
 
 #[derive(Debug, clap::Subcommand)]
-pub enum ProvidersCommand {
+pub(crate) enum ProvidersCommand {
     /// Test endpoints and credentials at no cost, or a model with real requests. Fails if a test fails.
     Test {
         /// The providers [default: all]

@@ -22,7 +22,7 @@ use crate::startup::audit_key;
 const ATTEMPTS: usize = 16;
 
 /// Encrypts every stored secret with the first key.
-pub fn rotate_keys(conf: &Path) -> ExitCode {
+pub(crate) fn rotate_keys(conf: &Path) -> ExitCode {
     print_outcome(open_existing(conf).and_then(|opened| rotated(&opened)))
 }
 

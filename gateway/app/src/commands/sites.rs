@@ -10,7 +10,7 @@ use super::node::{NodeArgs, printable, table};
 use super::{CommandError, print_error, print_warnings};
 
 #[derive(Debug, clap::Subcommand)]
-pub enum SitesCommand {
+pub(crate) enum SitesCommand {
     /// List the installations of all edge sites with their health.
     List {
         /// Only sites that are not known to be healthy.

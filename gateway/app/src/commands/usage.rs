@@ -55,7 +55,7 @@ impl Filters {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct UsageArgs {
+pub(crate) struct UsageArgs {
     /// Some of key, team, customer, user, model, provider, credential and tag:NAME, with commas.
     #[arg(long, default_value = "team")]
     by: Option<String>,
@@ -73,7 +73,7 @@ pub struct UsageArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct RequestsArgs {
+pub(crate) struct RequestsArgs {
     /// Show one request with its attempts, by the id of Tyr, the client or the provider.
     id: Option<String>,
     /// Only requests that ended like this.

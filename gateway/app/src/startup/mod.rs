@@ -72,7 +72,7 @@ use crate::hot_upgrade::PredecessorUsage;
 use crate::shutdown::GracefulShutdown;
 
 /// Runs a node until a signal ends it.
-pub fn serve(conf: &Path, upgrade: bool) -> ExitCode {
+pub(crate) fn serve(conf: &Path, upgrade: bool) -> ExitCode {
     match run(conf, upgrade) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -30,7 +30,7 @@ use super::plan::{Format, render, render_all, replay_sections, replay_source};
 use super::{CommandError, print, print_error, print_warnings};
 
 #[derive(Debug, clap::Args)]
-pub struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// A YAML file with entities, or a directory whose `*.yaml` files are merged.
     #[arg(long)]
     conf: PathBuf,
@@ -54,7 +54,7 @@ pub struct ApplyArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct HistoryArgs {
+pub(crate) struct HistoryArgs {
     /// Show the changes of this apply.
     id: Option<u64>,
     /// Only the applies of this source.
@@ -63,7 +63,7 @@ pub struct HistoryArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct RollbackArgs {
+pub(crate) struct RollbackArgs {
     /// The apply to undo; by default the latest one that is not undone.
     id: Option<u64>,
     /// Undo the latest apply of this source.

@@ -22,7 +22,7 @@ use super::{CommandError, print, print_error, print_outcome};
 
 /// The commands about a cluster.
 #[derive(Debug, clap::Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Show nodes, leaders, delays and problems.
     Status(NodeArgs),
     /// Test the connections to every node.
@@ -42,7 +42,7 @@ pub enum ClusterCommand {
 }
 
 /// Runs the command. `token` is the value of `TYR_ADMIN_TOKEN`.
-pub fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
+pub(crate) fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
     match command {
         ClusterCommand::Status(arguments) => print_outcome(status(arguments, token)),
         ClusterCommand::Forget { node, arguments } => print_outcome(forget(node, arguments, token)),

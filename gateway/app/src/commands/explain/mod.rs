@@ -15,7 +15,7 @@ use http::Method;
 
 /// Command-line arguments of `tyr explain`.
 #[derive(Debug, clap::Args)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     /// URL of the node's admin API.
     #[arg(long, default_value_t = super::node::default_url())]
     admin: String,
@@ -53,7 +53,7 @@ pub struct Arguments {
 
 /// Why `tyr explain` failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ExplainError {
+pub(crate) enum ExplainError {
     /// The request to the admin API failed.
     #[error(transparent)]
     Ask(#[from] AdminClientError),
@@ -63,7 +63,7 @@ pub enum ExplainError {
 }
 
 /// Runs the command. `token` is the admin token from the environment.
-pub fn explain(arguments: &Arguments, token: Option<String>) -> ExitCode {
+pub(crate) fn explain(arguments: &Arguments, token: Option<String>) -> ExitCode {
     match run(arguments, token) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

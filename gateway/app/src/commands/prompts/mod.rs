@@ -25,7 +25,7 @@ const DEPLOYMENTS: &str = "/api/prompt-deployments";
 
 /// The commands about prompts.
 #[derive(Debug, clap::Subcommand)]
-pub enum PromptsCommand {
+pub(crate) enum PromptsCommand {
     /// Write all prompts and their deployments as YAML.
     Export {
         /// Address of the node's admin port.
@@ -54,7 +54,7 @@ struct PromptFile {
 }
 
 /// Runs the command. `token` is the value of `TYR_ADMIN_TOKEN`.
-pub fn run(command: &PromptsCommand, token: Option<String>) -> ExitCode {
+pub(crate) fn run(command: &PromptsCommand, token: Option<String>) -> ExitCode {
     print_outcome(match command {
         PromptsCommand::Export { admin, dir } => export(admin, dir.as_deref(), token),
         PromptsCommand::Import { admin, files } => import(admin, files, token),

@@ -23,7 +23,7 @@ use crate::commands::CommandError;
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
-pub struct AuditArgs {
+pub(crate) struct AuditArgs {
     #[command(flatten)]
     cluster: NodeArgs,
     /// Compare the periods of this time or day, such as 2026-11-30 [default: now].
