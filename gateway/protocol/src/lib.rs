@@ -20,6 +20,7 @@ pub mod fuzzing;
 pub mod gemini;
 pub mod header_text;
 mod json_scanner;
+mod message_parts;
 pub mod meter;
 pub mod openai;
 mod output_bound;

@@ -1,9 +1,10 @@
 //! The shape of `Content`, as requests and responses write it.
 
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use crate::conversation::{Text, ToolCall};
+use crate::message_parts::arguments_object;
 
 /// A message.
 #[derive(Debug, Serialize)]
@@ -88,7 +89,7 @@ impl Part {
     }
 
     pub(super) fn call(call: ToolCall) -> Self {
-        let args = arguments(&call);
+        let args = arguments_object(&call);
         let ToolCall { id, name, .. } = call;
         Part {
             function_call: Some(FunctionCall { id, name, args }),
@@ -102,24 +103,6 @@ impl Part {
             ..self
         }
     }
-}
-
-/// The arguments of a call as an object. Other text is wrapped like that of a custom tool.
-fn arguments(call: &ToolCall) -> Box<RawValue> {
-    #[derive(Serialize)]
-    struct Input<'a> {
-        input: &'a str,
-    }
-    let text = match call.arguments.trim() {
-        "" if !call.is_custom => "{}",
-        text => text,
-    };
-    let object = (!call.is_custom && text.starts_with('{')).then(|| text.to_owned());
-    let object = object.and_then(|text| RawValue::from_string(text).ok());
-    object.unwrap_or_else(|| {
-        let input = &call.arguments;
-        to_raw_value(&Input { input }).unwrap_or_default()
-    })
 }
 
 /// The text of a JSON value without blanks between its tokens.
@@ -156,7 +139,7 @@ mod tests {
                 arguments: arguments.to_owned(),
                 is_custom,
             };
-            assert_eq!(super::arguments(&call).get(), expected);
+            assert_eq!(arguments_object(&call).get(), expected);
         }
     }
 

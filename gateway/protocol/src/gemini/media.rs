@@ -3,6 +3,7 @@
 use super::binary;
 use super::content::{FileData, InlineData, Part};
 use crate::conversation::{Media, MediaKind, MediaSource, TranslationError};
+use crate::message_parts::kind_of;
 use crate::text_file;
 
 /// Types by the ending of a file's name.
@@ -103,15 +104,6 @@ pub(super) fn write(media: &Media) -> Result<Part, TranslationError> {
             "file_id",
             "the file is stored at another provider",
         )),
-    }
-}
-
-fn kind_of(media_type: &str) -> MediaKind {
-    match media_type.split('/').next() {
-        Some("image") => MediaKind::Image,
-        Some("audio") => MediaKind::Audio,
-        Some("video") => MediaKind::Video,
-        _ => MediaKind::Document,
     }
 }
 

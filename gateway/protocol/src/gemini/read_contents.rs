@@ -7,10 +7,11 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use super::object::Object;
 use super::{binary, content, media};
 use crate::conversation::{
-    Content, Media, Message, Notes, Part, ReasoningText, Role, Signature, Text, ToolCall,
-    ToolResult, TranslationError,
+    Content, Media, Message, Notes, Part, ReasoningText, Role, Text, ToolCall, ToolResult,
+    TranslationError,
 };
 use crate::json_index::RawJson;
+use crate::message_parts::sign;
 
 /// The keys under which clients put the whole result of a function.
 const OUTPUT_KEYS: [&[u8]; 3] = [b"output", b"result", b"error"];
@@ -180,23 +181,6 @@ impl Conversation {
             }
         }
         id.unwrap_or_else(|| self.new_id())
-    }
-}
-
-/// A signature belongs to the reasoning before its part.
-fn sign(parts: &mut Vec<Part>, signature: Signature) {
-    let last = parts.last_mut().map(|part| &mut part.content);
-    match last {
-        Some(Content::Reasoning(reasoning)) if reasoning.signature.is_none() => {
-            reasoning.signature = Some(signature);
-        }
-        _ => {
-            let reasoning = ReasoningText {
-                text: String::new(),
-                signature: Some(signature),
-            };
-            parts.push(Content::Reasoning(reasoning).into());
-        }
     }
 }
 

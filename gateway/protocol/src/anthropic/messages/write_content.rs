@@ -13,8 +13,9 @@ use crate::anthropic::model::Model;
 use crate::conversation::identifier::is_plain_char;
 use crate::conversation::{
     CacheLifetime, Content, Media, MediaKind, MediaSource, Message, Notes, Part, ReasoningText,
-    Role, SignatureOrigin, Text, ToolCall, TranslationError, reminder,
+    Role, SignatureOrigin, Text, TranslationError, reminder,
 };
+use crate::message_parts::arguments_object;
 
 /// A message as the API has it.
 #[derive(Debug, Serialize)]
@@ -194,7 +195,11 @@ fn write_part<'a>(
             return Ok(None);
         }
         Content::Media(media) => write_media(media, notes)?,
-        Content::ToolCall(call) => write_call(call),
+        Content::ToolCall(call) => BlockKind::ToolUse {
+            id: identifier(&call.id),
+            name: identifier(&call.name),
+            input: arguments_object(call),
+        },
         Content::ToolResult(result) => {
             let mut content: Vec<Block<'_>> = Vec::new();
             for inner in &result.content {
@@ -222,32 +227,6 @@ fn write_part<'a>(
         kind,
         cache_control: cache.map(Into::into),
     }))
-}
-
-fn write_call<'a>(call: &ToolCall) -> BlockKind<'a> {
-    let arguments = match call.arguments.trim() {
-        "" => "{}",
-        arguments => arguments,
-    };
-    let is_object = !call.is_custom && arguments.starts_with('{');
-    let input = is_object.then(|| RawValue::from_string(arguments.to_owned()).ok());
-    // The text of a custom tool, or arguments that were cut off.
-    let wrapped = || {
-        serde_json::value::to_raw_value(&Wrapped {
-            input: &call.arguments,
-        })
-        .ok()
-    };
-    BlockKind::ToolUse {
-        id: identifier(&call.id),
-        name: identifier(&call.name),
-        input: input.flatten().or_else(wrapped).unwrap_or_default(),
-    }
-}
-
-#[derive(Serialize)]
-struct Wrapped<'a> {
-    input: &'a str,
 }
 
 /// Ids and names have letters, digits, `_` and `-`. Other characters become their code, so that

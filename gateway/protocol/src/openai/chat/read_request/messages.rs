@@ -4,9 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use super::{cache, parts};
 use crate::conversation::{
-    CacheLifetime, Content, Fields, Message, Notes, Part, ReasoningText, Role, Signature, ToolCall,
-    ToolResult, TranslationError, limits,
+    CacheLifetime, Content, Fields, Message, Notes, Part, Role, Signature, ToolCall, ToolResult,
+    TranslationError, limits,
 };
+use crate::message_parts::sign;
 use crate::openai::chat::reasoning;
 
 /// Takes the field `messages`.
@@ -228,16 +229,4 @@ fn read_function(function: &mut Fields<'_>) -> Result<ToolCall, TranslationError
         arguments: arguments.unwrap_or_else(|| "{}".to_owned()),
         is_custom: false,
     })
-}
-
-/// Adds the signature of the next call, if possible to the reasoning before it.
-fn sign(parts: &mut Vec<Part>, signature: Signature) {
-    let signature = Some(signature);
-    match parts.last_mut().map(|part| &mut part.content) {
-        Some(Content::Reasoning(last)) if last.signature.is_none() => last.signature = signature,
-        _ => {
-            let text = String::new();
-            parts.push(Content::Reasoning(ReasoningText { text, signature }).into());
-        }
-    }
 }

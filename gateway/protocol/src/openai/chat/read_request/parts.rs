@@ -4,6 +4,7 @@ use super::cache;
 use crate::conversation::{
     Content, Fields, Items, Media, MediaKind, MediaSource, Notes, Part, TranslationError,
 };
+use crate::message_parts::kind_of;
 use crate::openai::chat::reasoning;
 use crate::openai::media_source::{audio_type, from_url, guessed_type, with_text};
 
@@ -137,11 +138,5 @@ fn source(url: String, kind: MediaKind) -> Option<(MediaKind, MediaSource)> {
     let MediaSource::Inline { media_type, .. } = &source else {
         return Some((kind, source));
     };
-    let kind = match media_type.split('/').next()? {
-        "image" => MediaKind::Image,
-        "audio" => MediaKind::Audio,
-        "video" => MediaKind::Video,
-        _ => MediaKind::Document,
-    };
-    Some((kind, with_text(source)))
+    Some((kind_of(media_type), with_text(source)))
 }
