@@ -137,12 +137,7 @@ impl Conversation {
         self.open.insert(id.clone());
         let calls = self.calls.entry(name.clone()).or_default();
         calls.push_back(id.clone());
-        Ok(ToolCall {
-            id,
-            name,
-            arguments: arguments.unwrap_or_else(|| "{}".to_owned()),
-            is_custom: false,
-        })
+        Ok(ToolCall::function(Some(id), name, arguments))
     }
 
     fn result(

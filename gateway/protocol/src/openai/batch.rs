@@ -6,6 +6,7 @@ use policy::Usage;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::event_stream::BYTE_ORDER_MARK;
 use crate::{ApiOperation, BatchState, json_view as view};
 
 /// Most requests of a batch.
@@ -21,9 +22,6 @@ const ENDPOINTS: [ApiOperation; 7] = [
     ApiOperation::ImageGenerations,
     ApiOperation::ImageEdits,
 ];
-
-/// Some editors write it. Not every provider accepts it.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// One request of an input file.
 #[derive(Deserialize, Debug)]

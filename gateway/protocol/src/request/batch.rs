@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::Deserialize;
 
+use crate::event_stream::BYTE_ORDER_MARK;
 use crate::request::form::{Separator, of_field};
 use crate::request::letter_case::miscased_in;
 use crate::request::{
@@ -112,8 +113,9 @@ impl BatchRequests {
         max_depth: usize,
     ) -> Result<Self, RequestBodyError> {
         let mut read = Self::default();
-        if body[content.clone()].starts_with(openai::batch::BYTE_ORDER_MARK) {
-            read.mark = content.start..content.start + openai::batch::BYTE_ORDER_MARK.len();
+        // Some editors write the mark. Not every provider accepts it.
+        if body[content.clone()].starts_with(BYTE_ORDER_MARK) {
+            read.mark = content.start..content.start + BYTE_ORDER_MARK.len();
         }
         let lines = || openai::batch::lines(&body[content.clone()]);
         // Counting is much faster than reading.

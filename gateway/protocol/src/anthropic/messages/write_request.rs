@@ -13,7 +13,7 @@ use crate::anthropic::call_instruction;
 use crate::anthropic::model::Model;
 use crate::conversation::{
     self, Content, Effort, Message, Notes, OutputFormat, Reasoning, Request, Role, Target, Text,
-    Tool, ToolChoice, ToolKind, TranslationError, schema, write_body,
+    Tool, ToolChoice, ToolKind, TranslationError, identifier, schema, write_body,
 };
 use crate::parameter_rules::Parameters;
 
@@ -256,8 +256,7 @@ fn write_tools<'a>(
 }
 
 fn write_tool<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<ToolBody<'a>, TranslationError> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    if !tool.name.bytes().all(is_plain) || !(1..=NAME_MAX).contains(&tool.name.len()) {
+    if !identifier::is_plain(&tool.name, NAME_MAX) {
         let reason = format!("names have up to {NAME_MAX} letters, digits, '_' and '-'");
         return Err(TranslationError::unsupported("tools[].name", reason));
     }

@@ -7,8 +7,8 @@ use super::read_media;
 use super::read_tools::ToolSet;
 use super::tool_name::ToolName;
 use crate::conversation::{
-    CacheLifetime, Content, Effort, Fields, Items, Media, MediaKind, MediaSource, Message, Notes,
-    Part, ReasoningText, Role, Signature, SignatureOrigin, ToolCall, ToolResult, TranslationError,
+    CacheLifetime, Content, Effort, Fields, Items, Media, MediaSource, Message, Notes, Part,
+    ReasoningText, Role, Signature, SignatureOrigin, ToolCall, ToolResult, TranslationError,
 };
 use crate::json_index::RawJson;
 
@@ -373,15 +373,8 @@ fn read_generated_image(item: &mut Fields<'_>) -> Result<Option<Part>, Translati
     let format: Option<String> = item.take("output_format")?;
     let data: Option<String> = item.take("result")?;
     Ok(data.map(|data| {
-        let image = Media {
-            kind: MediaKind::Image,
-            source: MediaSource::Inline {
-                media_type: format!("image/{}", format.as_deref().unwrap_or("png")),
-                data,
-            },
-            name: None,
-            detail: None,
-        };
+        let media_type = format!("image/{}", format.as_deref().unwrap_or("png"));
+        let image = Media::image(MediaSource::Inline { media_type, data });
         Content::Media(image).into()
     }))
 }

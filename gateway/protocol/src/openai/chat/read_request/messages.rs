@@ -222,11 +222,5 @@ fn read_function(function: &mut Fields<'_>) -> Result<ToolCall, TranslationError
         let text = serde_json::from_str::<String>(value.get());
         text.unwrap_or_else(|_| value.get().to_owned())
     });
-    let arguments = arguments.filter(|text| !text.trim().is_empty());
-    Ok(ToolCall {
-        id: String::new(),
-        name,
-        arguments: arguments.unwrap_or_else(|| "{}".to_owned()),
-        is_custom: false,
-    })
+    Ok(ToolCall::function(Some(String::new()), name, arguments))
 }
