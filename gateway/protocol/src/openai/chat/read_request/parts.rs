@@ -1,6 +1,6 @@
 //! Reads the content of messages.
 
-use super::cache;
+use super::{cache, required_object};
 use crate::conversation::{
     Content, Fields, Items, Media, MediaKind, MediaSource, Notes, Part, TranslationError,
 };
@@ -76,9 +76,7 @@ fn addressed(
 }
 
 fn audio(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
-    let path = part.path("input_audio");
-    let fields = part.object("input_audio")?;
-    let mut fields = fields.ok_or_else(|| TranslationError::invalid(path, "it is required"))?;
+    let mut fields = required_object(part, "input_audio")?;
     let format: String = fields.require("format")?;
     let media_type = audio_type(&format);
     let data = fields.require("data")?;
@@ -91,10 +89,7 @@ fn audio(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
 }
 
 fn file(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
-    let path = part.path("file");
-    let fields = part.object("file")?;
-    let mut fields =
-        fields.ok_or_else(|| TranslationError::invalid(path.clone(), "it is required"))?;
+    let mut fields = required_object(part, "file")?;
     let name: Option<String> = fields.take("filename")?;
     let data: Option<String> = fields.take("file_data")?;
     let id: Option<String> = fields.take("file_id")?;
@@ -112,7 +107,7 @@ fn file(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
         (None, Some(id)) => (MediaKind::Document, MediaSource::File(id)),
         (None, None) => {
             let reason = "'file_data' or 'file_id' is required";
-            return Err(TranslationError::invalid(path, reason));
+            return Err(TranslationError::invalid(part.path("file"), reason));
         }
     };
     Ok(Media {

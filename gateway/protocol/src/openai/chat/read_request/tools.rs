@@ -1,6 +1,6 @@
 //! Reads the tools of a request.
 
-use super::cache;
+use super::{cache, required_object};
 use crate::conversation::{
     AllowedTools, Fields, Notes, Request, Tool, ToolChoice, ToolKind, TranslationError,
 };
@@ -50,21 +50,14 @@ pub(super) fn read(
 fn read_tool(tool: &mut Fields<'_>, notes: &mut Notes) -> Result<Option<Tool>, TranslationError> {
     let cache = cache(tool)?;
     let kind: String = tool.require("type")?;
-    let path = tool.path(&kind);
-    let mut read = match &*kind {
-        "function" | "custom" => {
-            let details = tool.object(&kind)?;
-            let mut details =
-                details.ok_or_else(|| TranslationError::invalid(path, "it is required"))?;
-            let read = match &*kind {
-                "function" => read_function(&mut details)?,
-                _ => read_custom(&mut details)?,
-            };
-            details.ignore_rest(notes);
-            read
-        }
+    let read_details = match &*kind {
+        "function" => read_function,
+        "custom" => read_custom,
         _ => return Ok(None),
     };
+    let mut details = required_object(tool, &kind)?;
+    let mut read = read_details(&mut details)?;
+    details.ignore_rest(notes);
     read.cache = cache.or(read.cache);
     Ok(Some(read))
 }
@@ -137,10 +130,7 @@ fn choice(fields: &mut Fields<'_>, name: &str) -> Result<Option<ToolChoice>, Tra
 }
 
 fn allowed(choice: &mut Fields<'_>) -> Result<ToolChoice, TranslationError> {
-    let path = choice.path("allowed_tools");
-    let selection = choice.object("allowed_tools")?;
-    let mut selection =
-        selection.ok_or_else(|| TranslationError::invalid(path, "it is required"))?;
+    let mut selection = required_object(choice, "allowed_tools")?;
     let mode: Option<String> = selection.take("mode")?;
     let tools = selection.objects("tools")?;
     let names: Result<_, _> = tools.into_iter().map(|mut it| tool_name(&mut it)).collect();
