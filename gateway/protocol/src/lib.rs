@@ -410,8 +410,8 @@ pub fn read_rate_limits(headers: &HeaderMap) -> Option<(ProviderQuota, Option<u1
         (LimitUnit::Tokens, &mut quota.tokens),
     ] {
         for [limit, remaining, _] in [
-            openai::limit_header_names(unit),
-            anthropic::limit_header_names(unit),
+            ClientProtocol::OpenAi.limit_header_names(unit),
+            ClientProtocol::Anthropic.limit_header_names(unit),
         ] {
             let Some(limit) = number(limit).filter(|limit| *limit > 0) else {
                 continue;
@@ -457,9 +457,25 @@ impl ClientProtocol {
     }
 
     pub fn limit_headers(self, unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
-        match self {
-            ClientProtocol::OpenAi | ClientProtocol::Gemini => openai::limit_headers(unit, level),
-            ClientProtocol::Anthropic => anthropic::limit_headers(unit, level),
+        let [limit, remaining, reset] = self.limit_header_names(unit);
+        // Anthropic states a time, and OpenAI a duration (`6m0s`).
+        let resets = match self {
+            ClientProtocol::Anthropic => level.resets_at.to_rfc3339(),
+            _ => openai::duration(level.resets_at.since(level.now)),
+        };
+        [
+            (limit, level.limit.to_string()),
+            (remaining, level.remaining.to_string()),
+            (reset, resets),
+        ]
+    }
+
+    fn limit_header_names(self, unit: LimitUnit) -> [HeaderName; 3] {
+        match (self, unit) {
+            (ClientProtocol::Anthropic, LimitUnit::Requests) => anthropic::REQUEST_LIMIT_HEADERS,
+            (ClientProtocol::Anthropic, LimitUnit::Tokens) => anthropic::TOKEN_LIMIT_HEADERS,
+            (_, LimitUnit::Requests) => openai::REQUEST_LIMIT_HEADERS,
+            (_, LimitUnit::Tokens) => openai::TOKEN_LIMIT_HEADERS,
         }
     }
 

@@ -14,7 +14,7 @@ pub(crate) use refusals::Refusals;
 use serde_json::{Value, json};
 pub(crate) use usage::AnthropicUsage;
 
-use crate::{ErrorBody, ErrorReason, JsonObject, LimitLevel, LimitUnit};
+use crate::{ErrorBody, ErrorReason, JsonObject};
 
 /// The header that every Anthropic client sends.
 pub const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-version");
@@ -86,39 +86,19 @@ pub fn continues_thread(thread: Option<&str>) -> bool {
     })
 }
 
-/// The names of the headers for the amount of a limit, the rest and its reset.
-pub(crate) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
-    match unit {
-        LimitUnit::Requests => {
-            const {
-                [
-                    HeaderName::from_static("anthropic-ratelimit-requests-limit"),
-                    HeaderName::from_static("anthropic-ratelimit-requests-remaining"),
-                    HeaderName::from_static("anthropic-ratelimit-requests-reset"),
-                ]
-            }
-        }
-        LimitUnit::Tokens => {
-            const {
-                [
-                    HeaderName::from_static("anthropic-ratelimit-tokens-limit"),
-                    HeaderName::from_static("anthropic-ratelimit-tokens-remaining"),
-                    HeaderName::from_static("anthropic-ratelimit-tokens-reset"),
-                ]
-            }
-        }
-    }
-}
+/// The headers for the amount of a limit on requests, the rest and its reset.
+pub(crate) const REQUEST_LIMIT_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static("anthropic-ratelimit-requests-limit"),
+    HeaderName::from_static("anthropic-ratelimit-requests-remaining"),
+    HeaderName::from_static("anthropic-ratelimit-requests-reset"),
+];
 
-/// The headers of a limit. Reset times are RFC 3339 times.
-pub(crate) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
-    let [limit, remaining, reset] = limit_header_names(unit);
-    [
-        (limit, level.limit.to_string()),
-        (remaining, level.remaining.to_string()),
-        (reset, level.resets_at.to_rfc3339()),
-    ]
-}
+/// The headers for the amount of a limit on tokens, the rest and its reset.
+pub(crate) const TOKEN_LIMIT_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static("anthropic-ratelimit-tokens-limit"),
+    HeaderName::from_static("anthropic-ratelimit-tokens-remaining"),
+    HeaderName::from_static("anthropic-ratelimit-tokens-reset"),
+];
 
 pub(crate) fn model(model: &VisibleModel, now: Timestamp) -> Value {
     json!({

@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 pub(crate) use strict::{prompt_for_other_schemas, relax_schemas};
 pub(crate) use usage::{embeddings, image_tool, missing_counts, openai as usage};
 
-use crate::{ErrorBody, ErrorReason, LimitLevel, LimitUnit, StreamPosition};
+use crate::{ErrorBody, ErrorReason, StreamPosition};
 
 /// The code of the error that ends an interrupted stream.
 const LOST: &str = "upstream_stream_lost";
@@ -81,39 +81,19 @@ pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
     }})
 }
 
-/// The names of the headers for the amount of a limit, the rest and its reset.
-pub(crate) fn limit_header_names(unit: LimitUnit) -> [HeaderName; 3] {
-    match unit {
-        LimitUnit::Requests => {
-            const {
-                [
-                    HeaderName::from_static("x-ratelimit-limit-requests"),
-                    HeaderName::from_static("x-ratelimit-remaining-requests"),
-                    HeaderName::from_static("x-ratelimit-reset-requests"),
-                ]
-            }
-        }
-        LimitUnit::Tokens => {
-            const {
-                [
-                    HeaderName::from_static("x-ratelimit-limit-tokens"),
-                    HeaderName::from_static("x-ratelimit-remaining-tokens"),
-                    HeaderName::from_static("x-ratelimit-reset-tokens"),
-                ]
-            }
-        }
-    }
-}
+/// The headers for the amount of a limit on requests, the rest and its reset.
+pub(crate) const REQUEST_LIMIT_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static("x-ratelimit-limit-requests"),
+    HeaderName::from_static("x-ratelimit-remaining-requests"),
+    HeaderName::from_static("x-ratelimit-reset-requests"),
+];
 
-/// The headers of a limit. Reset times are durations (`6m0s`).
-pub(crate) fn limit_headers(unit: LimitUnit, level: LimitLevel) -> [(HeaderName, String); 3] {
-    let [limit, remaining, reset] = limit_header_names(unit);
-    [
-        (limit, level.limit.to_string()),
-        (remaining, level.remaining.to_string()),
-        (reset, duration(level.resets_at.since(level.now))),
-    ]
-}
+/// The headers for the amount of a limit on tokens, the rest and its reset.
+pub(crate) const TOKEN_LIMIT_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static("x-ratelimit-limit-tokens"),
+    HeaderName::from_static("x-ratelimit-remaining-tokens"),
+    HeaderName::from_static("x-ratelimit-reset-tokens"),
+];
 
 /// A duration as OpenAI writes it: `12ms`, `1s`, `6m0s`, `1h2m3s`.
 pub(crate) fn duration(duration: Duration) -> String {
