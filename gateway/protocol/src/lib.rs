@@ -43,7 +43,7 @@ pub use error_reason::ErrorReason;
 pub(crate) use gateway_json::object::FIELDS_MAX;
 pub use gateway_json::object::{JsonObject, json_text};
 pub use gateway_json::{index as json_index, size as json_size, surrogates, view as json_view};
-use http::header::{HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 pub(crate) use json_scanner::JsonScanner;
 pub use openai::rerank_prefix;
 pub use output_bound::OutputBound;
@@ -514,13 +514,19 @@ pub fn credential(
     dialect: Dialect,
     credential: &str,
 ) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
-    match dialect {
-        Dialect::OpenAi => openai::credential(credential),
-        Dialect::Anthropic => anthropic::credential(credential),
-        Dialect::Gemini => gemini::credential(credential),
+    let name = match dialect {
+        Dialect::Anthropic => "x-api-key",
+        Dialect::Gemini => "x-goog-api-key",
         // Bedrock's API keys are bearer tokens.
-        Dialect::Bedrock => openai::credential(credential),
-    }
+        Dialect::OpenAi | Dialect::Bedrock => {
+            let bearer = format!("Bearer {credential}");
+            return Ok((AUTHORIZATION, HeaderValue::from_str(&bearer)?));
+        }
+    };
+    Ok((
+        HeaderName::from_static(name),
+        HeaderValue::from_str(credential)?,
+    ))
 }
 
 /// Returns the path prefix of a provider's endpoints, and an alternative if the URL is ambiguous.

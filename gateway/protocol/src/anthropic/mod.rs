@@ -8,7 +8,7 @@ mod refusals;
 mod usage;
 pub mod vertex;
 
-use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
+use http::header::HeaderName;
 use policy::{Capabilities, Capability, Timestamp, VisibleModel};
 pub(crate) use refusals::Refusals;
 use serde_json::{Value, json};
@@ -147,11 +147,6 @@ fn lifecycle(retires: Option<&str>, now: Timestamp) -> &'static str {
         Some(day) if *day > *now.to_rfc3339() => "deprecated",
         Some(_) => "retired",
     }
-}
-
-pub fn credential(credential: &str) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
-    let name = HeaderName::from_static("x-api-key");
-    Ok((name, HeaderValue::from_str(credential)?))
 }
 
 /// The path prefix of a provider. The endpoints bring their version themselves.

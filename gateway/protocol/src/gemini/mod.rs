@@ -30,7 +30,6 @@ pub(crate) use adapt::{
     sign_foreign_calls,
 };
 pub(crate) use binary::is_marked;
-use http::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 pub(crate) use method::COUNTED;
 pub(crate) use method::{counted_request, path};
 pub use method::{endpoint_of_method, model_path, resource_name, with_model};
@@ -111,11 +110,6 @@ pub(crate) fn model(model: &VisibleModel) -> Value {
         "outputTokenLimit": model.max_output_tokens,
         "supportedGenerationMethods": ["generateContent"],
     })
-}
-
-pub fn credential(credential: &str) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
-    let name = HeaderName::from_static("x-goog-api-key");
-    Ok((name, HeaderValue::from_str(credential)?))
 }
 
 /// The event that ends an interrupted stream.

@@ -18,7 +18,7 @@ mod usage;
 
 use std::time::Duration;
 
-use http::header::{self, HeaderName, HeaderValue, InvalidHeaderValue};
+use http::header::HeaderName;
 pub use images::tokens_per_image;
 pub use media::rerank_prefix;
 pub(crate) use media::{RERANK, media_usage};
@@ -152,11 +152,6 @@ const PARAMETERS: [(&str, Capability); 5] = [
     ("reasoning", Capability::Reasoning),
     ("structured_outputs", Capability::StructuredOutput),
 ];
-
-pub fn credential(credential: &str) -> Result<(HeaderName, HeaderValue), InvalidHeaderValue> {
-    let bearer = format!("Bearer {credential}");
-    Ok((header::AUTHORIZATION, HeaderValue::from_str(&bearer)?))
-}
 
 /// The path prefix of a provider, and an alternative if the URL is ambiguous. `endpoint` is the path
 /// before an endpoint's, if the URL ends with one.
