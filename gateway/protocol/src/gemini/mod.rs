@@ -45,7 +45,6 @@ pub(crate) use usage::usage;
 pub use write_request::write_request;
 pub(crate) use write_response::{Writer, write_response};
 
-use crate::conversation::StreamError;
 use crate::{ErrorBody, ErrorReason};
 
 /// The version that a base URL without one means.
@@ -114,16 +113,12 @@ pub(crate) fn model(model: &VisibleModel) -> Value {
 
 /// The event that ends an interrupted stream.
 pub fn stream_error(message: &str) -> String {
-    let error = StreamError {
-        message: message.to_owned(),
-        kind: "UNAVAILABLE".to_owned(),
-    };
-    format!("data: {}\n\n", failure(&error))
+    format!("data: {}\n\n", failure("UNAVAILABLE", message))
 }
 
 /// An error within a stream. The SDKs raise it only if it has a numeric code.
-fn failure(error: &StreamError) -> Value {
-    let kind = error.kind.to_ascii_lowercase();
+fn failure(kind: &str, message: &str) -> Value {
+    let kind = kind.to_ascii_lowercase();
     let (code, status) = match &*kind {
         "resource_exhausted" => (429, "RESOURCE_EXHAUSTED"),
         "unavailable" => (503, "UNAVAILABLE"),
@@ -131,7 +126,7 @@ fn failure(error: &StreamError) -> Value {
         kind if kind.contains("overloaded") => (503, "UNAVAILABLE"),
         _ => (500, "INTERNAL"),
     };
-    json!({"error": {"code": code, "message": error.message, "status": status}})
+    json!({"error": {"code": code, "message": message, "status": status}})
 }
 
 /// Removes a version such as `-001` from the end of a model's name.

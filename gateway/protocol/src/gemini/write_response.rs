@@ -181,7 +181,7 @@ impl StreamWriter for Writer {
         let end = match &event {
             StreamEvent::Finish { stop, usage } => Some(End::new(stop, *usage)),
             StreamEvent::Error(error) => {
-                return write_event(out, None, &super::failure(error));
+                return write_event(out, None, &super::failure(&error.kind, &error.message));
             }
             _ => None,
         };

@@ -22,12 +22,6 @@ pub(super) fn read(
         ],
         ApiOperation::Completions | ApiOperation::Messages => &[("max_tokens", known.max_tokens)],
         ApiOperation::Responses => &[("max_output_tokens", known.max_output_tokens)],
-        ApiOperation::Embeddings
-        | ApiOperation::CountTokens
-        | ApiOperation::InputTokens
-        | ApiOperation::Compact
-        | ApiOperation::GenerateContent
-        | ApiOperation::Converse => &[],
         _ => &[],
     };
     let mut largest = None;

@@ -47,23 +47,13 @@ pub(super) fn with_model(
 /// they can take many times their size.
 #[derive(Default, Deserialize)]
 struct GenerationConfig<'a> {
-    #[serde(
-        borrow,
-        default,
-        alias = "max_output_tokens",
-        rename = "maxOutputTokens"
-    )]
+    #[serde(borrow, alias = "max_output_tokens", rename = "maxOutputTokens")]
     max_output_tokens: Option<&'a RawValue>,
-    #[serde(borrow, default, alias = "candidate_count", rename = "candidateCount")]
+    #[serde(borrow, alias = "candidate_count", rename = "candidateCount")]
     candidates: Option<&'a RawValue>,
-    #[serde(
-        borrow,
-        default,
-        alias = "response_modalities",
-        rename = "responseModalities"
-    )]
+    #[serde(borrow, alias = "response_modalities", rename = "responseModalities")]
     modalities: Option<&'a RawValue>,
-    #[serde(borrow, default, alias = "routing_config", rename = "routingConfig")]
+    #[serde(borrow, alias = "routing_config", rename = "routingConfig")]
     routing: Option<&'a RawValue>,
 }
 
