@@ -65,7 +65,7 @@ pub(crate) fn write_response(response: Response, caller: &Caller) -> String {
 }
 
 /// Writes the events of a stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     caller: Caller,
     id: String,
@@ -84,10 +84,7 @@ impl Writer {
         Writer {
             id: caller.request_id.clone(),
             caller,
-            is_reasoning: false,
-            call: None,
-            signature: None,
-            grounding: Grounding::default(),
+            ..Writer::default()
         }
     }
 

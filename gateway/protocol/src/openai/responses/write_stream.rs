@@ -13,7 +13,7 @@ use crate::conversation::{
 use crate::openai::annotations;
 
 /// Writes the events of a stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     caller: Caller,
     /// The number of the next event.
@@ -81,14 +81,7 @@ impl Writer {
     pub(crate) fn new(caller: Caller) -> Self {
         Writer {
             caller,
-            number: 0,
-            output: Vec::new(),
-            item: None,
-            id: String::new(),
-            length: 0,
-            citations: Vec::new(),
-            has_refusal: false,
-            is_over: false,
+            ..Writer::default()
         }
     }
 

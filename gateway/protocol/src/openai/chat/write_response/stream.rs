@@ -90,7 +90,7 @@ enum Current {
 }
 
 /// Writes a stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     caller: Caller,
     id: String,
@@ -141,13 +141,7 @@ impl Writer {
         Writer {
             id: id(&caller),
             caller,
-            current: Current::None,
-            signature: None,
-            details: 0,
-            calls: 0,
-            images: 0,
-            annotations: Vec::new(),
-            has_refused: false,
+            ..Writer::default()
         }
     }
 
