@@ -7,12 +7,6 @@ use clap::{CommandFactory, Parser};
 use crate::arguments::{AuditCommand, Cli, Command, ConfArgs};
 use crate::{commands, startup};
 
-/// The token for the admin API, or the session of `tyr login`.
-fn admin_token() -> Option<String> {
-    let token = std::env::var("TYR_ADMIN_TOKEN").ok();
-    token.or_else(commands::session)
-}
-
 /// Runs the command of this process, and returns its exit code.
 pub fn run() -> ExitCode {
     let cli = match Cli::try_parse() {
@@ -27,8 +21,8 @@ pub fn run() -> ExitCode {
         Err(error) => error.exit(),
     };
     match cli.command {
-        Command::Plan(arguments) => commands::plan(&arguments, admin_token()),
-        Command::Admin(command) => command.run(admin_token()),
+        Command::Plan(arguments) => commands::plan(&arguments),
+        Command::Admin(command) => commands::print_outcome(command.run()),
         Command::Logout(arguments) => commands::logout(&arguments),
         Command::Completions { shell } => commands::completions(shell, Cli::command()),
         Command::Serve { conf, upgrade } => {
@@ -48,14 +42,14 @@ pub fn run() -> ExitCode {
             strict,
             source,
         } => commands::check(&conf, resolve, strict, source.is_some()),
-        Command::Explain(arguments) => commands::explain::explain(&arguments, admin_token()),
+        Command::Explain(arguments) => commands::explain::explain(&arguments),
         Command::Login(arguments) => commands::login(&arguments),
         Command::Token => commands::token(),
         Command::Schema => commands::schema(),
         Command::Import(source) => commands::import_configuration(&source),
         Command::Audit(AuditCommand::Verify(ConfArgs { conf })) => commands::verify_audit(&conf),
-        Command::Cluster(command) => commands::cluster::run(&command, admin_token()),
-        Command::Prompts(command) => commands::prompts::run(&command, admin_token()),
+        Command::Cluster(command) => commands::cluster::run(&command),
+        Command::Prompts(command) => commands::prompts::run(&command),
         Command::RotateKeys(ConfArgs { conf }) => commands::rotate_keys(&conf),
         Command::Backup(arguments) => commands::backup(&arguments),
         Command::Restore(arguments) => commands::restore(&arguments),

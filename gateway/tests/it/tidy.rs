@@ -241,10 +241,8 @@ fn accessors_have_no_get_prefix() {
 fn environment_is_read_in_few_places() {
     let allowed = [
         ("gateway/config/src/", "resolves env. references"),
-        (
-            "gateway/app/src/cli.rs",
-            "the command line and its variables",
-        ),
+        ("gateway/app/src/cli.rs", "the command line"),
+        ("gateway/app/src/commands/node.rs", "the admin token"),
         ("gateway/app/src/startup/", "wiring"),
         ("gateway/app/build.rs", "cargo's variables"),
         ("gateway/telemetry/src/lib.rs", "the filter of the log"),

@@ -1,6 +1,6 @@
 //! `tyr keys list`, `create`, `rotate` and `revoke`.
 
-use gateway_admin::client::{AdminClient, url};
+use gateway_admin::client::url;
 use gateway_admin::{KeyChoices, display};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
@@ -8,7 +8,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::node::{NodeArgs, list, table};
+use super::node::{NodeClient, table};
 use super::{CommandError, print_error, print_warnings};
 
 const KEYS: &str = "/api/virtual-keys";
@@ -137,13 +137,9 @@ impl NewKey {
     }
 }
 
-pub(super) fn run(
-    command: &KeysCommand,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn run(command: &KeysCommand, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let post = |name: &str, action: &str, body| {
-        client.send(
+        node.api.send(
             Method::POST,
             &format!("{KEYS}/{}/{action}", percent_encoded(name)),
             Some(&body),
@@ -151,12 +147,7 @@ pub(super) fn run(
     };
     match command {
         KeysCommand::List { team, search } => node.format(
-            list(
-                client,
-                KEYS,
-                &[("team", team), ("search", search)],
-                usize::MAX,
-            )?,
+            node.list(KEYS, &[("team", team), ("search", search)], usize::MAX)?,
             |keys: Vec<Key>| {
                 table(
                     ["NAME", "STATE", "BELONGS TO", "BUDGET", "EXPIRES", "SOURCE"],
@@ -165,12 +156,13 @@ pub(super) fn run(
             },
         ),
         KeysCommand::Create(new) => node.format(
-            client.send(Method::POST, KEYS, Some(&new.body()))?,
+            node.api.send(Method::POST, KEYS, Some(&new.body()))?,
             |key: Key| {
                 print_warnings(&key.warnings);
                 // Without the value, because stderr often ends up in a log.
-                if let Ok(choices) =
-                    client.get::<KeyChoices>(&url("/api/key-choices", [("key", &*key.name)]))
+                if let Ok(choices) = node
+                    .api
+                    .get::<KeyChoices>(&url("/api/key-choices", [("key", &*key.name)]))
                 {
                     choices.warnings.iter().for_each(|it| print_error(it));
                     print_error(&format!(

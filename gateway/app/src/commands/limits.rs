@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gateway_admin::client::{AdminClient, limit_override};
+use gateway_admin::client::limit_override;
 use gateway_admin::display;
 use gateway_config::file::DurationText;
 use gateway_net::clock::SystemClock;
@@ -14,7 +14,7 @@ use policy::{Clock, Timestamp};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::node::{NodeArgs, list, table};
+use super::node::{NodeClient, table};
 use super::{CommandError, opening_balances};
 
 const SHARES_HINT: &str = "`tyr limits shares` shows demand, share and use of the fair limits.\n";
@@ -83,16 +83,11 @@ pub(super) fn future_time(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a day such as 2030-01-31, a time, or a duration such as 2h or 30d")
 }
 
-pub(super) fn run(
-    command: &LimitsCommand,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn run(command: &LimitsCommand, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let changed = match command {
         LimitsCommand::List { team, search } => {
             return node.format(
-                list(
-                    client,
+                node.list(
                     "/api/limits",
                     &[("team", team), ("search", search)],
                     usize::MAX,
@@ -106,7 +101,7 @@ pub(super) fn run(
         LimitsCommand::Shares { team, search } => {
             let filters = [("team", team), ("search", search)];
             return node.format(
-                list(client, "/api/limits/shares", &filters, usize::MAX)?,
+                node.list("/api/limits/shares", &filters, usize::MAX)?,
                 share_table,
             );
         }
@@ -116,7 +111,7 @@ pub(super) fn run(
                 Some(until) => body["until"] = json!(until),
                 None => body["periods"] = json!(1),
             }
-            client.send(
+            node.api.send(
                 Method::PUT,
                 &format!("/api/limit-overrides/{}", percent_encoded(id)),
                 Some(&body),
@@ -124,11 +119,13 @@ pub(super) fn run(
         }
         LimitsCommand::OpeningBalance {
             from: Some(path), ..
-        } => return opening_balances::book_file(path, node, client),
-        LimitsCommand::OpeningBalance { id, amount, .. } => {
-            opening_balances::book(client, id.as_deref().unwrap_or_default(), amount.as_deref())?
-        }
-        LimitsCommand::Reset { id } => client.send(
+        } => return opening_balances::book_file(path, node),
+        LimitsCommand::OpeningBalance { id, amount, .. } => opening_balances::book(
+            &node.api,
+            id.as_deref().unwrap_or_default(),
+            amount.as_deref(),
+        )?,
+        LimitsCommand::Reset { id } => node.api.send(
             Method::POST,
             "/api/limits/reset",
             Some(&json!({"limit": id})),

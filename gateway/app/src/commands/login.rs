@@ -74,7 +74,7 @@ pub(crate) fn token() -> ExitCode {
 }
 
 /// The session of `tyr login`, for commands that use the admin API.
-pub(crate) fn session() -> Option<String> {
+pub(super) fn session() -> Option<String> {
     read().map(|login| login.session)
 }
 

@@ -35,7 +35,7 @@ use std::process::ExitCode;
 
 use ::cluster::{RestoreError, StandaloneStore, StartError, StoreConfig};
 use cluster_store::StoreError;
-use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::client::AdminClientError;
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};
 
@@ -45,7 +45,7 @@ pub(crate) use self::broker::broker;
 pub(crate) use self::check::{check, schema};
 pub(crate) use self::import::{ImportSource, import_configuration};
 pub(crate) use self::init::{default_configuration, init, usual_configuration};
-pub(crate) use self::login::{LoginArguments, login, logout, session, token};
+pub(crate) use self::login::{LoginArguments, login, logout, token};
 pub(crate) use self::migrate::migrate;
 use self::node::NodeArgs;
 pub(crate) use self::plan::{PlanArgs, plan};
@@ -134,33 +134,20 @@ pub(crate) enum AdminCommand {
 }
 
 impl AdminCommand {
-    /// `token` is an admin token, or the session of `tyr login`.
-    pub(crate) fn run(&self, token: Option<String>) -> ExitCode {
-        let (Self::Status { node }
-        | Self::Apply { node, .. }
-        | Self::History { node, .. }
-        | Self::Rollback { node, .. }
-        | Self::Export { node, .. }
-        | Self::Keys { node, .. }
-        | Self::Limits { node, .. }
-        | Self::Usage { node, .. }
-        | Self::Requests { node, .. }
-        | Self::Sites { node, .. }
-        | Self::Providers { node, .. }) = self;
-        let client = AdminClient::new(&node.admin, token).map_err(CommandError::from);
-        print_outcome(client.and_then(|client| match self {
-            Self::Apply { arguments, .. } => apply::apply(arguments, node, &client),
-            Self::History { arguments, .. } => apply::history(arguments, node, &client),
-            Self::Rollback { arguments, .. } => apply::rollback(arguments, node, &client),
-            Self::Export { source, .. } => apply::export(source, node, &client),
-            Self::Status { .. } => status::run(node, &client),
-            Self::Keys { command, .. } => keys::run(command, node, &client),
-            Self::Limits { command, .. } => limits::run(command, node, &client),
-            Self::Usage { arguments, .. } => usage::usage(arguments, node, &client),
-            Self::Requests { arguments, .. } => usage::requests(arguments, node, &client),
-            Self::Sites { command, .. } => sites::run(command, node, &client),
-            Self::Providers { command, .. } => providers::run(command, node, &client),
-        }))
+    pub(crate) fn run(&self) -> Result<String, CommandError> {
+        match self {
+            Self::Apply { arguments, node } => apply::apply(arguments, &node.client()?),
+            Self::History { arguments, node } => apply::history(arguments, &node.client()?),
+            Self::Rollback { arguments, node } => apply::rollback(arguments, &node.client()?),
+            Self::Export { source, node } => apply::export(source, &node.client()?),
+            Self::Status { node } => status::run(&node.client()?),
+            Self::Keys { command, node } => keys::run(command, &node.client()?),
+            Self::Limits { command, node } => limits::run(command, &node.client()?),
+            Self::Usage { arguments, node } => usage::usage(arguments, &node.client()?),
+            Self::Requests { arguments, node } => usage::requests(arguments, &node.client()?),
+            Self::Sites { command, node } => sites::run(command, &node.client()?),
+            Self::Providers { command, node } => providers::run(command, &node.client()?),
+        }
     }
 }
 
@@ -284,7 +271,7 @@ fn settings(conf: &Path) -> Result<(StoreConfig, KeyRing), CommandError> {
 }
 
 /// Prints the outcome of a command.
-fn print_outcome(outcome: Result<String, CommandError>) -> ExitCode {
+pub(crate) fn print_outcome(outcome: Result<String, CommandError>) -> ExitCode {
     match outcome {
         Ok(text) => print(&text),
         Err(error) => {

@@ -30,7 +30,28 @@ pub(super) fn default_url() -> String {
         .unwrap_or_else(|| "http://127.0.0.1:9090".to_owned())
 }
 
+/// Returns a client with the token in `TYR_ADMIN_TOKEN`, or else with the session of `tyr login`.
+pub(super) fn admin_client(address: &str) -> Result<AdminClient<'_>, AdminClientError> {
+    let token = std::env::var("TYR_ADMIN_TOKEN").ok();
+    AdminClient::new(address, token.or_else(super::login::session))
+}
+
 impl NodeArgs {
+    pub(super) fn client(&self) -> Result<NodeClient<'_>, AdminClientError> {
+        Ok(NodeClient {
+            api: admin_client(&self.admin)?,
+            json: self.json,
+        })
+    }
+}
+
+/// The admin API of a node, and the output format for its responses.
+pub(crate) struct NodeClient<'a> {
+    pub(super) api: AdminClient<'a>,
+    pub(super) json: bool,
+}
+
+impl NodeClient<'_> {
     /// Returns a response as JSON, or as the text that `for_people` makes of it.
     pub(super) fn format<T: DeserializeOwned>(
         &self,
@@ -44,6 +65,34 @@ impl NodeArgs {
             )),
         }
     }
+
+    /// Returns the first `most` entries of a list, from as many pages as that takes.
+    pub(super) fn list(
+        &self,
+        path: &str,
+        parameters: &[(&str, &Option<String>)],
+        most: usize,
+    ) -> Result<Value, CommandError> {
+        let (mut entries, mut after) = (Vec::new(), None);
+        while entries.len() < most {
+            let limit = Some(PAGE_MAX.min(most - entries.len()).to_string());
+            let mut page: Value = self.api.get(&query(
+                path,
+                &[parameters, &[("limit", &limit), ("after", &after)]].concat(),
+            ))?;
+            entries.extend(
+                page["data"]
+                    .as_array_mut()
+                    .into_iter()
+                    .flat_map(std::mem::take),
+            );
+            after = page["next"].as_str().map(str::to_owned);
+            if after.is_none() {
+                break;
+            }
+        }
+        Ok(entries.into())
+    }
 }
 
 /// Returns `path` with the parameters that are set.
@@ -54,34 +103,6 @@ pub(super) fn query(path: &str, parameters: &[(&str, &Option<String>)]) -> Strin
             .iter()
             .filter_map(|(name, value)| Some((*name, value.as_deref()?))),
     )
-}
-
-/// Returns the first `most` entries of a list, from as many pages as that takes.
-pub(super) fn list(
-    client: &AdminClient<'_>,
-    path: &str,
-    parameters: &[(&str, &Option<String>)],
-    most: usize,
-) -> Result<Value, CommandError> {
-    let (mut entries, mut after) = (Vec::new(), None);
-    while entries.len() < most {
-        let limit = Some(PAGE_MAX.min(most - entries.len()).to_string());
-        let mut page: Value = client.get(&query(
-            path,
-            &[parameters, &[("limit", &limit), ("after", &after)]].concat(),
-        ))?;
-        entries.extend(
-            page["data"]
-                .as_array_mut()
-                .into_iter()
-                .flat_map(std::mem::take),
-        );
-        after = page["next"].as_str().map(str::to_owned);
-        if after.is_none() {
-            break;
-        }
-    }
-    Ok(entries.into())
 }
 
 pub(super) fn table<const N: usize>(

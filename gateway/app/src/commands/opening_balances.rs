@@ -12,7 +12,7 @@ use http::Method;
 use policy::{Clock, Timestamp};
 use serde_json::{Value, json};
 
-use super::node::{NodeArgs, printable};
+use super::node::{NodeClient, printable};
 use super::{CommandError, print_error};
 
 pub(super) fn write_file(path: &Path, balances: &[OpeningBalance]) -> Result<(), CommandError> {
@@ -40,11 +40,7 @@ pub(super) fn book(
 }
 
 /// Books the rows of a file. A refused row does not stop the others.
-pub(super) fn book_file(
-    path: &Path,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn book_file(path: &Path, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let rows = read_file(path).map_err(|error| {
         CommandError::RefusedFiles(vec![format!("{}: {error}", path.display())])
     })?;
@@ -59,7 +55,7 @@ pub(super) fn book_file(
             ended += 1;
             continue;
         }
-        match book(client, &balance.limit, Some(&balance.amount_usd)) {
+        match book(&node.api, &balance.limit, Some(&balance.amount_usd)) {
             Ok(_) => booked += 1,
             Err(
                 error @ AdminClientError::Refused {

@@ -13,7 +13,7 @@ use gateway_net::clock;
 use serde_json::{Value, json};
 
 use super::apply::{Source, SourceOptions, plan_sections};
-use super::node::{NodeArgs, printable};
+use super::node::{NodeArgs, admin_client, printable};
 use super::{CommandError, print, print_error, print_outcome};
 
 const HAS_CHANGES: u8 = 2;
@@ -67,8 +67,8 @@ struct Report {
 }
 
 /// Exits with 0 if nothing changes, 2 if something does, and 1 for an invalid file or any other error.
-pub(crate) fn plan(arguments: &PlanArgs, token: Option<String>) -> ExitCode {
-    let client = AdminClient::new(&arguments.node.admin, token).map_err(CommandError::from);
+pub(crate) fn plan(arguments: &PlanArgs) -> ExitCode {
+    let client = admin_client(&arguments.node.admin).map_err(CommandError::from);
     let report = client.and_then(|client| match &arguments.source {
         Some(name) => plan_source(arguments, name, &client),
         None => plan_file(arguments, &client),

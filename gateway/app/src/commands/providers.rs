@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use gateway_admin::client::AdminClient;
 use gateway_admin::display;
 use gateway_admin::model_test::{DEFAULT_MAX_COST, ModelTestEvent};
 use gateway_protocol::percent_encoded;
@@ -10,7 +9,7 @@ use gateway_proxy::connection_test::{ConnectionResult, ConnectionTest};
 use gateway_proxy::model_test::CheckResult;
 use serde_json::json;
 
-use super::node::{NodeArgs, list, printable, table};
+use super::node::{NodeClient, printable, table};
 use super::{CommandError, print, print_error};
 
 #[derive(Debug, clap::Subcommand)]
@@ -36,23 +35,18 @@ pub(super) fn run(
         model,
         max_cost,
     }: &ProvidersCommand,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     match model {
-        Some(model) => test_model(model, max_cost, node, client),
-        None => test_connections(names, node, client),
+        Some(model) => test_model(model, max_cost, node),
+        None => test_connections(names, node),
     }
 }
 
-fn test_model(
-    model: &str,
-    max_cost: &str,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+fn test_model(model: &str, max_cost: &str, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let (mut report, mut checks, mut is_complete) = (json!({"model": model}), Vec::new(), false);
     let request = json!({"model": model, "max_cost_usd": max_cost});
+    let client = &node.api;
     client.send_and_stream("/api/model-tests", Some(&request), |line| {
         match serde_json::from_value(line) {
             Ok(ModelTestEvent::Plan {
@@ -111,14 +105,10 @@ fn test_model(
     Err(CommandError::CheckFailed(failure.to_owned()))
 }
 
-fn test_connections(
-    names: &[String],
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+fn test_connections(names: &[String], node: &NodeClient<'_>) -> Result<String, CommandError> {
     let mut names = names.to_vec();
     if names.is_empty() {
-        let all = list(client, "/api/providers", &[], usize::MAX)?;
+        let all = node.list("/api/providers", &[], usize::MAX)?;
         names.extend(
             all.as_array()
                 .into_iter()
@@ -127,7 +117,7 @@ fn test_connections(
         );
     }
     let test = |name: String| {
-        client
+        node.api
             .get(&format!("/api/providers/{}/test", percent_encoded(&name)))
             .map(|it| (name, it))
     };

@@ -1,12 +1,11 @@
 //! `tyr sites list`, `show`, `create`, `rotate` and `delete`.
 
-use gateway_admin::client::AdminClient;
 use gateway_admin::{SiteDetailsResponse, SiteResponse, display};
 use gateway_protocol::percent_encoded;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::node::{NodeArgs, printable, table};
+use super::node::{NodeClient, printable, table};
 use super::{CommandError, print_error, print_warnings};
 
 #[derive(Debug, clap::Subcommand)]
@@ -52,11 +51,8 @@ pub(crate) enum SitesCommand {
     Delete { name: String },
 }
 
-pub(super) fn run(
-    command: &SitesCommand,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn run(command: &SitesCommand, node: &NodeClient<'_>) -> Result<String, CommandError> {
+    let client = &node.api;
     match command {
         SitesCommand::List { unhealthy } => {
             let mut sites: Vec<Value> = client.get("/api/cluster/sites")?;

@@ -1,11 +1,10 @@
 //! `tyr status`.
 
-use gateway_admin::client::AdminClient;
 use gateway_admin::conditions::Condition;
 use serde::Deserialize;
 
 use super::CommandError;
-use super::node::{NodeArgs, table};
+use super::node::{NodeClient, table};
 
 #[derive(Deserialize)]
 struct Status {
@@ -13,8 +12,8 @@ struct Status {
     conditions: Option<Vec<Condition>>,
 }
 
-pub(super) fn run(node: &NodeArgs, client: &AdminClient<'_>) -> Result<String, CommandError> {
-    node.format(client.get("/api/status")?, |status: Status| {
+pub(super) fn run(node: &NodeClient<'_>) -> Result<String, CommandError> {
+    node.format(node.api.get("/api/status")?, |status: Status| {
         let Some(conditions) = status.conditions else {
             return "This node is too old to list conditions. Use --json for its status.\n"
                 .to_owned();

@@ -5,7 +5,7 @@ use gateway_admin::client::AdminClient;
 use gateway_admin::display::{self, count, duration, money};
 use gateway_admin::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportTotals};
 
-use super::node::{NodeArgs, list, query, table};
+use super::node::{NodeClient, query, table};
 use super::{CommandError, print_error};
 
 #[derive(Debug, clap::Args)]
@@ -95,11 +95,7 @@ pub(crate) struct RequestsArgs {
     trace: bool,
 }
 
-pub(super) fn usage(
-    arguments: &UsageArgs,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let UsageArgs {
         by,
         every,
@@ -118,9 +114,9 @@ pub(super) fn usage(
         ]),
     );
     if *csv {
-        return print_csv(client, &path).map(|()| String::new());
+        return print_csv(&node.api, &path).map(|()| String::new());
     }
-    node.format(client.get(&path)?, |report: Report| {
+    node.format(node.api.get(&path)?, |report: Report| {
         if report.has_more {
             print_error("tyr: there are more rows than these; the total and --csv include all");
         }
@@ -188,8 +184,7 @@ fn warn_incomplete(gaps: Option<&str>) {
 
 pub(super) fn requests(
     arguments: &RequestsArgs,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     let RequestsArgs {
         id,
@@ -206,8 +201,7 @@ pub(super) fn requests(
         ("min_duration_ms", slower_than),
         ("min_attempts", min_attempts),
     ]);
-    let found = list(
-        client,
+    let found = node.list(
         "/api/requests",
         &parameters,
         if id.is_some() { 1 } else { *limit },

@@ -1,22 +1,22 @@
 //! `tyr export`: stored entities as a file for `tyr apply`.
 
 use gateway_admin::apply::Export;
-use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::client::AdminClientError;
 use gateway_config::{EntityKind, yaml_writer};
 use serde_json::Value;
 
 use crate::commands::CommandError;
-use crate::commands::node::{NodeArgs, query};
+use crate::commands::node::{NodeClient, query};
 
 const HEAD: &str = "# \"***\" keeps the stored secret. A key or token without a value keeps its value.\nversion: 1\n";
 
 pub(crate) fn export(
     source: &Option<String>,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     let mut response = Vec::new();
-    client.download(&query("/api/export", &[("source", source)]), &mut response)?;
+    node.api
+        .download(&query("/api/export", &[("source", source)]), &mut response)?;
     let response: Value =
         serde_json::from_slice(&response).map_err(AdminClientError::Unreadable)?;
     if let (Some(source), None) = (source, response["entities"].get(0)) {

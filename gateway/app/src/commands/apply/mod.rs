@@ -25,7 +25,7 @@ use serde_json::json;
 pub(super) use self::export::export;
 pub(super) use self::source::{Source, SourceOptions};
 pub(super) use self::text::plan_sections;
-use super::node::NodeArgs;
+use super::node::NodeClient;
 use super::plan::{Format, render, render_all, replay_sections, replay_source};
 use super::{CommandError, print, print_error, print_warnings};
 
@@ -74,15 +74,11 @@ pub(crate) struct RollbackArgs {
     yes: bool,
 }
 
-pub(super) fn apply(
-    arguments: &ApplyArgs,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
-) -> Result<String, CommandError> {
+pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let source = Source::read(&arguments.conf, &arguments.source, arguments.options, false)?;
-    let mut plan = source.plan(client)?;
+    let mut plan = source.plan(&node.api)?;
     let replay = replay_source(
-        client,
+        &node.api,
         &source,
         arguments.replay.as_deref(),
         &mut plan.warnings,
@@ -104,7 +100,7 @@ pub(super) fn apply(
         "announced": replay.map(|replay| replay.refusals).unwrap_or_default(),
     });
     let mut outcome: ApplyOutcome = source
-        .send(client, "/api/applies", &body)
+        .send(&node.api, "/api/applies", &body)
         .inspect_err(warn_if_unconfirmed)?;
     if let Some(mut file) = values_file {
         match file.write_all(value_lines(&outcome).as_bytes()) {
@@ -114,18 +110,17 @@ pub(super) fn apply(
             )),
         }
     }
-    finish(&outcome, arguments.watch, node, client)
+    finish(&outcome, arguments.watch, node)
 }
 
 pub(super) fn rollback(
     arguments: &RollbackArgs,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     let id = match arguments.id {
         Some(id) => id,
         None => {
-            records(client, arguments.source.as_deref())?
+            records(&node.api, arguments.source.as_deref())?
                 .iter()
                 .find(|record| record.undoes.is_none() && record.undone_by.is_none())
                 .ok_or_else(|| {
@@ -135,32 +130,32 @@ pub(super) fn rollback(
         }
     };
     let path = format!("/api/applies/{id}/rollback");
-    let plan: ApplyPlan = client.get(&path)?;
+    let plan: ApplyPlan = node.api.get(&path)?;
     show(&plan, None, node);
     if !arguments.yes {
         confirm(&format!("Undo apply {id}?"))?;
     }
-    let response = client
+    let response = node
+        .api
         .send(Method::POST, &path, Some(&json!({"state": plan.state})))
         .map_err(CommandError::from)
         .inspect_err(warn_if_unconfirmed)?;
     let outcome = serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
-    finish(&outcome, None, node, client)
+    finish(&outcome, None, node)
 }
 
 pub(super) fn history(
     arguments: &HistoryArgs,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     let Some(id) = arguments.id else {
-        let records = records(client, arguments.source.as_deref())?;
+        let records = records(&node.api, arguments.source.as_deref())?;
         return node.format(json!(records), |records: Vec<ApplyRecord>| {
             text::history_table(&records)
         });
     };
     node.format(
-        client.get(&format!("/api/applies/{id}"))?,
+        node.api.get(&format!("/api/applies/{id}"))?,
         |ApplyDetails { record, changes }| {
             let mut parts = vec![text::history_table(std::slice::from_ref(&record))];
             for (title, lines) in [
@@ -186,7 +181,7 @@ fn records(
 }
 
 /// With `--json`, stdout has only the result.
-fn show(plan: &ApplyPlan, replay: Option<&Replay>, node: &NodeArgs) {
+fn show(plan: &ApplyPlan, replay: Option<&Replay>, node: &NodeClient<'_>) {
     let mut sections = plan_sections(plan);
     sections.extend(replay.into_iter().flat_map(replay_sections));
     let text = render_all(&sections, Format::Text);
@@ -244,15 +239,14 @@ fn value_lines(outcome: &ApplyOutcome) -> String {
 fn finish(
     outcome: &ApplyOutcome,
     watch_length: Option<Duration>,
-    node: &NodeArgs,
-    client: &AdminClient<'_>,
+    node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
     print_warnings(&json!(outcome.warnings));
     if !node.json {
         print(&outcome_text(outcome));
     }
     let mut result = json!(outcome);
-    let followed = progress::follow(client, outcome, watch_length, &mut result, |line| {
+    let followed = progress::follow(&node.api, outcome, watch_length, &mut result, |line| {
         if node.json {
             print_error(line);
         } else {

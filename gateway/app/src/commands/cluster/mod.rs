@@ -11,13 +11,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use cluster::STRANDED_AFTER;
-use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::client::AdminClientError;
 use gateway_admin::{ClusterResponse, DiagnosisLine, ForgetResponse};
 use gateway_protocol::percent_encoded;
 use http::Method;
 
 use self::audit::{AuditArgs, Audited};
-use super::node::NodeArgs;
+use super::node::{NodeArgs, admin_client};
 use super::{CommandError, print, print_error, print_outcome};
 
 /// The commands about a cluster.
@@ -41,19 +41,19 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// Runs the command. `token` is the value of `TYR_ADMIN_TOKEN`.
-pub(crate) fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
+/// Runs the command.
+pub(crate) fn run(command: &ClusterCommand) -> ExitCode {
     match command {
-        ClusterCommand::Status(arguments) => print_outcome(status(arguments, token)),
-        ClusterCommand::Forget { node, arguments } => print_outcome(forget(node, arguments, token)),
-        ClusterCommand::Diagnose(arguments) => match diagnose(arguments, token) {
+        ClusterCommand::Status(arguments) => print_outcome(status(arguments)),
+        ClusterCommand::Forget { node, arguments } => print_outcome(forget(node, arguments)),
+        ClusterCommand::Diagnose(arguments) => match diagnose(arguments) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 print_error(&format!("tyr: {error}"));
                 ExitCode::FAILURE
             }
         },
-        ClusterCommand::Audit(arguments) => match audit::audit(arguments, token) {
+        ClusterCommand::Audit(arguments) => match audit::audit(arguments) {
             Ok(Audited { text, is_explained }) => match (print(&text), is_explained) {
                 (printed, true) => printed,
                 (_, false) => ExitCode::FAILURE,
@@ -63,19 +63,15 @@ pub(crate) fn run(command: &ClusterCommand, token: Option<String>) -> ExitCode {
     }
 }
 
-fn status(arguments: &NodeArgs, token: Option<String>) -> Result<String, CommandError> {
-    let client = AdminClient::new(&arguments.admin, token)?;
-    let response = client.send(Method::GET, "/api/cluster", None)?;
-    if arguments.json {
-        return Ok(format!("{response:#}\n"));
-    }
-    let shown: ClusterResponse =
-        serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
-    Ok(text::format_cluster(&shown))
+fn status(arguments: &NodeArgs) -> Result<String, CommandError> {
+    let node = arguments.client()?;
+    node.format(node.api.get("/api/cluster")?, |shown: ClusterResponse| {
+        text::format_cluster(&shown)
+    })
 }
 
-fn forget(node: &str, arguments: &NodeArgs, token: Option<String>) -> Result<String, CommandError> {
-    let client = AdminClient::new(&arguments.admin, token)?;
+fn forget(node: &str, arguments: &NodeArgs) -> Result<String, CommandError> {
+    let client = admin_client(&arguments.admin)?;
     let path = format!("/api/cluster/nodes/{}/forget", percent_encoded(node));
     let send = || -> Result<ForgetResponse, AdminClientError> {
         serde_json::from_value(client.send(Method::POST, &path, None)?)
@@ -105,8 +101,8 @@ fn forget(node: &str, arguments: &NodeArgs, token: Option<String>) -> Result<Str
     })
 }
 
-fn diagnose(arguments: &NodeArgs, token: Option<String>) -> Result<(), CommandError> {
-    let client = AdminClient::new(&arguments.admin, token)?;
+fn diagnose(arguments: &NodeArgs) -> Result<(), CommandError> {
+    let client = admin_client(&arguments.admin)?;
     let mut out = std::io::stdout().lock();
     let (mut end, mut unread, mut has_findings) = (None, None, false);
     client.send_and_stream("/api/cluster/diagnose", None, |line| {

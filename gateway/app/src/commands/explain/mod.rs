@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
-use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_admin::client::AdminClientError;
 use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 use http::Method;
+
+use super::node::admin_client;
 
 /// Command-line arguments of `tyr explain`.
 #[derive(Debug, clap::Args)]
@@ -62,9 +64,9 @@ pub(crate) enum ExplainError {
     Print(#[source] std::io::Error),
 }
 
-/// Runs the command. `token` is the admin token from the environment.
-pub(crate) fn explain(arguments: &Arguments, token: Option<String>) -> ExitCode {
-    match run(arguments, token) {
+/// Runs the command.
+pub(crate) fn explain(arguments: &Arguments) -> ExitCode {
+    match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If stderr is closed, the error cannot be reported.
@@ -74,8 +76,8 @@ pub(crate) fn explain(arguments: &Arguments, token: Option<String>) -> ExitCode 
     }
 }
 
-fn run(arguments: &Arguments, token: Option<String>) -> Result<(), ExplainError> {
-    let client = AdminClient::new(&arguments.admin, token)?;
+fn run(arguments: &Arguments) -> Result<(), ExplainError> {
+    let client = admin_client(&arguments.admin)?;
     let question = ExplainRequest {
         key: arguments.key.clone(),
         model: arguments.model.clone(),

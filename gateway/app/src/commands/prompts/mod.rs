@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::node::admin_client;
 use super::{CommandError, print_outcome};
 
 const PROMPTS: &str = "/api/prompts";
@@ -53,16 +54,16 @@ struct PromptFile {
     deployments: Vec<PromptDeployment>,
 }
 
-/// Runs the command. `token` is the value of `TYR_ADMIN_TOKEN`.
-pub(crate) fn run(command: &PromptsCommand, token: Option<String>) -> ExitCode {
+/// Runs the command.
+pub(crate) fn run(command: &PromptsCommand) -> ExitCode {
     print_outcome(match command {
-        PromptsCommand::Export { admin, dir } => export(admin, dir.as_deref(), token),
-        PromptsCommand::Import { admin, files } => import(admin, files, token),
+        PromptsCommand::Export { admin, dir } => export(admin, dir.as_deref()),
+        PromptsCommand::Import { admin, files } => import(admin, files),
     })
 }
 
-fn export(admin: &str, dir: Option<&Path>, token: Option<String>) -> Result<String, CommandError> {
-    let client = AdminClient::new(admin, token)?;
+fn export(admin: &str, dir: Option<&Path>) -> Result<String, CommandError> {
+    let client = admin_client(admin)?;
     let mut all = PromptFile {
         prompts: list(&client, PROMPTS)?,
         deployments: list(&client, DEPLOYMENTS)?,
@@ -119,8 +120,8 @@ fn entity_of<T: DeserializeOwned>(mut entity: Value) -> Result<T, CommandError> 
     Ok(entity.map_err(AdminClientError::Unreadable)?)
 }
 
-fn import(admin: &str, files: &[PathBuf], token: Option<String>) -> Result<String, CommandError> {
-    let client = AdminClient::new(admin, token)?;
+fn import(admin: &str, files: &[PathBuf]) -> Result<String, CommandError> {
+    let client = admin_client(admin)?;
     let file = load_parts(files).map_err(CommandError::Configuration)?;
     let mut report = ImportReport::default();
     for prompt in &file.prompts {

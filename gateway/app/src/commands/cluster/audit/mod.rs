@@ -13,13 +13,12 @@ use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::{AuditResponse, DayResponse};
 use gateway_net::clock::SystemClock;
 use gateway_protocol::percent_encoded;
-use http::Method;
 use serde_json::{Value, json};
 
 use self::comparison::{DayComparison, compare};
 use self::provider_report::ProviderReport;
-use super::NodeArgs;
 use crate::commands::CommandError;
+use crate::commands::node::{NodeArgs, admin_client};
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
@@ -55,12 +54,13 @@ pub(super) struct Audited {
 }
 
 /// Compares everything.
-pub(super) fn audit(arguments: &AuditArgs, token: Option<String>) -> Result<Audited, CommandError> {
+pub(super) fn audit(arguments: &AuditArgs) -> Result<Audited, CommandError> {
     // A report that cannot be read is noticed before the long calls.
     let report = read_reports(&arguments.provider_report)?;
-    let client = AdminClient::new(&arguments.cluster.admin, token)?;
-    let mut response = client.send(Method::GET, &arguments.path(), None)?;
-    let limits: AuditResponse = parse(response.clone())?;
+    let client = admin_client(&arguments.cluster.admin)?;
+    let mut response: Value = client.get(&arguments.path())?;
+    let limits: AuditResponse =
+        serde_json::from_value(response.clone()).map_err(AdminClientError::Unreadable)?;
     let mut is_explained = limits.explained && limits.complete;
     let mut text = text::of_limits(&limits);
     if let Some(report) = report {
@@ -74,10 +74,6 @@ pub(super) fn audit(arguments: &AuditArgs, token: Option<String>) -> Result<Audi
         text = format!("{response:#}\n");
     }
     Ok(Audited { text, is_explained })
-}
-
-fn parse<T: serde::de::DeserializeOwned>(response: Value) -> Result<T, AdminClientError> {
-    serde_json::from_value(response).map_err(AdminClientError::Unreadable)
 }
 
 fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandError> {
@@ -112,7 +108,7 @@ fn compare_days(
     let mut compared = Vec::new();
     for (day, reported) in days {
         let path = format!("/api/usage/models?day={day}");
-        let mut own: DayResponse = parse(client.send(Method::GET, &path, None)?)?;
+        let mut own: DayResponse = client.get(&path)?;
         own.data.retain(|model| model.provider == provider);
         compared.push(compare(&own, reported, report.has_cached()));
     }
