@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 
 use crate::arguments::{AuditCommand, Cli, Command, ConfArgs};
-use crate::{commands, startup};
+use crate::commands::{self, CommandError, print, print_error};
+use crate::startup;
 
 /// Runs the command of this process, and returns its exit code.
 pub fn run() -> ExitCode {
@@ -20,40 +21,49 @@ pub fn run() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
-    match cli.command {
-        Command::Plan(arguments) => commands::plan(&arguments),
-        Command::Admin(command) => commands::print_outcome(command.run()),
-        Command::Logout(arguments) => commands::logout(&arguments),
+    run_command(cli.command).unwrap_or_else(|error| {
+        print_error(&format!("tyr: {error}"));
+        ExitCode::FAILURE
+    })
+}
+
+/// Most commands return a text to print. The others print by themselves, and choose their exit code.
+fn run_command(command: Command) -> Result<ExitCode, CommandError> {
+    Ok(match command {
+        Command::Plan(arguments) => commands::plan(&arguments)?,
+        Command::Admin(command) => print(&command.run()?),
+        Command::Logout(arguments) => print(&commands::logout(&arguments)?),
         Command::Completions { shell } => commands::completions(shell, Cli::command()),
         Command::Serve { conf, upgrade } => {
-            match conf.map_or_else(commands::default_configuration, Ok) {
-                Ok(conf) => startup::serve(&conf, upgrade),
-                Err(error) => {
-                    eprintln!("tyr: {error}");
-                    ExitCode::FAILURE
-                }
-            }
+            let conf = conf.map_or_else(commands::default_configuration, Ok);
+            startup::serve(&conf.map_err(CommandError::CheckFailed)?, upgrade)
         }
-        Command::Broker(ConfArgs { conf }) => commands::broker(&conf),
-        Command::Init { conf } => commands::init(&conf),
+        Command::Broker(ConfArgs { conf }) => {
+            commands::broker(&conf).map(|()| ExitCode::SUCCESS)?
+        }
+        Command::Init { conf } => print(&commands::init(&conf)?),
         Command::Check {
             conf,
             resolve,
             strict,
             source,
         } => commands::check(&conf, resolve, strict, source.is_some()),
-        Command::Explain(arguments) => commands::explain::explain(&arguments),
-        Command::Login(arguments) => commands::login(&arguments),
-        Command::Token => commands::token(),
-        Command::Schema => commands::schema(),
-        Command::Import(source) => commands::import_configuration(&source),
-        Command::Audit(AuditCommand::Verify(ConfArgs { conf })) => commands::verify_audit(&conf),
-        Command::Cluster(command) => commands::cluster::run(&command),
-        Command::Prompts(command) => commands::prompts::run(&command),
-        Command::RotateKeys(ConfArgs { conf }) => commands::rotate_keys(&conf),
-        Command::Backup(arguments) => commands::backup(&arguments),
-        Command::Restore(arguments) => commands::restore(&arguments),
+        Command::Explain(arguments) => {
+            commands::explain::explain(&arguments).map(|()| ExitCode::SUCCESS)?
+        }
+        Command::Login(arguments) => print(&commands::login(&arguments)?),
+        Command::Token => print(&commands::token()?),
+        Command::Schema => print(&gateway_config::schema_text()),
+        Command::Import(source) => commands::import_configuration(&source)?,
+        Command::Audit(AuditCommand::Verify(ConfArgs { conf })) => {
+            print(&commands::verify_audit(&conf)?)
+        }
+        Command::Cluster(command) => commands::cluster::run(&command)?,
+        Command::Prompts(command) => print(&commands::prompts::run(&command)?),
+        Command::RotateKeys(ConfArgs { conf }) => print(&commands::rotate_keys(&conf)?),
+        Command::Backup(arguments) => print(&commands::backup(&arguments)?),
+        Command::Restore(arguments) => print(&commands::restore(&arguments)?),
         Command::GuardPrograms => gateway_mcp::guard_programs(),
-        Command::Migrate { conf, from } => commands::migrate(&conf, from.as_deref()),
-    }
+        Command::Migrate { conf, from } => print(&commands::migrate(&conf, from.as_deref())?),
+    })
 }

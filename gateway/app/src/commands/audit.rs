@@ -1,15 +1,14 @@
 //! `tyr audit verify --conf PATH`.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use cluster_store::audit::{AuditKey, VerifyError};
 
-use super::{CommandError, OpenedStore, open_existing, print_outcome};
+use super::{CommandError, OpenedStore, open_existing};
 
 /// Verifies the hash chain of the audit log.
-pub(crate) fn verify_audit(conf: &Path) -> ExitCode {
-    print_outcome(open_existing(conf).and_then(|opened| audit_report(&opened)))
+pub(crate) fn verify_audit(conf: &Path) -> Result<String, CommandError> {
+    audit_report(&open_existing(conf)?)
 }
 
 pub(super) fn audit_report(opened: &OpenedStore) -> Result<String, CommandError> {

@@ -1,7 +1,6 @@
 //! `tyr backup FILE` and `tyr restore FILE`, for a SQLite store.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use cluster::{Change, Restore, StoreConfig};
 use cluster_store::{RestoreSummary, back_up_sqlite};
@@ -10,9 +9,7 @@ use gateway_entities::{audit_key, kept_after_restore};
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 
-use super::{
-    CommandError, print_error, print_outcome, require_database, settings, usual_configuration,
-};
+use super::{CommandError, print_error, require_database, settings, usual_configuration};
 
 /// The arguments of `tyr backup`.
 #[derive(Debug, clap::Args)]
@@ -38,16 +35,7 @@ pub(crate) struct RestoreArgs {
 }
 
 /// Copies the database, even while its node runs.
-pub(crate) fn backup(arguments: &BackupArgs) -> ExitCode {
-    print_outcome(write_backup(arguments))
-}
-
-/// Replaces the database of a stopped node.
-pub(crate) fn restore(arguments: &RestoreArgs) -> ExitCode {
-    print_outcome(restore_backup(arguments))
-}
-
-fn write_backup(arguments: &BackupArgs) -> Result<String, CommandError> {
+pub(crate) fn backup(arguments: &BackupArgs) -> Result<String, CommandError> {
     let (store, _) = settings(&arguments.conf)?;
     let database = sqlite_path(&store)?;
     require_database(database)?;
@@ -71,7 +59,8 @@ fn write_backup(arguments: &BackupArgs) -> Result<String, CommandError> {
     ))
 }
 
-fn restore_backup(arguments: &RestoreArgs) -> Result<String, CommandError> {
+/// Replaces the database of a stopped node.
+pub(crate) fn restore(arguments: &RestoreArgs) -> Result<String, CommandError> {
     let (store, ring) = settings(&arguments.conf)?;
     let document = gateway_config::load(&arguments.conf).map_err(CommandError::Configuration)?;
     let data_dir = Environment::of_process()

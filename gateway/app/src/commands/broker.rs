@@ -1,22 +1,17 @@
 //! `tyr broker --conf PATH`.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use cluster::serve_broker;
 use gateway_config::Environment;
 use gateway_telemetry::LogFormat;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{CommandError, print_outcome};
+use super::CommandError;
 
 /// Runs a broker until SIGTERM or SIGINT. It reads only `cluster.broker` of the
 /// configuration.
-pub(crate) fn broker(conf: &Path) -> ExitCode {
-    print_outcome(serve(conf).map(|()| String::new()))
-}
-
-fn serve(conf: &Path) -> Result<(), CommandError> {
+pub(crate) fn broker(conf: &Path) -> Result<(), CommandError> {
     let failed = |error: &dyn std::fmt::Display| CommandError::CheckFailed(error.to_string());
     let environment = Environment::of_process();
     let settings = gateway_config::load(conf)

@@ -1,4 +1,4 @@
-//! `tyr check` and `tyr schema`.
+//! `tyr check`.
 
 use std::io::Write;
 use std::path::Path;
@@ -64,9 +64,4 @@ fn check_node(
             .map_err(|error| vec![Problem::of_file(conf, format!("store: {error:#}"))])?;
     }
     Ok(warnings)
-}
-
-/// Prints the JSON Schema of the YAML.
-pub(crate) fn schema() -> ExitCode {
-    super::print(&gateway_config::schema_text())
 }

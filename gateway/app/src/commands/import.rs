@@ -14,7 +14,7 @@ use gateway_import::{Format, ImportError, Imported, LiteLlmDatabase, import};
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 
-use super::{CommandError, opening_balances, print, print_error, print_outcome};
+use super::{CommandError, opening_balances, print, print_error};
 
 const DATABASE_FLAG: &str = "--database";
 
@@ -49,7 +49,7 @@ pub(crate) enum ImportSource {
 }
 
 /// Converts the configuration and prints the result; notes go to stderr.
-pub(crate) fn import_configuration(source: &ImportSource) -> ExitCode {
+pub(crate) fn import_configuration(source: &ImportSource) -> Result<ExitCode, CommandError> {
     let imported = match source {
         ImportSource::Bifrost { file } => import_file(Format::Bifrost, file),
         ImportSource::Litellm {
@@ -64,10 +64,7 @@ pub(crate) fn import_configuration(source: &ImportSource) -> ExitCode {
             ignore,
         } => import_database(file, url, balances_to.as_deref(), ignore),
     };
-    match imported {
-        Ok(imported) => print_result(&imported),
-        Err(error) => print_outcome(Err(error)),
-    }
+    Ok(print_result(&imported?))
 }
 
 fn unreadable(input: impl Display, reason: impl Display) -> CommandError {

@@ -4,7 +4,6 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use gateway_config::Environment;
 use gateway_entities::{new_admin_token, new_virtual_key};
@@ -12,8 +11,8 @@ use gateway_import::public_providers;
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 
+use super::CommandError;
 use super::starter::{Starter, StarterProvider};
-use super::{CommandError, print_outcome};
 
 /// The configuration without `--conf`.
 const USUAL: &str = "conf/tyr.yaml";
@@ -28,11 +27,7 @@ const DATABASE: &str = "data/tyr.db";
 const KEY_FILE: &str = "virtual-key";
 
 /// Writes a first configuration to a new file.
-pub(crate) fn init(path: &Path) -> ExitCode {
-    print_outcome(write_configuration(path))
-}
-
-fn write_configuration(path: &Path) -> Result<String, CommandError> {
+pub(crate) fn init(path: &Path) -> Result<String, CommandError> {
     let mut providers = found();
     let servers = super::local_servers::find(variable);
     let is_ready = !providers.is_empty() || !servers.is_empty();

@@ -5,7 +5,6 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use gateway_admin::client::{AdminClient, AdminClientError};
@@ -18,7 +17,7 @@ use policy::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{CommandError, print, print_error};
+use super::{CommandError, print_error};
 
 /// Maximum size of the browser's request.
 const HEAD_MAX: u64 = 64 * 1024;
@@ -47,29 +46,17 @@ struct Login {
     admin: Option<String>,
 }
 
-/// Signs a person in, and stores their virtual key.
-pub(crate) fn login(arguments: &LoginArguments) -> ExitCode {
-    match signed_in(arguments) {
-        Ok(text) => print(&text),
-        Err(error) => {
-            print_error(&format!("tyr: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
 /// Prints the virtual key of `tyr login`.
-pub(crate) fn token() -> ExitCode {
+pub(crate) fn token() -> Result<String, CommandError> {
     let stored = read().filter(|login| {
         let end = login.expires_at.at();
         end.is_some_and(|end| SystemClock.now() < end)
     });
     match stored {
-        Some(login) => print(&format!("{}\n", login.value)),
-        None => {
-            print_error("tyr: no valid key is stored: run `tyr login`");
-            ExitCode::FAILURE
-        }
+        Some(login) => Ok(format!("{}\n", login.value)),
+        None => Err(CommandError::CheckFailed(
+            "no valid key is stored: run `tyr login`".to_owned(),
+        )),
     }
 }
 
@@ -83,27 +70,23 @@ pub(super) fn admin_url() -> Option<String> {
 }
 
 /// Revokes the key of `tyr login`, and removes it from this machine.
-pub(crate) fn logout(arguments: &LoginArguments) -> ExitCode {
+pub(crate) fn logout(arguments: &LoginArguments) -> Result<String, CommandError> {
     let Some((login, file)) = read().zip(path()) else {
-        return print("You are not signed in.\n");
+        return Ok("You are not signed in.\n".to_owned());
     };
     // Any other gateway would not know the key.
     let client = AdminClient::without_token(login.admin.as_ref().unwrap_or(&arguments.admin));
-    let revoked = client.send(
-        Method::POST,
-        "/session/logout",
-        Some(&json!({"value": login.value})),
-    );
-    super::print_outcome(revoked.map_err(CommandError::from).and_then(|_| {
-        fs::remove_file(&file).map_err(|error| CommandError::File {
-            file,
-            reason: error.to_string(),
-        })?;
-        Ok("Your key is revoked, and you are signed out.\n".to_owned())
-    }))
+    let body = json!({"value": login.value});
+    client.send(Method::POST, "/session/logout", Some(&body))?;
+    fs::remove_file(&file).map_err(|error| CommandError::File {
+        file,
+        reason: error.to_string(),
+    })?;
+    Ok("Your key is revoked, and you are signed out.\n".to_owned())
 }
 
-fn signed_in(arguments: &LoginArguments) -> Result<String, CommandError> {
+/// Signs a person in, and stores their virtual key.
+pub(crate) fn login(arguments: &LoginArguments) -> Result<String, CommandError> {
     let failed =
         |what: &str, error: std::io::Error| CommandError::CheckFailed(format!("{what}: {error}"));
     let file = path().ok_or_else(|| {

@@ -1,23 +1,18 @@
 //! `tyr migrate --conf PATH [--from sqlite:PATH]`.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use cluster::{StoreConfig, copy_store};
 
 use super::audit::audit_report;
-use super::{CommandError, open, print_outcome, settings};
+use super::{CommandError, open, settings};
 
 /// Migrates the schema of the store, even with `store.migrate: false`. With
 /// `from`, copies all data of a SQLite file into it.
-pub(crate) fn migrate(conf: &Path, from: Option<&str>) -> ExitCode {
-    print_outcome(match from {
-        None => migrate_schema(conf),
-        Some(from) => copy_from_sqlite(conf, from),
-    })
-}
-
-fn migrate_schema(conf: &Path) -> Result<String, CommandError> {
+pub(crate) fn migrate(conf: &Path, from: Option<&str>) -> Result<String, CommandError> {
+    if let Some(from) = from {
+        return copy_from_sqlite(conf, from);
+    }
     open(conf, migrating)?;
     Ok("the store's schema is up to date\n".to_owned())
 }

@@ -42,7 +42,7 @@ use gateway_config::{Environment, Problem};
 pub(crate) use self::audit::verify_audit;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs, backup, restore};
 pub(crate) use self::broker::broker;
-pub(crate) use self::check::{check, schema};
+pub(crate) use self::check::check;
 pub(crate) use self::import::{ImportSource, import_configuration};
 pub(crate) use self::init::{default_configuration, init, usual_configuration};
 pub(crate) use self::login::{LoginArguments, login, logout, token};
@@ -270,19 +270,8 @@ fn settings(conf: &Path) -> Result<(StoreConfig, KeyRing), CommandError> {
     Ok((config, ring))
 }
 
-/// Prints the outcome of a command.
-pub(crate) fn print_outcome(outcome: Result<String, CommandError>) -> ExitCode {
-    match outcome {
-        Ok(text) => print(&text),
-        Err(error) => {
-            print_error(&format!("tyr: {error}"));
-            ExitCode::FAILURE
-        }
-    }
-}
-
 /// Prints text. Fails if stdout is closed.
-fn print(text: &str) -> ExitCode {
+pub(crate) fn print(text: &str) -> ExitCode {
     match std::io::stdout().lock().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
@@ -290,7 +279,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Writes a line to stderr. Errors are ignored.
-fn print_error(line: &str) {
+pub(crate) fn print_error(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 

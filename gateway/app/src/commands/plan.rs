@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::apply::{Source, SourceOptions, plan_sections};
 use super::node::{NodeArgs, admin_client, printable};
-use super::{CommandError, print, print_error, print_outcome};
+use super::{CommandError, print, print_error};
 
 const HAS_CHANGES: u8 = 2;
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -67,12 +67,12 @@ struct Report {
 }
 
 /// Exits with 0 if nothing changes, 2 if something does, and 1 for an invalid file or any other error.
-pub(crate) fn plan(arguments: &PlanArgs) -> ExitCode {
-    let client = admin_client(&arguments.node.admin).map_err(CommandError::from);
-    let report = client.and_then(|client| match &arguments.source {
+pub(crate) fn plan(arguments: &PlanArgs) -> Result<ExitCode, CommandError> {
+    let client = admin_client(&arguments.node.admin)?;
+    let report = match &arguments.source {
         Some(name) => plan_source(arguments, name, &client),
         None => plan_file(arguments, &client),
-    });
+    };
     let Report {
         json,
         sections,
@@ -84,7 +84,7 @@ pub(crate) fn plan(arguments: &PlanArgs) -> ExitCode {
             sections: vec![("The configuration is invalid".to_owned(), problems)],
             code: 1,
         },
-        Err(error) => return print_outcome(Err(error)),
+        Err(error) => return Err(error),
     };
     let text = if arguments.node.json {
         format!("{json:#}\n")
@@ -92,9 +92,9 @@ pub(crate) fn plan(arguments: &PlanArgs) -> ExitCode {
         render_all(&sections, arguments.format)
     };
     if print(&text) == ExitCode::SUCCESS {
-        code.into()
+        Ok(code.into())
     } else {
-        ExitCode::FAILURE
+        Ok(ExitCode::FAILURE)
     }
 }
 

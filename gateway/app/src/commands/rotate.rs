@@ -6,7 +6,6 @@
 //! they need the new key before.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use cluster::{Change, Entity, EntityWrite, Expect, StandaloneStore};
 use cluster_store::{StoreError, WriteError};
@@ -15,15 +14,15 @@ use gateway_net::clock::SystemClock;
 use policy::{Clock, Timestamp};
 use serde_json::{Value, json};
 
-use super::{CommandError, OpenedStore, open_existing, print_outcome};
+use super::{CommandError, OpenedStore, open_existing};
 use crate::startup::audit_key;
 
 /// Attempts to write an entity that others keep changing.
 const ATTEMPTS: usize = 16;
 
 /// Encrypts every stored secret with the first key.
-pub(crate) fn rotate_keys(conf: &Path) -> ExitCode {
-    print_outcome(open_existing(conf).and_then(|opened| rotated(&opened)))
+pub(crate) fn rotate_keys(conf: &Path) -> Result<String, CommandError> {
+    rotated(&open_existing(conf)?)
 }
 
 /// The result of a rotation.

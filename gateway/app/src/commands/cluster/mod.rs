@@ -16,9 +16,9 @@ use gateway_admin::{ClusterResponse, DiagnosisLine, ForgetResponse};
 use gateway_protocol::percent_encoded;
 use http::Method;
 
-use self::audit::{AuditArgs, Audited};
+use self::audit::AuditArgs;
 use super::node::{NodeArgs, admin_client};
-use super::{CommandError, print, print_error, print_outcome};
+use super::{CommandError, print, print_error};
 
 /// The commands about a cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -42,24 +42,12 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Runs the command.
-pub(crate) fn run(command: &ClusterCommand) -> ExitCode {
+pub(crate) fn run(command: &ClusterCommand) -> Result<ExitCode, CommandError> {
     match command {
-        ClusterCommand::Status(arguments) => print_outcome(status(arguments)),
-        ClusterCommand::Forget { node, arguments } => print_outcome(forget(node, arguments)),
-        ClusterCommand::Diagnose(arguments) => match diagnose(arguments) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                print_error(&format!("tyr: {error}"));
-                ExitCode::FAILURE
-            }
-        },
-        ClusterCommand::Audit(arguments) => match audit::audit(arguments) {
-            Ok(Audited { text, is_explained }) => match (print(&text), is_explained) {
-                (printed, true) => printed,
-                (_, false) => ExitCode::FAILURE,
-            },
-            Err(error) => print_outcome(Err(error)),
-        },
+        ClusterCommand::Status(arguments) => Ok(print(&status(arguments)?)),
+        ClusterCommand::Forget { node, arguments } => Ok(print(&forget(node, arguments)?)),
+        ClusterCommand::Diagnose(arguments) => diagnose(arguments).map(|()| ExitCode::SUCCESS),
+        ClusterCommand::Audit(arguments) => audit::audit(arguments),
     }
 }
 

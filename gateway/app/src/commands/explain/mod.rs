@@ -7,13 +7,13 @@ mod text;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::process::ExitCode;
 
 use gateway_admin::client::AdminClientError;
 use gateway_proxy::explanation::{ExplainRequest, ExplainResponse};
 use http::Method;
 
-use super::node::admin_client;
+use super::CommandError;
+use super::node::{NodeClient, admin_client};
 
 /// Command-line arguments of `tyr explain`.
 #[derive(Debug, clap::Args)]
@@ -53,31 +53,12 @@ pub(crate) struct Arguments {
     json: bool,
 }
 
-/// Why `tyr explain` failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ExplainError {
-    /// The request to the admin API failed.
-    #[error(transparent)]
-    Ask(#[from] AdminClientError),
-    /// stdout is closed or not writable.
-    #[error("cannot write to stdout: {0}")]
-    Print(#[source] std::io::Error),
-}
-
-/// Runs the command.
-pub(crate) fn explain(arguments: &Arguments) -> ExitCode {
-    match run(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // If stderr is closed, the error cannot be reported.
-            let _ = writeln!(std::io::stderr().lock(), "tyr: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn run(arguments: &Arguments) -> Result<(), ExplainError> {
-    let client = admin_client(&arguments.admin)?;
+/// Runs the command, and prints its result.
+pub(crate) fn explain(arguments: &Arguments) -> Result<(), CommandError> {
+    let node = NodeClient {
+        api: admin_client(&arguments.admin)?,
+        json: arguments.json,
+    };
     let question = ExplainRequest {
         key: arguments.key.clone(),
         model: arguments.model.clone(),
@@ -91,18 +72,15 @@ fn run(arguments: &Arguments) -> Result<(), ExplainError> {
         stream: arguments.stream,
     };
     let question = serde_json::to_value(&question).map_err(AdminClientError::Unreadable)?;
-    let response = client.send(Method::POST, "/api/explain", Some(&question))?;
-    let printed = match arguments.json {
-        true => format!("{response:#}\n"),
-        false => {
-            let explanation: ExplainResponse =
-                serde_json::from_value(response).map_err(AdminClientError::Unreadable)?;
-            text::render(&explanation)
-        }
-    };
+    let response = node
+        .api
+        .send(Method::POST, "/api/explain", Some(&question))?;
+    let printed = node.format(response, |explanation: ExplainResponse| {
+        text::render(&explanation)
+    })?;
     let mut out = std::io::stdout().lock();
     out.write_all(printed.as_bytes())
-        .map_err(ExplainError::Print)
+        .map_err(|error| CommandError::CheckFailed(format!("cannot write to stdout: {error}")))
 }
 
 fn parse_header(text: &str) -> Result<(String, String), String> {

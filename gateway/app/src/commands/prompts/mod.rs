@@ -6,7 +6,6 @@ mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_config::entity_kinds::READ_ONLY_FIELDS;
@@ -18,8 +17,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::CommandError;
 use super::node::admin_client;
-use super::{CommandError, print_outcome};
 
 const PROMPTS: &str = "/api/prompts";
 const DEPLOYMENTS: &str = "/api/prompt-deployments";
@@ -55,11 +54,11 @@ struct PromptFile {
 }
 
 /// Runs the command.
-pub(crate) fn run(command: &PromptsCommand) -> ExitCode {
-    print_outcome(match command {
+pub(crate) fn run(command: &PromptsCommand) -> Result<String, CommandError> {
+    match command {
         PromptsCommand::Export { admin, dir } => export(admin, dir.as_deref()),
         PromptsCommand::Import { admin, files } => import(admin, files),
-    })
+    }
 }
 
 fn export(admin: &str, dir: Option<&Path>) -> Result<String, CommandError> {

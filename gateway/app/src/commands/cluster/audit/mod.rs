@@ -8,6 +8,7 @@ mod provider_report;
 mod text;
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::{AuditResponse, DayResponse};
@@ -17,8 +18,8 @@ use serde_json::{Value, json};
 
 use self::comparison::{DayComparison, compare};
 use self::provider_report::ProviderReport;
-use crate::commands::CommandError;
 use crate::commands::node::{NodeArgs, admin_client};
+use crate::commands::{CommandError, print};
 
 /// What to compare.
 #[derive(Debug, clap::Args)]
@@ -47,14 +48,8 @@ pub(crate) struct AuditArgs {
     provider: Option<String>,
 }
 
-/// The text to print, and whether everything is explained.
-pub(super) struct Audited {
-    pub(super) text: String,
-    pub(super) is_explained: bool,
-}
-
-/// Compares everything.
-pub(super) fn audit(arguments: &AuditArgs) -> Result<Audited, CommandError> {
+/// Compares everything, and prints the result.
+pub(super) fn audit(arguments: &AuditArgs) -> Result<ExitCode, CommandError> {
     // A report that cannot be read is noticed before the long calls.
     let report = read_reports(&arguments.provider_report)?;
     let client = admin_client(&arguments.cluster.admin)?;
@@ -73,7 +68,12 @@ pub(super) fn audit(arguments: &AuditArgs) -> Result<Audited, CommandError> {
     if arguments.cluster.json {
         text = format!("{response:#}\n");
     }
-    Ok(Audited { text, is_explained })
+    let printed = print(&text);
+    Ok(if is_explained {
+        printed
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandError> {
