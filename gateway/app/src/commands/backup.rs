@@ -44,14 +44,10 @@ pub(crate) fn backup(arguments: &BackupArgs) -> Result<String, CommandError> {
         let time = SystemClock.now().to_rfc3339().replace(['-', ':'], "");
         file.push(format!("tyr-{time}.db"));
     }
-    let not_written = |reason: String| CommandError::File {
-        file: file.clone(),
-        reason,
-    };
     if file.exists() {
-        return Err(not_written("it exists already".to_owned()));
+        return Err(CommandError::not_written(&file, "it exists already"));
     }
-    back_up_sqlite(database, &file).map_err(|error| not_written(error.to_string()))?;
+    back_up_sqlite(database, &file).map_err(|error| CommandError::not_written(&file, error))?;
     Ok(format!(
         "saved {} as {}\n",
         database.display(),

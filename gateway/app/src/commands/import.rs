@@ -3,7 +3,6 @@
 //! The result goes to stdout, and the notes go to stderr. With `--database`, the result is a second file
 //! with LiteLLM's keys and teams, because `tyr apply` stores these while settings stay in a node's file.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -67,16 +66,10 @@ pub(crate) fn import_configuration(source: &ImportSource) -> Result<ExitCode, Co
     Ok(print_result(&imported?))
 }
 
-fn unreadable(input: impl Display, reason: impl Display) -> CommandError {
-    CommandError::Import {
-        input: input.to_string(),
-        reason: reason.to_string(),
-    }
-}
-
 fn import_file(format: Format, file: &Path) -> Result<Imported, CommandError> {
-    let bytes = std::fs::read(file).map_err(|error| unreadable(file.display(), error))?;
-    import(format, &bytes, file).map_err(|error| unreadable(file.display(), error))
+    let bytes =
+        std::fs::read(file).map_err(|error| CommandError::unreadable(file.display(), error))?;
+    import(format, &bytes, file).map_err(|error| CommandError::unreadable(file.display(), error))
 }
 
 fn import_database(
@@ -85,15 +78,16 @@ fn import_database(
     balances_to: Option<&Path>,
     ignored: &[String],
 ) -> Result<Imported, CommandError> {
-    let bytes = std::fs::read(file).map_err(|error| unreadable(file.display(), error))?;
+    let bytes =
+        std::fs::read(file).map_err(|error| CommandError::unreadable(file.display(), error))?;
     let (imported, balances) =
         read_database(url)?
             .import(&bytes, file, ignored)
             .map_err(|error| match error {
                 ImportError::MissingTable(_) | ImportError::Json(_) => {
-                    unreadable(DATABASE_FLAG, error)
+                    CommandError::unreadable(DATABASE_FLAG, error)
                 }
-                _ => unreadable(file.display(), error),
+                _ => CommandError::unreadable(file.display(), error),
             })?;
     if let Some(path) = balances_to {
         opening_balances::write_file(path, &balances)?;
@@ -106,12 +100,12 @@ fn import_database(
 fn read_database(url: &str) -> Result<LiteLlmDatabase, CommandError> {
     let url = Environment::of_process()
         .secret(url)
-        .map_err(|error| unreadable(DATABASE_FLAG, error))?;
+        .map_err(|error| CommandError::unreadable(DATABASE_FLAG, error))?;
     let read_at = SystemClock.now();
     let rows = PostgresConfig::from_url(&url)
-        .map_err(|error| unreadable(DATABASE_FLAG, error))?
+        .map_err(|error| CommandError::unreadable(DATABASE_FLAG, error))?
         .read_tables(&LiteLlmDatabase::tables(), &LiteLlmDatabase::SECRET_COLUMNS)
-        .map_err(|error| unreadable(DATABASE_FLAG, error))?;
+        .map_err(|error| CommandError::unreadable(DATABASE_FLAG, error))?;
     Ok(LiteLlmDatabase { rows, read_at })
 }
 

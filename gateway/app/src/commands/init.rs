@@ -178,9 +178,10 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn not_written(path: &Path, error: &io::Error) -> CommandError {
-    let why = match error.kind() {
-        io::ErrorKind::AlreadyExists => "it exists already; name another file".to_owned(),
-        _ => error.to_string(),
-    };
-    CommandError::CheckFailed(format!("cannot write {}: {why}", path.display()))
+    match error.kind() {
+        io::ErrorKind::AlreadyExists => {
+            CommandError::not_written(path, "it exists already; name another file")
+        }
+        _ => CommandError::not_written(path, error),
+    }
 }

@@ -78,10 +78,7 @@ pub(crate) fn logout(arguments: &LoginArguments) -> Result<String, CommandError>
     let client = AdminClient::without_token(login.admin.as_ref().unwrap_or(&arguments.admin));
     let body = json!({"value": login.value});
     client.send(Method::POST, "/session/logout", Some(&body))?;
-    fs::remove_file(&file).map_err(|error| CommandError::File {
-        file,
-        reason: error.to_string(),
-    })?;
+    fs::remove_file(&file).map_err(|error| CommandError::not_written(&file, error))?;
     Ok("Your key is revoked, and you are signed out.\n".to_owned())
 }
 

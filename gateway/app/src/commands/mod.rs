@@ -29,6 +29,7 @@ mod starter;
 mod status;
 mod usage;
 
+use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -182,17 +183,9 @@ pub(crate) enum CommandError {
     /// The admin API is unreachable or refused the call.
     #[error(transparent)]
     AdminApi(#[from] AdminClientError),
-    /// A usage report of a provider cannot be read.
-    #[error("{}: {reason}", file.display())]
-    ProviderReport {
-        /// The file.
-        file: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The file or database of another gateway cannot be read.
+    /// A usage report of a provider, or the file or database of another gateway, cannot be read.
     #[error("{input}: {reason}")]
-    Import {
+    Unreadable {
         /// The file, or the flag that names the database.
         input: String,
         /// The cause.
@@ -217,6 +210,22 @@ pub(crate) enum CommandError {
     /// A check failed.
     #[error("{0}")]
     CheckFailed(String),
+}
+
+impl CommandError {
+    fn unreadable(input: impl Display, reason: impl Display) -> Self {
+        Self::Unreadable {
+            input: input.to_string(),
+            reason: reason.to_string(),
+        }
+    }
+
+    fn not_written(file: &Path, reason: impl Display) -> Self {
+        Self::File {
+            file: file.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
 }
 
 fn lines(problems: &[Problem]) -> String {

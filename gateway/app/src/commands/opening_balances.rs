@@ -23,10 +23,7 @@ pub(super) fn write_file(path: &Path, balances: &[OpeningBalance]) -> Result<(),
         }
         Ok(writer.flush()?)
     };
-    write().map_err(|error| CommandError::File {
-        file: path.to_owned(),
-        reason: error.to_string(),
-    })
+    write().map_err(|error| CommandError::not_written(path, error))
 }
 
 /// Sets one opening balance. Without an amount, the node uses the recorded spend.

@@ -221,10 +221,7 @@ fn open_private(path: &Path) -> Result<File, CommandError> {
         .append(true)
         .mode(0o600)
         .open(path)
-        .map_err(|error| CommandError::File {
-            file: path.to_owned(),
-            reason: error.to_string(),
-        })
+        .map_err(|error| CommandError::not_written(path, error))
 }
 
 fn value_lines(outcome: &ApplyOutcome) -> String {

@@ -86,10 +86,7 @@ fn export(admin: &str, dir: Option<&Path>) -> Result<String, CommandError> {
         let path = dir.join(format!("{}.yaml", percent_encoded(name)));
         let written = std::fs::create_dir_all(dir);
         let written = written.and_then(|()| std::fs::write(&path, yaml::write(file)));
-        written.map_err(|error| CommandError::File {
-            file: path.clone(),
-            reason: error.to_string(),
-        })?;
+        written.map_err(|error| CommandError::not_written(&path, error))?;
         report.push_str(&format!("{}\n", path.display()));
     }
     Ok(report)

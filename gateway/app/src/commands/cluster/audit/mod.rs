@@ -79,10 +79,7 @@ pub(super) fn audit(arguments: &AuditArgs) -> Result<ExitCode, CommandError> {
 fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandError> {
     let mut all: Option<ProviderReport> = None;
     for file in files {
-        let fail = |reason: String| CommandError::ProviderReport {
-            file: file.clone(),
-            reason,
-        };
+        let fail = |reason: String| CommandError::unreadable(file.display(), reason);
         let report = read_report(file).map_err(fail)?;
         match &mut all {
             None => all = Some(report),
