@@ -109,15 +109,8 @@ fn plan_source(
         arguments.options,
         arguments.skip_references,
     )?;
-    let mut plan = source.plan(client)?;
-    let replay = replay_source(
-        client,
-        &source,
-        arguments.replay.as_deref(),
-        &mut plan.warnings,
-    )?;
-    let mut sections = plan_sections(&plan);
-    sections.extend(replay.iter().flat_map(replay_sections));
+    let (plan, replay) = source.plan_and_replay(client, arguments.replay.as_deref())?;
+    let sections = plan_sections(&plan, replay.as_ref());
     let mut json = json!({"plan": plan});
     json["plan"]["replay"] = json!(replay);
     Ok(Report {
@@ -125,24 +118,6 @@ fn plan_source(
         sections,
         code: exit_code(&plan.changes),
     })
-}
-
-/// Replays the requests since a time, if one is given, and adds the warnings of that replay.
-pub(super) fn replay_source(
-    client: &AdminClient<'_>,
-    source: &Source,
-    since: Option<&str>,
-    warnings: &mut Vec<String>,
-) -> Result<Option<Replay>, CommandError> {
-    let Some(since) = since else {
-        return Ok(None);
-    };
-    let mut replayed = request_plan(client, &json!({"desired": source.request, "replay": since}))?;
-    replayed
-        .warnings
-        .retain(|warning| !warnings.contains(warning));
-    warnings.extend(replayed.warnings);
-    Ok(replayed.replay)
 }
 
 fn exit_code<T>(changes: &[T]) -> u8 {
@@ -166,7 +141,7 @@ fn plan_file(arguments: &PlanArgs, client: &AdminClient<'_>) -> Result<Report, C
 }
 
 /// Reports the progress of the node, and returns its result.
-fn request_plan(client: &AdminClient<'_>, body: &Value) -> Result<Plan, CommandError> {
+pub(super) fn request_plan(client: &AdminClient<'_>, body: &Value) -> Result<Plan, CommandError> {
     let (mut last, mut reported_at) = (
         Ok(PlanLine::Failed("the node has sent no result".to_owned())),
         clock::monotonic(),

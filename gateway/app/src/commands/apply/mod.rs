@@ -26,7 +26,7 @@ pub(super) use self::export::export;
 pub(super) use self::source::{Source, SourceOptions};
 pub(super) use self::text::plan_sections;
 use super::node::NodeClient;
-use super::plan::{Format, render, render_all, replay_sections, replay_source};
+use super::plan::{Format, render, render_all};
 use super::{CommandError, print, print_error, print_warnings};
 
 #[derive(Debug, clap::Args)]
@@ -76,13 +76,7 @@ pub(crate) struct RollbackArgs {
 
 pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let source = Source::read(&arguments.conf, &arguments.source, arguments.options, false)?;
-    let mut plan = source.plan(&node.api)?;
-    let replay = replay_source(
-        &node.api,
-        &source,
-        arguments.replay.as_deref(),
-        &mut plan.warnings,
-    )?;
+    let (plan, replay) = source.plan_and_replay(&node.api, arguments.replay.as_deref())?;
     show(&plan, replay.as_ref(), node);
     if !arguments.yes && !plan.changes.is_empty() {
         confirm("Apply these changes?")?;
@@ -182,9 +176,7 @@ fn records(
 
 /// With `--json`, stdout has only the result.
 fn show(plan: &ApplyPlan, replay: Option<&Replay>, node: &NodeClient<'_>) {
-    let mut sections = plan_sections(plan);
-    sections.extend(replay.into_iter().flat_map(replay_sections));
-    let text = render_all(&sections, Format::Text);
+    let text = render_all(&plan_sections(plan, replay), Format::Text);
     if node.json {
         print_error(text.trim_end());
     } else {

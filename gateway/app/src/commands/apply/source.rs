@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use gateway_admin::client::AdminClient;
+use gateway_admin::plan::Replay;
 use gateway_config::{Environment, Problem, References};
 use gateway_entities::apply::{ApplyPlan, ApplyRequest, ChangeAction, SourceFiles};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::commands::CommandError;
+use crate::commands::plan::request_plan;
 
 /// What an apply may do beyond changing its own entities.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -62,7 +64,27 @@ impl Source {
         })
     }
 
-    pub(crate) fn plan(&self, client: &AdminClient<'_>) -> Result<ApplyPlan, CommandError> {
+    /// Returns the plan. With `since`, also replays the requests since that time, and adds the
+    /// warnings of that replay.
+    pub(crate) fn plan_and_replay(
+        &self,
+        client: &AdminClient<'_>,
+        since: Option<&str>,
+    ) -> Result<(ApplyPlan, Option<Replay>), CommandError> {
+        let mut plan = self.plan(client)?;
+        let Some(since) = since else {
+            return Ok((plan, None));
+        };
+        let mut replayed =
+            request_plan(client, &json!({"desired": self.request, "replay": since}))?;
+        replayed
+            .warnings
+            .retain(|warning| !plan.warnings.contains(warning));
+        plan.warnings.extend(replayed.warnings);
+        Ok((plan, replayed.replay))
+    }
+
+    fn plan(&self, client: &AdminClient<'_>) -> Result<ApplyPlan, CommandError> {
         let mut plan: ApplyPlan = self.send(client, "/api/applies/plan", &json!(self.request))?;
         let removed = plan
             .changes

@@ -1,13 +1,14 @@
 //! Plans and the history as text for people.
 
 use gateway_admin::display::{self, counted};
+use gateway_admin::plan::Replay;
 use gateway_admin::watch::Watch;
 use gateway_entities::apply::{ApplyPlan, ApplyRecord, ChangeAction, EntityChange};
 
 use crate::commands::node::table;
-use crate::commands::plan::{Section, change_lines};
+use crate::commands::plan::{Section, change_lines, replay_sections};
 
-pub(crate) fn plan_sections(plan: &ApplyPlan) -> Vec<Section> {
+pub(crate) fn plan_sections(plan: &ApplyPlan, replay: Option<&Replay>) -> Vec<Section> {
     let actions = [
         (ChangeAction::Create, "create"),
         (ChangeAction::Update, "update"),
@@ -40,6 +41,7 @@ pub(crate) fn plan_sections(plan: &ApplyPlan) -> Vec<Section> {
     ] {
         sections.extend((!lines.is_empty()).then(|| (title.to_owned(), lines.clone())));
     }
+    sections.extend(replay.into_iter().flat_map(replay_sections));
     sections
 }
 
