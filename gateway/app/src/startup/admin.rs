@@ -15,8 +15,8 @@ use cluster_store::{
     SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
 };
 use gateway_admin::{
-    AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem, SessionSigner,
-    UsagePage, UsageReader, UsageUnavailable,
+    AdminServer, AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem,
+    SessionSigner, UsagePage, UsageReader, UsageUnavailable,
 };
 use gateway_config::Problem;
 use gateway_net::edge::TlsIdentity;
@@ -31,18 +31,6 @@ use super::NodeComponents;
 pub(super) struct AdminListeners {
     pub(super) admin: TcpListener,
     pub(super) health: Option<TcpListener>,
-}
-
-/// The running servers of these ports.
-pub(super) struct AdminServers(Vec<gateway_admin::AdminServer>);
-
-impl AdminServers {
-    /// Waits until they have closed.
-    pub(super) fn join(self) {
-        self.0
-            .into_iter()
-            .for_each(gateway_admin::AdminServer::join);
-    }
 }
 
 pub(super) fn state(parts: &NodeComponents) -> AdminState {
@@ -74,7 +62,7 @@ pub(super) fn state(parts: &NodeComponents) -> AdminState {
             status.store_ok &= !pending.load(Ordering::Acquire);
             status
         }),
-        predictor: parts.predictor.clone(),
+        predictor: parts.services.predictor.clone(),
         node: parts.node_id.clone(),
         entities: parts.entity_service.clone(),
         audit: Arc::new(AuditLogReader(parts.node.entities())),
@@ -95,7 +83,7 @@ pub(super) fn serve(
     parts: &NodeComponents,
     ports: AdminListeners,
     closed: watch::Receiver<bool>,
-) -> anyhow::Result<AdminServers> {
+) -> anyhow::Result<Vec<AdminServer>> {
     let admin_tls = parts.tls.admin.as_ref();
     let admin_tls = admin_tls.map(TlsIdentity::http1_config).transpose();
     let admin_tls = admin_tls.context("server.admin_tls")?;
@@ -109,7 +97,7 @@ pub(super) fn serve(
     let router = gateway_admin::router(state);
     let admin = gateway_admin::serve("tyr-admin", ports.admin, router, admin_tls, closed);
     served.push(admin.context("server.admin_listen")?);
-    Ok(AdminServers(served))
+    Ok(served)
 }
 
 fn reload_problem(problem: &Problem) -> ReloadProblem {

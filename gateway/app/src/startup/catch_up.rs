@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ::cluster::ClusterHandle;
+use gateway_admin::AdminServer;
 use gateway_config::StartupConfig;
 use gateway_entities::EntityService;
 use gateway_net::clock;
@@ -18,7 +19,7 @@ use gateway_telemetry::readiness::Readiness;
 use tokio::sync::watch;
 
 use super::NodeComponents;
-use super::admin::{AdminListeners, AdminServers};
+use super::admin::AdminListeners;
 
 /// Polling interval.
 const LOOK: Duration = Duration::from_millis(10);
@@ -86,7 +87,7 @@ pub(super) fn take_over(
     parts: &NodeComponents,
     ports: AdminListeners,
     closed: watch::Receiver<bool>,
-) -> anyhow::Result<AdminServers> {
+) -> anyhow::Result<Vec<AdminServer>> {
     wait_until_caught_up(parts, ADMIN_PORT_DELAY);
     let admin = super::admin::serve(parts, ports, closed)?;
     if wait_until_caught_up(parts, MAX_ACCEPT_DELAY) {

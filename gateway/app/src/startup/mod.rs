@@ -90,7 +90,6 @@ struct NodeComponents {
     readiness: Arc<Readiness>,
     conditions: Arc<ConditionBoard>,
     clock: Arc<dyn Clock>,
-    predictor: Arc<UsagePredictor>,
     reloader: Arc<Reloader>,
     entity_service: Arc<EntityService>,
     startup: StartupConfig,
@@ -137,9 +136,7 @@ impl NodeComponents {
             },
         }
     }
-}
 
-impl NodeComponents {
     /// The background tasks for users, providers, prices, alerts and pending jobs, and the channels that give
     /// them commands and notices of the cluster.
     fn background_tasks(
@@ -265,7 +262,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     if let Some(peers) = peers {
         peers.join();
     }
-    admin.join();
+    admin.into_iter().for_each(gateway_admin::AdminServer::join);
     parts.services.mcp.stop();
     parts.services.tool_audit.stop();
     parts.services.content_log.flush();
@@ -442,7 +439,6 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     });
     Ok(NodeComponents {
         live: started.live,
-        predictor: services.predictor.clone(),
         services,
         conditions: Arc::default(),
         metrics,
