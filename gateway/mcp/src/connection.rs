@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use gateway_net::upstream::SendError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rmcp::model::{
     CallToolResponse, CallToolResult, ClientConfig, ClientRequest, CompleteResult, ErrorCode,
     GetPromptResponse, Implementation, PingRequest, ProtocolVersion, ReadResourceResponse,
@@ -90,12 +90,6 @@ impl Handshake {
     }
 }
 
-impl ServerSignals {
-    fn handshake(&self) -> MutexGuard<'_, Handshake> {
-        self.handshake.lock()
-    }
-}
-
 /// A connection that is ready for requests. Dropping it closes it.
 pub(crate) struct Connection {
     service: RunningService<RoleClient, Listener>,
@@ -127,7 +121,7 @@ impl Connection {
         let secrets = ServerSecrets::new(&config.connection, issued);
         let connect = async {
             let first = Self::connect(config, http.clone(), signals).await;
-            let next = *signals.handshake();
+            let next = *signals.handshake.lock();
             let tries_again = next == Handshake::Modern || is_http && next == Handshake::Legacy;
             match first {
                 Err(_) if tries_again => Self::connect(config, http, signals).await,
@@ -163,7 +157,7 @@ impl Connection {
             }
             (McpConnection::Http { is_sse: true, .. }, Some(http)) => {
                 // There was no other version at that time.
-                *signals.handshake() = Handshake::Legacy;
+                *signals.handshake.lock() = Handshake::Legacy;
                 let opened = SseTransport::open(http, max_message).await;
                 let transport = opened.map_err(|error| unavailable(&error))?;
                 Self::serve(transport, signals, None).await
@@ -193,7 +187,7 @@ impl Connection {
         T: IntoTransport<RoleClient, E, A>,
         E: std::error::Error + Send + Sync + 'static,
     {
-        let handshake = *signals.handshake();
+        let handshake = *signals.handshake.lock();
         let lifecycle = match handshake {
             Handshake::Legacy => ClientLifecycleMode::Initialize,
             Handshake::Modern => ClientLifecycleMode::Discover {
@@ -208,7 +202,7 @@ impl Connection {
         let (transport, progress) = ProgressTransport::new(transport.into_transport());
         let service = serve_client_with_lifecycle(listener, transport, lifecycle).await;
         let service = service.map_err(|error| {
-            *signals.handshake() = handshake.after(&error);
+            *signals.handshake.lock() = handshake.after(&error);
             not_connected(&error)
         })?;
         let connection = Connection {
@@ -218,7 +212,7 @@ impl Connection {
             failures: AtomicUsize::new(0),
             _program: program,
         };
-        *signals.handshake() = match connection.is_legacy() {
+        *signals.handshake.lock() = match connection.is_legacy() {
             true => Handshake::Legacy,
             false => handshake,
         };

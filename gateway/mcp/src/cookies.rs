@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, HeaderValue, header};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Most bytes of all names and values. Servers commonly refuse a longer header.
 const BYTES_MAX: usize = 8_000;
@@ -20,7 +20,7 @@ impl CookieJar {
         let lines = response.get_all(header::SET_COOKIE).iter();
         let pairs = lines.filter_map(|line| line.to_str().ok()?.split(';').next()?.split_once('='));
         for (name, value) in pairs.map(|(name, value)| (name.trim(), value.trim())) {
-            let mut cookies = self.cookies();
+            let mut cookies = self.0.lock();
             cookies.remove(name);
             let size: usize = cookies.iter().map(|it| it.0.len() + it.1.len()).sum();
             if !value.is_empty() && size + name.len() + value.len() <= BYTES_MAX {
@@ -31,17 +31,13 @@ impl CookieJar {
 
     /// Returns the header `cookie`; `None` if there is none to send.
     pub(crate) fn header(&self) -> Option<HeaderValue> {
-        let cookies = self.cookies();
+        let cookies = self.0.lock();
         let pairs = cookies
             .iter()
             .map(|(name, value)| format!("{name}={value}"));
         let mut header = HeaderValue::try_from(pairs.collect::<Vec<_>>().join("; ")).ok()?;
         header.set_sensitive(true);
         (!header.is_empty()).then_some(header)
-    }
-
-    fn cookies(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.0.lock()
     }
 }
 

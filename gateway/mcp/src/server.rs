@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use gateway_net::clock::SystemClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{Clock, Timestamp};
 use rand::RngExt;
 use rmcp::model::{SubscriptionFilter, Tool};
@@ -123,7 +123,7 @@ impl Server {
 
     /// The state, without the number of sessions.
     pub(crate) fn status(&self) -> McpServerStatus {
-        let (health, lists) = (self.health().clone(), self.lists());
+        let (health, lists) = (self.health.lock().clone(), self.lists());
         McpServerStatus {
             name: Arc::clone(&self.config().name),
             state: health.state,
@@ -221,11 +221,11 @@ impl Server {
             tracing::warn!(server = %name, tools = %changed, "tools of an MCP server have changed");
             let at = SystemClock.now().to_rfc3339();
             let text = format!("other descriptions or schemas since {at}: {changed}");
-            self.health().changed = Some(text.into());
+            self.health.lock().changed = Some(text.into());
         }
         for warning in warnings
             .iter()
-            .filter(|it| !self.health().warnings.contains(it))
+            .filter(|it| !self.health.lock().warnings.contains(it))
         {
             tracing::warn!(server = %name, %warning, "an MCP server lists an invalid or suspect entry");
         }
@@ -238,7 +238,7 @@ impl Server {
             let shown = text.chars().filter(|letter| !letter.is_control());
             shown.take(100).collect::<String>()
         });
-        let mut health = self.health();
+        let mut health = self.health.lock();
         health.software = software.map(Arc::from);
         health.protocol_version = server.map(|it| it.protocol_version.as_str().into());
         health.warnings = warnings;
@@ -255,7 +255,7 @@ impl Server {
 
     fn lost(&self, error: &McpError) {
         let has_lists = *self.lists() != ServerLists::default();
-        let mut health = self.health();
+        let mut health = self.health.lock();
         let away = SystemClock.now().0.saturating_sub(health.since.0);
         let is_forgotten = health.state == McpServerState::Unavailable
             || health.state == McpServerState::Stale && u128::from(away) > STALE_TIME.as_millis();
@@ -274,10 +274,6 @@ impl Server {
             self.lists.store(Arc::default());
             self.revision.send_modify(|revision| *revision += 1);
         }
-    }
-
-    fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock()
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use gateway_net::clock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::connection::{Connection, ServerSignals};
@@ -71,7 +71,7 @@ impl SessionTable {
             virtual_key: Arc::clone(&caller.virtual_key),
             token: token.map(|token| Sha256::digest(token.expose()).into()),
         };
-        let mut sessions = self.lock();
+        let mut sessions = self.0.lock();
         if let Some(session) = sessions.get(&key) {
             return Ok(SessionUse::new(session));
         }
@@ -105,13 +105,14 @@ impl SessionTable {
             let since = session.idle_since();
             since.is_some_and(|since| now.saturating_duration_since(since) >= IDLE_TIME)
         };
-        self.lock()
+        self.0
+            .lock()
             .retain(|key, session| live.contains(&key.server) && !is_idle(session));
     }
 
     /// The number of connections to a server.
     pub(crate) fn count(&self, server: &Arc<Server>) -> usize {
-        let sessions = self.lock();
+        let sessions = self.0.lock();
         sessions
             .keys()
             .filter(|key| key.server == server.id)
@@ -120,11 +121,7 @@ impl SessionTable {
 
     /// Closes all.
     pub(crate) fn clear(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<SessionKey, Arc<Session>>> {
-        self.0.lock()
+        self.0.lock().clear();
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use gateway_net::clock::SystemClock;
 use gateway_net::upstream::Secret;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -231,13 +231,13 @@ impl Grant {
 
     /// Returns false once a refresh has shown that the issuer keeps the configured token.
     fn may_rotate(&self) -> bool {
-        let newest = &self.local().newest;
+        let newest = &self.local.lock().newest;
         newest.serial == 0 || newest.refresh_token.is_some()
     }
 
     /// Keeps the result of a refresh in memory.
     pub(super) fn refreshed(&self, access: AccessToken, refresh_token: Option<String>) {
-        let mut local = self.local();
+        let mut local = self.local.lock();
         local.newest.serial += 1;
         local.newest.access = Some(access);
         if let Some(next) = refresh_token.filter(|it| !it.is_empty()) {
@@ -254,7 +254,7 @@ impl Grant {
 
     /// Repeats a `finish` that did not reach the store.
     pub(super) async fn save_if_due(self: &Arc<Self>) {
-        let is_unsaved = self.local().is_unsaved;
+        let is_unsaved = self.local.lock().is_unsaved;
         if is_unsaved && let Ok(_turn) = self.refreshing.try_lock() {
             self.finish().await;
         }
@@ -266,7 +266,7 @@ impl Grant {
             next.lease = stored.lease.filter(|it| it.holder != self.holder);
             (next != stored).then_some(next)
         });
-        let mut local = self.local();
+        let mut local = self.local.lock();
         let was_unsaved = std::mem::replace(&mut local.is_unsaved, saved.is_err());
         if let Err(error) = saved
             && !was_unsaved
@@ -279,7 +279,7 @@ impl Grant {
 
     /// Returns the newer of the stored and the local state, and keeps it.
     fn merge(&self, stored: &GrantRecord) -> GrantRecord {
-        let mut local = self.local();
+        let mut local = self.local.lock();
         if stored.serial > local.newest.serial {
             local.newest = GrantRecord {
                 lease: None,
@@ -290,7 +290,7 @@ impl Grant {
     }
 
     fn refresh_token(&self) -> Secret {
-        let replaced = self.local().newest.refresh_token.clone();
+        let replaced = self.local.lock().newest.refresh_token.clone();
         replaced.map_or_else(|| self.configured.clone(), Secret::new)
     }
 
@@ -302,9 +302,5 @@ impl Grant {
             Some(store) => store.update(&self.id, &self.server, &mut change),
             None => Err(GrantStoreError::Unusable("there is no store".to_owned())),
         }
-    }
-
-    fn local(&self) -> MutexGuard<'_, LocalState> {
-        self.local.lock()
     }
 }

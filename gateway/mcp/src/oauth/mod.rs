@@ -22,7 +22,7 @@ pub use grant::{GrantRecord, GrantStore, GrantStoreError};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use metadata::TokenEndpoint;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{Clock, Timestamp};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -164,9 +164,8 @@ impl OauthCredential {
         if let Some(header) = self.current() {
             return Ok(header);
         }
-        let now = clock::monotonic();
-        if !self.state().renewal.take_due(now, Duration::ZERO, || false) {
-            let last = self.state().last_error.clone();
+        if !self.take_due() {
+            let last = self.state.lock().last_error.clone();
             return Err(OauthError::Waiting(
                 last.unwrap_or_else(|| "there is no token".into()),
             ));
@@ -182,16 +181,22 @@ impl OauthCredential {
         let Ok(endpoint) = self.fetching.try_lock() else {
             return;
         };
-        let now = clock::monotonic();
-        if self.state().renewal.take_due(now, Duration::ZERO, || false) {
+        if self.take_due() {
             // The error is kept for the next request.
             let _ = self.fetch(endpoint).await;
         }
     }
 
+    /// Returns true if it is time to request a token, which the caller then does.
+    fn take_due(&self) -> bool {
+        let now = clock::monotonic();
+        let mut state = self.state.lock();
+        state.renewal.take_due(now, Duration::ZERO, || false)
+    }
+
     /// The server has refused a request with this header, so another token is needed.
     pub(crate) fn refused(&self, header: &HeaderValue) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state
             .current
             .as_ref()
@@ -205,7 +210,7 @@ impl OauthCredential {
     /// The header with the current token, if there is one.
     pub(crate) fn current(&self) -> Option<HeaderValue> {
         let now = clock::monotonic();
-        let state = self.state();
+        let state = self.state.lock();
         let current = state.current.as_ref();
         let current = current.filter(|it| it.valid_until.is_none_or(|until| now < until));
         current.map(|current| current.header.clone())
@@ -217,7 +222,7 @@ impl OauthCredential {
     ) -> Result<HeaderValue, OauthError> {
         let fetched = self.obtain(&mut endpoint).await;
         let now = clock::monotonic();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match fetched {
             Ok((header, access)) => {
                 let lifetime = time_left(&access);
@@ -274,7 +279,7 @@ impl OauthCredential {
         grant: &Arc<Grant>,
         endpoint: &mut TokenEndpoint,
     ) -> Result<AccessToken, OauthError> {
-        let (audience, last) = (self.audience(), self.state().last_token.clone());
+        let (audience, last) = (self.audience(), self.state.lock().last_token.clone());
         let is_usable = move |access: &AccessToken| {
             access.audience == audience
                 && last
@@ -358,10 +363,6 @@ impl OauthCredential {
         let mut request = oauth_token_request(form, id, secret, endpoint.takes_basic);
         *request.uri_mut() = endpoint.url.clone();
         request
-    }
-
-    fn state(&self) -> MutexGuard<'_, TokenState> {
-        self.state.lock()
     }
 }
 

@@ -27,7 +27,7 @@ pub use google::GoogleAuth;
 use http::{HeaderName, HeaderValue, Request, header};
 use http_body_util::Full;
 use lookup::FilesRead;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Clock;
 use reqsign_core::StaticEnv;
 
@@ -254,7 +254,7 @@ impl CloudCredential {
 
     /// Returns true if it is time for a lookup. The caller then calls `renew`.
     pub fn take_due(&self, now: Instant) -> bool {
-        let mut lookups = self.lookups();
+        let mut lookups = self.lookups.lock();
         let Lookups { renewal, files } = &mut *lookups;
         let was_refused = self.was_refused.load(Ordering::Relaxed);
         renewal.take_due(now, FILE_PAUSE, || files.have_changed())
@@ -268,7 +268,7 @@ impl CloudCredential {
         let wall = i64::try_from(SystemClock.now().millis() / 1_000).unwrap_or(i64::MAX);
         let files = FilesRead::default();
         let fetched = self.auth.fetch(&files).await;
-        let mut lookups = self.lookups();
+        let mut lookups = self.lookups.lock();
         lookups.files = files;
         match fetched {
             Ok(issued) => {
@@ -338,10 +338,6 @@ impl CloudCredential {
     fn at(&self, now: Instant) -> Option<Arc<CurrentCredential>> {
         let current = self.current.load_full();
         current.filter(|it| it.valid_until.is_none_or(|until| now < until))
-    }
-
-    fn lookups(&self) -> MutexGuard<'_, Lookups> {
-        self.lookups.lock()
     }
 }
 
