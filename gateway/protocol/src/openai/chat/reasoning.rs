@@ -71,18 +71,24 @@ fn details(message: &mut Fields<'_>) -> Result<Vec<Thought>, TranslationError> {
             thought.text.text.push_str(&text.unwrap_or_default());
         }
         let format: Option<String> = detail.take("format")?;
-        for (name, own) in [
-            ("signature", SignatureOrigin::Thinking),
-            ("data", SignatureOrigin::RedactedThinking),
-        ] {
-            let text: Option<String> = detail.take(name)?;
-            let signature = text.and_then(|text| signature(&text, own, format.as_deref()));
-            thought.text.signature = signature.or(thought.text.signature.take());
-        }
+        let signature = take_signature(&mut detail, format.as_deref())?;
+        thought.text.signature = signature.or(thought.text.signature.take());
         thought.call_id = detail.take("id")?.or(thought.call_id.take());
     }
     thoughts.retain(|it| it.text != ReasoningText::default());
     Ok(thoughts)
+}
+
+/// Takes `signature` and the `data` of redacted reasoning, which has priority.
+fn take_signature(
+    fields: &mut Fields<'_>,
+    format: Option<&str>,
+) -> Result<Option<Signature>, TranslationError> {
+    let signed: Option<String> = fields.take("signature")?;
+    let redacted: Option<String> = fields.take("data")?;
+    let redacted =
+        redacted.and_then(|it| signature(&it, SignatureOrigin::RedactedThinking, format));
+    Ok(redacted.or_else(|| signature(&signed?, SignatureOrigin::Thinking, format)))
 }
 
 /// Reads a signature. `format` is OpenRouter's name of its origin.
@@ -111,14 +117,7 @@ pub(super) fn block(block: &mut Fields<'_>) -> Result<ReasoningText, Translation
         }
     }
     block.raw("closed");
-    for (name, own) in [
-        ("signature", SignatureOrigin::Thinking),
-        ("data", SignatureOrigin::RedactedThinking),
-    ] {
-        let text: Option<String> = block.take(name)?;
-        let signature = text.and_then(|text| signature(&text, own, None));
-        read.signature = signature.or(read.signature.take());
-    }
+    read.signature = take_signature(block, None)?;
     Ok(read)
 }
 
