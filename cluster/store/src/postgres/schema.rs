@@ -13,89 +13,31 @@ use super::connect::DatabaseError;
 use super::shared_database;
 use crate::error::StoreError;
 
-/// One migration, never edited after a release.
-struct Migration {
-    /// The oldest schema version whose programs can still use the store after this migration. Set
-    /// it to the migration's own version if older programs would fail or do harm.
-    works_with: i64,
-    sql: &'static str,
-}
-
-/// In order; the first is version 1.
-const MIGRATIONS: [Migration; 18] = [
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0002_entities.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0003_fleet.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0004_sealed_by_end.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0005_usage_details.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0006_heartbeat_tag.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0007_audit_start.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0008_usage_summary.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0009_stored_object.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0010_usage_by_start.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0011_limit_lease.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0012_request_search.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0013_sites.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0014_content.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0015_usage_coverage.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0016_site_health.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0017_site_ledger.sql"),
-    },
-    Migration {
-        works_with: 1,
-        sql: include_str!("../migrations/postgres/0018_refusal_summary.sql"),
-    },
+/// Migrations in order, never edited after a release. The first is version 1.
+const MIGRATIONS: [&str; 18] = [
+    include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
+    include_str!("../migrations/postgres/0002_entities.sql"),
+    include_str!("../migrations/postgres/0003_fleet.sql"),
+    include_str!("../migrations/postgres/0004_sealed_by_end.sql"),
+    include_str!("../migrations/postgres/0005_usage_details.sql"),
+    include_str!("../migrations/postgres/0006_heartbeat_tag.sql"),
+    include_str!("../migrations/postgres/0007_audit_start.sql"),
+    include_str!("../migrations/postgres/0008_usage_summary.sql"),
+    include_str!("../migrations/postgres/0009_stored_object.sql"),
+    include_str!("../migrations/postgres/0010_usage_by_start.sql"),
+    include_str!("../migrations/postgres/0011_limit_lease.sql"),
+    include_str!("../migrations/postgres/0012_request_search.sql"),
+    include_str!("../migrations/postgres/0013_sites.sql"),
+    include_str!("../migrations/postgres/0014_content.sql"),
+    include_str!("../migrations/postgres/0015_usage_coverage.sql"),
+    include_str!("../migrations/postgres/0016_site_health.sql"),
+    include_str!("../migrations/postgres/0017_site_ledger.sql"),
+    include_str!("../migrations/postgres/0018_refusal_summary.sql"),
 ];
+
+/// The oldest schema version whose programs can still use the store after the last migration. Set it
+/// to the version of a new migration if older programs would fail or do harm.
+const WORKS_WITH: i64 = 1;
 
 /// The schema version of this program.
 pub(super) const KNOWN: i64 = MIGRATIONS.len() as i64;
@@ -167,18 +109,15 @@ pub(super) async fn migrate(client: &mut Client, schema: Option<&str>) -> Result
 
 /// Returns the names of the tables and indexes that are new after a version.
 pub(super) fn names_after(version: usize) -> Vec<&'static str> {
-    let earlier: Vec<_> = MIGRATIONS
-        .iter()
-        .take(version)
-        .flat_map(created_names)
-        .collect();
-    let later = MIGRATIONS.iter().skip(version).flat_map(created_names);
+    let names = MIGRATIONS.into_iter().map(created_names);
+    let earlier: Vec<_> = names.clone().take(version).flatten().collect();
+    let later = names.skip(version).flatten();
     later.filter(|name| !earlier.contains(name)).collect()
 }
 
 /// Leaves out what may exist already. A test compares the result with a migrated database.
-fn created_names(migration: &Migration) -> impl Iterator<Item = &'static str> {
-    let lines = migration.sql.lines();
+fn created_names(migration: &'static str) -> impl Iterator<Item = &'static str> {
+    let lines = migration.lines();
     let required = lines.filter(|line| !line.contains("IF NOT EXISTS"));
     required.filter_map(|line| {
         let mut statements = ["CREATE TABLE ", "CREATE INDEX ", "CREATE UNIQUE INDEX "].into_iter();
@@ -257,13 +196,9 @@ async fn step(client: &mut Client, schema: Option<&str>) -> Result<bool, StoreEr
         return Err(StoreError::NamesTaken { names });
     }
     let version = done + 1;
+    transaction.batch_execute(migration).await.map_err(fail)?;
     transaction
-        .batch_execute(migration.sql)
-        .await
-        .map_err(fail)?;
-    let note = [&version as _, &migration.works_with as _];
-    transaction
-        .execute(NOTE_VERSION, &note)
+        .execute(NOTE_VERSION, &[&version, &WORKS_WITH.min(version)])
         .await
         .map_err(fail)?;
     transaction.commit().await.map_err(fail)?;
