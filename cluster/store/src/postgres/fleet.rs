@@ -1,17 +1,27 @@
-//! Heartbeats, leader leases and results of leader tasks in Postgres. All times are those of the
-//! server, so that leases expire for all nodes at once.
+//! The cluster part of the Postgres store: heartbeats, leader leases and results of leader tasks. All
+//! times are those of the server, so that leases expire for all nodes at once.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_core::heartbeat::HeartbeatRow;
-use cluster_core::message;
+use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
+use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
-use policy::Timestamp;
+use cluster_core::view::ForgottenLeases;
+use policy::{Cell, Timestamp};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
+use super::cells::{self, Old};
+use super::query::{QueryResult, Transaction, digest, node_of, signed, unsigned};
+use super::{PostgresStore, leases, listener, seal, stranded_leases};
 use crate::fleet::{ServerTime, heartbeat_kept_ms, millis};
+use crate::{
+    CellLoadOptions, ClusterStore, EntityChangeNotifier, Store, StoreError, WindowSealRequest,
+    WindowSealResult,
+};
 
 // Ids of records are in the order of time.
 const NOW: &str = "
@@ -78,106 +88,225 @@ const KEEP_OUTCOME: &str = "
 const SELECT_OUTCOMES: &str =
     "SELECT scope, task, term, hash, at_ms, body FROM leader_outcome ORDER BY scope, task";
 
-pub(super) async fn now(client: &mut Client) -> QueryResult<ServerTime> {
-    let now = client.prepare_cached(NOW).await?;
-    let row = client.query_one(&now, &[]).await?;
-    let time = |ms| Timestamp(unsigned(ms));
-    Ok(ServerTime {
-        clock: time(row.try_get(0)?),
-        newest_record: row.try_get::<_, Option<i64>>(1)?.map(time),
-    })
-}
+impl ClusterStore for PostgresStore {
+    fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
+        let loading = CellLoadOptions::new(now, true, None);
+        Ok(self.load(loading)?.by_origin)
+    }
 
-pub(super) async fn beat(
-    client: &mut Client,
-    origin: Origin,
-    name: &str,
-    region: &str,
-    tag: &[u8],
-) -> QueryResult<()> {
-    let beat = client.prepare_cached(BEAT).await?;
-    let row: [&(dyn ToSql + Sync); 5] = [
-        &origin.node.to_string(),
-        &signed(origin.boot),
-        &name,
-        &region,
-        &tag,
-    ];
-    client.execute(&beat, &row).await?;
-    Ok(())
-}
-
-pub(super) async fn beats(client: &mut Client) -> QueryResult<Vec<HeartbeatRow>> {
-    let select = client.prepare_cached(SELECT_BEATS).await?;
-    let rows = client.query(&select, &[]).await?;
-    let beat = |row: &Row| -> QueryResult<HeartbeatRow> {
-        let node = node_of(row.try_get(0)?)?;
-        let boot = unsigned(row.try_get(1)?);
-        Ok(HeartbeatRow {
-            origin: Origin { node, boot },
-            name: row.try_get(2)?,
-            region: row.try_get(3)?,
-            stale_for: Duration::from_millis(unsigned(row.try_get(4)?)),
-            tag: row.try_get(5)?,
-            is_authentic: false,
+    fn flush_cells(&self, told: &[(Origin, WireCell)]) -> Result<(), StoreError> {
+        if told.is_empty() {
+            return Ok(());
+        }
+        self.call("store counters", async |client| {
+            cells::raise(client, told).await
         })
-    };
-    rows.iter().map(beat).collect()
-}
+    }
 
-/// Removes the heartbeats of nodes that stopped days ago.
-pub(super) async fn forget_beats(client: &mut Client) -> QueryResult<()> {
-    let forget = client.prepare_cached(FORGET_BEATS).await?;
-    client.execute(&forget, &[&heartbeat_kept_ms()]).await?;
-    Ok(())
-}
+    fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError> {
+        self.call("remove expired counters", async |client| {
+            // Removes the heartbeats of nodes that stopped days ago.
+            let forget = client.prepare_cached(FORGET_BEATS).await?;
+            client.execute(&forget, &[&heartbeat_kept_ms()]).await?;
+            leases::expire(client, now).await?;
+            cells::expire(client, now, Old::Rest).await
+        })
+    }
 
-pub(super) async fn acquire_lease(
-    client: &mut Client,
-    scope: &str,
-    task: &str,
-    me: Origin,
-    lease: Duration,
-) -> QueryResult<Option<u64>> {
-    let take = client.prepare_cached(TAKE_TERM).await?;
-    let row: [&(dyn ToSql + Sync); 5] = [
-        &scope,
-        &task,
-        &me.node.to_string(),
-        &signed(me.boot),
-        &millis(lease),
-    ];
-    let taken = client.query_opt(&take, &row).await?;
-    Ok(taken.map(|row| row.try_get(0)).transpose()?.map(unsigned))
-}
+    fn heartbeat(
+        &self,
+        origin: Origin,
+        name: &str,
+        region: &str,
+        tag: &[u8],
+    ) -> Result<(), StoreError> {
+        self.call("store a heartbeat", async |client| {
+            let beat = client.prepare_cached(BEAT).await?;
+            let row: [&(dyn ToSql + Sync); 5] = [
+                &origin.node.to_string(),
+                &signed(origin.boot),
+                &name,
+                &region,
+                &tag,
+            ];
+            client.execute(&beat, &row).await?;
+            Ok(())
+        })
+    }
 
-pub(super) async fn release_lease(
-    client: &mut Client,
-    scope: &str,
-    task: &str,
-    me: Origin,
-    term: u64,
-) -> QueryResult<()> {
-    let release = client.prepare_cached(RELEASE_TERM).await?;
-    let row: [&(dyn ToSql + Sync); 5] = [
-        &scope,
-        &task,
-        &me.node.to_string(),
-        &signed(me.boot),
-        &signed(term),
-    ];
-    client.execute(&release, &row).await?;
-    Ok(())
-}
+    fn lease_limits(&self, call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
+        self.call("lease strict limits", async |client| {
+            leases::lease(client, call, &[]).await
+        })
+    }
 
-pub(super) async fn current_term(
-    client: &mut Client,
-    scope: &str,
-    task: &str,
-) -> QueryResult<Option<u64>> {
-    let read = client.prepare_cached(READ_TERM).await?;
-    let row = client.query_opt(&read, &[&scope, &task]).await?;
-    Ok(row.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+    fn read_ledger(
+        &self,
+        since: Option<&LedgerCursor>,
+        now: Timestamp,
+    ) -> Result<LedgerUpdate, StoreError> {
+        self.call("read stranded leases", async |client| {
+            stranded_leases::read(client, since, now).await
+        })
+    }
+
+    fn forget_leases(&self, node: &str, now: Timestamp) -> Result<ForgottenLeases, StoreError> {
+        stranded_leases::forget(self, node, now)
+    }
+
+    fn reconnects(&self) -> u64 {
+        self.reconnects.load(Ordering::Relaxed)
+    }
+
+    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
+        self.call("read the time", async |client| {
+            let now = client.prepare_cached(NOW).await?;
+            let row = client.query_one(&now, &[]).await?;
+            let time = |ms| Timestamp(unsigned(ms));
+            Ok(Some(ServerTime {
+                clock: time(row.try_get(0)?),
+                newest_record: row.try_get::<_, Option<i64>>(1)?.map(time),
+            }))
+        })
+    }
+
+    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
+        self.call("read heartbeats", async |client| {
+            let select = client.prepare_cached(SELECT_BEATS).await?;
+            let rows = client.query(&select, &[]).await?;
+            let beat = |row: &Row| -> QueryResult<HeartbeatRow> {
+                let node = node_of(row.try_get(0)?)?;
+                let boot = unsigned(row.try_get(1)?);
+                Ok(HeartbeatRow {
+                    origin: Origin { node, boot },
+                    name: row.try_get(2)?,
+                    region: row.try_get(3)?,
+                    stale_for: Duration::from_millis(unsigned(row.try_get(4)?)),
+                    tag: row.try_get(5)?,
+                    is_authentic: false,
+                })
+            };
+            rows.iter().map(beat).collect()
+        })
+    }
+
+    fn acquire_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        lease: Duration,
+    ) -> Result<Option<u64>, StoreError> {
+        self.call("acquire a lease", async |client| {
+            let take = client.prepare_cached(TAKE_TERM).await?;
+            let row: [&(dyn ToSql + Sync); 5] = [
+                &scope,
+                &task,
+                &me.node.to_string(),
+                &signed(me.boot),
+                &millis(lease),
+            ];
+            let taken = client.query_opt(&take, &row).await?;
+            Ok(taken.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+        })
+    }
+
+    fn release_lease(
+        &self,
+        scope: &str,
+        task: &str,
+        me: Origin,
+        term: u64,
+    ) -> Result<(), StoreError> {
+        self.call("release a lease", async |client| {
+            let release = client.prepare_cached(RELEASE_TERM).await?;
+            let row: [&(dyn ToSql + Sync); 5] = [
+                &scope,
+                &task,
+                &me.node.to_string(),
+                &signed(me.boot),
+                &signed(term),
+            ];
+            client.execute(&release, &row).await?;
+            Ok(())
+        })
+    }
+
+    fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError> {
+        self.call("read a lease", async |client| {
+            let read = client.prepare_cached(READ_TERM).await?;
+            let row = client.query_opt(&read, &[&scope, &task]).await?;
+            Ok(row.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+        })
+    }
+
+    fn save_outcome(&self, outcome: &Outcome) -> Result<bool, StoreError> {
+        self.call("store a task result", async |client| {
+            let transaction = client.transaction().await?;
+            let taken = transaction.prepare_cached(SELECT_TERM).await?;
+            let taken = transaction
+                .query_opt(&taken, &[&outcome.scope, &outcome.task])
+                .await?;
+            let taken = taken.map(|row| row.try_get(0)).transpose()?.map(unsigned);
+            if taken > Some(outcome.term) {
+                return Ok(false);
+            }
+            let keep = transaction.prepare_cached(KEEP_OUTCOME).await?;
+            let row: [&(dyn ToSql + Sync); 7] = [
+                &outcome.scope,
+                &outcome.task,
+                &signed(outcome.term),
+                &outcome.hash.as_slice(),
+                &signed(outcome.at.0),
+                &&*outcome.body,
+                &(taken == Some(outcome.term)),
+            ];
+            let kept = transaction.execute(&keep, &row).await?;
+            transaction.commit().await?;
+            Ok(kept == 1)
+        })
+    }
+
+    fn outcomes(&self) -> Result<Vec<Outcome>, StoreError> {
+        self.call("read task results", async |client| {
+            let select = client.prepare_cached(SELECT_OUTCOMES).await?;
+            let rows = client.query(&select, &[]).await?;
+            let outcome = |row: &Row| -> QueryResult<Outcome> {
+                Ok(Outcome {
+                    scope: row.try_get(0)?,
+                    task: row.try_get(1)?,
+                    term: unsigned(row.try_get(2)?),
+                    hash: digest(row, 3)?,
+                    at: Timestamp(unsigned(row.try_get(4)?)),
+                    body: row.try_get::<_, &[u8]>(5)?.into(),
+                })
+            };
+            rows.iter().map(outcome).collect()
+        })
+    }
+
+    fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        self.call("seal windows", async |client| {
+            seal::seal(client, sealing).await
+        })
+    }
+
+    fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        self.call("remove sealed windows", async |client| {
+            seal::purge(client, sealing).await
+        })
+    }
+
+    fn listen(&self, notifier: EntityChangeNotifier) {
+        if let Some(runtime) = &self.runtime {
+            let (link, reconnects) = (Arc::clone(&self.link), Arc::clone(&self.reconnects));
+            runtime.spawn(async move {
+                if let Some(connector) = link.listener().await {
+                    listener::listen(connector, notifier, &reconnects).await;
+                }
+            });
+        }
+    }
 }
 
 /// Returns true if this term is held. Until the end of the transaction no node can acquire the next
@@ -198,49 +327,4 @@ pub(super) async fn is_held(
         &signed(term),
     ];
     Ok(transaction.query_opt(&held, &row).await?.is_some())
-}
-
-/// Returns false if a larger term is known.
-pub(super) async fn save_outcome(
-    client: &mut Client,
-    outcome: &message::Outcome,
-) -> QueryResult<bool> {
-    let transaction = client.transaction().await?;
-    let taken = transaction.prepare_cached(SELECT_TERM).await?;
-    let taken = transaction
-        .query_opt(&taken, &[&outcome.scope, &outcome.task])
-        .await?;
-    let taken = taken.map(|row| row.try_get(0)).transpose()?.map(unsigned);
-    if taken > Some(outcome.term) {
-        return Ok(false);
-    }
-    let keep = transaction.prepare_cached(KEEP_OUTCOME).await?;
-    let row: [&(dyn ToSql + Sync); 7] = [
-        &outcome.scope,
-        &outcome.task,
-        &signed(outcome.term),
-        &outcome.hash.as_slice(),
-        &signed(outcome.at.0),
-        &&*outcome.body,
-        &(taken == Some(outcome.term)),
-    ];
-    let kept = transaction.execute(&keep, &row).await?;
-    transaction.commit().await?;
-    Ok(kept == 1)
-}
-
-pub(super) async fn outcomes(client: &mut Client) -> QueryResult<Vec<message::Outcome>> {
-    let select = client.prepare_cached(SELECT_OUTCOMES).await?;
-    let rows = client.query(&select, &[]).await?;
-    let outcome = |row: &Row| -> QueryResult<message::Outcome> {
-        Ok(message::Outcome {
-            scope: row.try_get(0)?,
-            task: row.try_get(1)?,
-            term: unsigned(row.try_get(2)?),
-            hash: super::query::digest(row, 3)?,
-            at: Timestamp(unsigned(row.try_get(4)?)),
-            body: row.try_get::<_, &[u8]>(5)?.into(),
-        })
-    };
-    rows.iter().map(outcome).collect()
 }

@@ -43,30 +43,24 @@ mod tests;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::thread;
 use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
-use cluster_core::heartbeat::HeartbeatRow;
-use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
-use cluster_core::message::{self, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
-use cluster_core::view::ForgottenLeases;
-use policy::{Cell, Timestamp};
+use policy::Timestamp;
 use tokio::runtime::{Handle, Runtime};
 
 use self::cells::Old;
 pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
 use self::link::PostgresPool;
 use self::query::{Client, QueryResult};
-use super::fleet::ServerTime;
 use super::sqlite::SqliteSnapshot;
 use super::{
-    AddedCells, CellCursor, CellLoadOptions, ClusterStore, EntityChangeNotifier, LoadedCells,
-    ObjectQuery, ReconciliationQuery, RecordPosition, Store, StoreCopySummary, StoredUsage,
-    SummaryQuery, UsagePage, UsageQuery, UsageSummary, WindowSealRequest, WindowSealResult,
-    WrittenEntities,
+    AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,
+    RecordPosition, Store, StoreCopySummary, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
+    UsageSummary, WrittenEntities,
 };
 use crate::SqlStore;
 use crate::archive::Archive;
@@ -224,9 +218,7 @@ impl Store for PostgresStore {
     }
 
     fn audit_start(&self) -> Result<Option<AuditStart>, StoreError> {
-        self.call("read the audit log", async |client| {
-            retention::start(client).await
-        })
+        self.call("read the audit log", retention::start)
     }
 
     fn check(&self) -> Result<(), StoreError> {
@@ -295,9 +287,7 @@ impl Store for PostgresStore {
     }
 
     fn maintain_summary(&self) -> Result<bool, StoreError> {
-        self.call_for(load::LIMIT, "maintain the sums of usage", async |client| {
-            summary::maintain(client).await
-        })
+        self.call_for(load::LIMIT, "maintain the sums of usage", summary::maintain)
     }
 
     fn is_shared(&self) -> bool {
@@ -328,15 +318,11 @@ impl Store for PostgresStore {
     }
 
     fn expire_objects(&self) -> Result<u64, StoreError> {
-        self.call("remove expired objects", async |client| {
-            objects::expire(client).await
-        })
+        self.call("remove expired objects", objects::expire)
     }
 
     fn usage_count(&self) -> Result<u64, StoreError> {
-        self.call("count usage records", async |client| {
-            usage::count(client).await
-        })
+        self.call("count usage records", usage::count)
     }
 
     fn write_entities(
@@ -369,146 +355,6 @@ impl Store for PostgresStore {
     }
 
     fn audit_head(&self) -> Result<Option<AuditHead>, StoreError> {
-        self.call("read the audit head", async |client| {
-            entities::audit_head(client).await
-        })
-    }
-}
-
-impl ClusterStore for PostgresStore {
-    fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
-        let loading = CellLoadOptions {
-            now,
-            per_origin: true,
-            tailed_origin: None,
-        };
-        Ok(self.load(loading)?.by_origin)
-    }
-
-    fn flush_cells(&self, told: &[(Origin, WireCell)]) -> Result<(), StoreError> {
-        if told.is_empty() {
-            return Ok(());
-        }
-        self.call("store counters", async |client| {
-            cells::raise(client, told).await
-        })
-    }
-
-    fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError> {
-        self.call("remove expired counters", async |client| {
-            fleet::forget_beats(client).await?;
-            leases::expire(client, now).await?;
-            cells::expire(client, now, Old::Rest).await
-        })
-    }
-
-    fn heartbeat(
-        &self,
-        origin: Origin,
-        name: &str,
-        region: &str,
-        tag: &[u8],
-    ) -> Result<(), StoreError> {
-        self.call("store a heartbeat", async |client| {
-            fleet::beat(client, origin, name, region, tag).await
-        })
-    }
-
-    fn lease_limits(&self, call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
-        self.call("lease strict limits", async |client| {
-            leases::lease(client, call, &[]).await
-        })
-    }
-
-    fn read_ledger(
-        &self,
-        since: Option<&LedgerCursor>,
-        now: Timestamp,
-    ) -> Result<LedgerUpdate, StoreError> {
-        self.call("read stranded leases", async |client| {
-            stranded_leases::read(client, since, now).await
-        })
-    }
-
-    fn forget_leases(&self, node: &str, now: Timestamp) -> Result<ForgottenLeases, StoreError> {
-        stranded_leases::forget(self, node, now)
-    }
-
-    fn reconnects(&self) -> u64 {
-        self.reconnects.load(Ordering::Relaxed)
-    }
-
-    fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
-        self.call("read the time", async |client| fleet::now(client).await)
-            .map(Some)
-    }
-
-    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
-        self.call("read heartbeats", async |client| fleet::beats(client).await)
-    }
-
-    fn acquire_lease(
-        &self,
-        scope: &str,
-        task: &str,
-        me: Origin,
-        lease: Duration,
-    ) -> Result<Option<u64>, StoreError> {
-        self.call("acquire a lease", async |client| {
-            fleet::acquire_lease(client, scope, task, me, lease).await
-        })
-    }
-
-    fn release_lease(
-        &self,
-        scope: &str,
-        task: &str,
-        me: Origin,
-        term: u64,
-    ) -> Result<(), StoreError> {
-        self.call("release a lease", async |client| {
-            fleet::release_lease(client, scope, task, me, term).await
-        })
-    }
-
-    fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError> {
-        self.call("read a lease", async |client| {
-            fleet::current_term(client, scope, task).await
-        })
-    }
-
-    fn save_outcome(&self, outcome: &message::Outcome) -> Result<bool, StoreError> {
-        self.call("store a task result", async |client| {
-            fleet::save_outcome(client, outcome).await
-        })
-    }
-
-    fn outcomes(&self) -> Result<Vec<message::Outcome>, StoreError> {
-        self.call("read task results", async |client| {
-            fleet::outcomes(client).await
-        })
-    }
-
-    fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
-        self.call("seal windows", async |client| {
-            seal::seal(client, sealing).await
-        })
-    }
-
-    fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
-        self.call("remove sealed windows", async |client| {
-            seal::purge(client, sealing).await
-        })
-    }
-
-    fn listen(&self, notifier: EntityChangeNotifier) {
-        if let Some(runtime) = &self.runtime {
-            let (link, reconnects) = (Arc::clone(&self.link), Arc::clone(&self.reconnects));
-            runtime.spawn(async move {
-                if let Some(connector) = link.listener().await {
-                    listener::listen(connector, notifier, &reconnects).await;
-                }
-            });
-        }
+        self.call("read the audit head", entities::audit_head)
     }
 }

@@ -12,6 +12,8 @@ mod tls;
 
 use std::thread;
 
+use cluster_core::lease_message::LeaseCall;
+use cluster_core::message::WireCell;
 use policy::Charge;
 
 use super::*;
@@ -19,6 +21,7 @@ use crate::testing::postgres::{self, Postgres};
 use crate::testing::{EXPIRY, amount, assert_exactly, change, charge, origin, record, within};
 use crate::tests::suite::audit::old_rows_are_removed_and_the_rest_verifies;
 use crate::tests::suite::store_suite;
+use crate::{ClusterStore, EntityChangeNotifier, WindowSealRequest};
 
 const ME: Origin = origin(9 << 70, 7);
 
