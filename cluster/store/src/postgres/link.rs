@@ -15,7 +15,7 @@ use deadpool_postgres::{
     Manager, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, TimeoutType,
 };
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 
@@ -27,7 +27,7 @@ use crate::error::StoreError;
 
 /// Time limit for a call once it has a connection. Each of its statements has its own timeout in
 /// the server.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest wait for a connection of the pool.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -142,39 +142,14 @@ impl PostgresPool {
         Some(Arc::clone(&self.connector))
     }
 
-    /// Runs `work` on one connection, within [`CALL_TIMEOUT`].
+    /// Runs `work` on one connection, within `limit`.
     pub(super) async fn run<T>(
-        &self,
-        action: &'static str,
-        work: impl AsyncFnOnce(&mut Client) -> QueryResult<T>,
-    ) -> Result<T, StoreError> {
-        self.run_for(CALL_TIMEOUT, action, work).await
-    }
-
-    /// Like [`PostgresPool::run`], with another time limit.
-    pub(super) async fn run_for<T>(
         &self,
         limit: Duration,
         action: &'static str,
         work: impl AsyncFnOnce(&mut Client) -> QueryResult<T>,
     ) -> Result<T, StoreError> {
-        if let Some(reason) = self.outage() {
-            return Err(StoreError::Unavailable { reason });
-        }
-        let Ok(permit) = timeout(TURN_TIMEOUT, self.permits.acquire()).await else {
-            return Err(StoreError::failed(action, "all connections are busy"));
-        };
-        let mut client = match self.connection().await {
-            Ok(client) => client,
-            Err(PoolError::Timeout(TimeoutType::Wait)) => {
-                return Err(StoreError::failed(action, "all connections are busy"));
-            }
-            Err(error) => {
-                let reason = self.reason(error);
-                self.lose(&reason);
-                return Err(StoreError::Unavailable { reason });
-            }
-        };
+        let (permit, mut client) = self.check_out(action).await?;
         let fault = match timeout(limit, work(&mut client)).await {
             Ok(Ok(done)) => {
                 drop(client);
@@ -187,6 +162,29 @@ impl PostgresPool {
         };
         drop(Object::take(client));
         Err(fault)
+    }
+
+    /// Waits for a permit and a connection. Fails at once while the database is unreachable.
+    async fn check_out(
+        &self,
+        action: &'static str,
+    ) -> Result<(SemaphorePermit<'_>, Object), StoreError> {
+        if let Some(reason) = self.outage() {
+            return Err(StoreError::Unavailable { reason });
+        }
+        let busy = || StoreError::failed(action, "all connections are busy");
+        let Ok(Ok(permit)) = timeout(TURN_TIMEOUT, self.permits.acquire()).await else {
+            return Err(busy());
+        };
+        match self.connection().await {
+            Ok(client) => Ok((permit, client)),
+            Err(PoolError::Timeout(TimeoutType::Wait)) => Err(busy()),
+            Err(error) => {
+                let reason = self.reason(error);
+                self.lose(&reason);
+                Err(StoreError::Unavailable { reason })
+            }
+        }
     }
 
     /// Returns a connection of the pool. If the server accepts no further one, waits for one that

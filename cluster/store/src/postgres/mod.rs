@@ -42,6 +42,7 @@ mod usage;
 mod tests;
 
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::thread;
@@ -54,7 +55,7 @@ use tokio::runtime::{Handle, Runtime};
 
 use self::cells::Old;
 pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
-use self::link::PostgresPool;
+use self::link::{CALL_TIMEOUT, PostgresPool};
 use self::query::{Client, QueryResult};
 use super::sqlite::SqliteSnapshot;
 use super::{
@@ -69,6 +70,8 @@ use crate::error::{StoreError, WriteError};
 use crate::record::{StoredObject, UsageRecord};
 
 const THREAD: &str = "tyr-postgres";
+
+type Task<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 /// A store in one Postgres database.
 #[derive(Debug)]
@@ -135,7 +138,7 @@ impl PostgresStore {
         T: Send,
         W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
     {
-        self.block(async move |link| link.run(action, work).await)
+        self.call_for(CALL_TIMEOUT, action, work)
     }
 
     /// Like [`PostgresStore::call`], with a longer time limit.
@@ -149,7 +152,7 @@ impl PostgresStore {
         T: Send,
         W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
     {
-        self.block(async move |link| link.run_for(limit, action, work).await)
+        self.block(async move |link| link.run(limit, action, work).await)
     }
 
     fn block<T, W>(&self, work: W) -> T
@@ -157,11 +160,21 @@ impl PostgresStore {
         T: Send,
         W: AsyncFnOnce(&PostgresPool) -> T + Send,
     {
+        let mut output = None;
+        let (slot, link) = (&mut output, &*self.link);
+        self.block_on_task(Box::new(move || {
+            Box::pin(async move { *slot = Some(work(link).await) })
+        }));
+        output.expect("the task has run to its end")
+    }
+
+    /// Not generic, so that the binary has one copy of the runtime's and the thread's code.
+    fn block_on_task<'a>(&self, task: Box<dyn FnOnce() -> Task<'a> + Send + 'a>) {
         let runtime = self
             .runtime
             .as_ref()
             .expect("the runtime exists until the drop");
-        let run = || runtime.block_on(work(&self.link));
+        let run = || runtime.block_on(task());
         if Handle::try_current().is_err() {
             return run();
         }

@@ -79,7 +79,10 @@ async fn in_an_outage_calls_fail_at_once_and_one_task_reconnects_twice_a_second(
     tokio::spawn(Arc::clone(&pool).reconnect_loop());
     let lost = tokio::time::Instant::now();
     for _ in 0..10 {
-        let refused = pool.run("count", usage::count).await.unwrap_err();
+        let refused = pool
+            .run(CALL_TIMEOUT, "count", usage::count)
+            .await
+            .unwrap_err();
         assert!(matches!(refused, StoreError::Unavailable { .. }));
     }
     for due in [0, 500, 1_000, 1_500, 2_000] {
