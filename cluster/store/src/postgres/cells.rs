@@ -93,24 +93,28 @@ pub(super) enum Old {
     Rest,
 }
 
+/// The amount that new records add to a cell, and its expiry, by counter and epoch.
+type ChargeSums<'a> = BTreeMap<(Cow<'a, str>, i64), (u64, Timestamp)>;
+
 /// Adds the charges of new records of the origin.
 pub(super) async fn add(
     transaction: &Transaction<'_>,
     origin: Origin,
-    additions: &ChargeColumns<'_>,
+    additions: ChargeSums<'_>,
 ) -> QueryResult<()> {
-    if additions.counters.is_empty() {
+    if additions.is_empty() {
         return Ok(());
     }
     know(transaction, [origin]).await?;
-    let number = origin_id::derive(origin);
+    let (number, is_site) = (origin_id::derive(origin), origin.boot == SITE_BOOT);
+    let (counters, epochs, expiries, amounts): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = additions
+        .into_iter()
+        .map(|((counter, epoch), (amount, end))| (counter, epoch, signed(end.0), signed(amount)))
+        .collect();
     let add = transaction.prepare_cached(ADD_CHARGES).await?;
-    transaction
-        .execute(
-            &add,
-            &additions.parameters(&number, &(origin.boot == SITE_BOOT)),
-        )
-        .await?;
+    let parameters: [&(dyn ToSql + Sync); 6] =
+        [&number, &counters, &epochs, &expiries, &amounts, &is_site];
+    transaction.execute(&add, &parameters).await?;
     Ok(())
 }
 
@@ -200,54 +204,28 @@ pub(super) async fn expire(client: &mut Client, now: Timestamp, old: Old) -> Que
     }
 }
 
-/// The sums that new records add to each cell, as one array per column.
-#[derive(Default)]
-pub(super) struct ChargeColumns<'a> {
-    counters: Vec<Cow<'a, str>>,
-    epochs: Vec<i64>,
-    expiries: Vec<i64>,
-    amounts: Vec<i64>,
-}
-
-impl<'a> ChargeColumns<'a> {
-    /// Counts the first record for each id in `fresh` and removes the id, because only that record
-    /// was inserted.
-    pub(super) fn of(batch: &'a [UsageRecord], fresh: &mut HashSet<&str>) -> Self {
-        let mut names: HashMap<&str, Cow<'a, str>> = HashMap::new();
-        let mut sums: BTreeMap<(Cow<'a, str>, i64), (u64, Timestamp)> = BTreeMap::new();
-        for record in batch {
-            if !fresh.remove(&*clean(&record.request_id)) {
-                continue;
-            }
-            for charge in &record.charges {
-                let name = names
-                    .entry(&charge.counter)
-                    .or_insert_with(|| counter_name(&charge.counter));
-                let sum = sums.entry((name.clone(), charge.epoch)).or_default();
-                sum.0 = sum.0.saturating_add(charge.amount);
-                sum.1 = charge.expires_at.max(sum.1);
-            }
+/// Counts the first record for each id in `fresh` and removes the id, because only that record
+/// was inserted.
+pub(super) fn sum_charges<'a>(
+    batch: &'a [UsageRecord],
+    fresh: &mut HashSet<&str>,
+) -> ChargeSums<'a> {
+    let mut names: HashMap<&str, Cow<'a, str>> = HashMap::new();
+    let mut sums = ChargeSums::new();
+    for record in batch {
+        if !fresh.remove(&*clean(&record.request_id)) {
+            continue;
         }
-        let mut additions = Self::default();
-        for ((counter, epoch), (amount, expires_at)) in sums {
-            additions.counters.push(counter);
-            additions.epochs.push(epoch);
-            additions.expiries.push(signed(expires_at.0));
-            additions.amounts.push(signed(amount));
+        for charge in &record.charges {
+            let name = names
+                .entry(&charge.counter)
+                .or_insert_with(|| counter_name(&charge.counter));
+            let sum = sums.entry((name.clone(), charge.epoch)).or_default();
+            sum.0 = sum.0.saturating_add(charge.amount);
+            sum.1 = charge.expires_at.max(sum.1);
         }
-        additions
     }
-
-    fn parameters<'b>(&'b self, number: &'b i64, is_site: &'b bool) -> [&'b (dyn ToSql + Sync); 6] {
-        [
-            number,
-            &self.counters,
-            &self.epochs,
-            &self.expiries,
-            &self.amounts,
-            is_site,
-        ]
-    }
+    sums
 }
 
 /// The cells that origins reported, without duplicates, as one array per column.

@@ -8,7 +8,7 @@ use policy::Timestamp;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::query::{Client, QueryResult, Transaction, clean, signed, unsigned};
+use super::query::{Client, QueryResult, Transaction, arrays, clean, push_row, signed, unsigned};
 use crate::fleet::millis;
 use crate::objects::last_states;
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
@@ -83,8 +83,7 @@ pub(super) async fn write(
     let (mut states, mut gone) = (States::default(), [Vec::new(), Vec::new()]);
     for object in last_states(records) {
         if object.deleted {
-            gone[0].push(clean(&object.id));
-            gone[1].push(clean(&object.owner));
+            push_row(&mut gone, [clean(&object.id), clean(&object.owner)]);
         } else {
             states.push(object);
         }
@@ -93,38 +92,25 @@ pub(super) async fn write(
         let delete = transaction.prepare_cached(DELETE).await?;
         transaction.execute(&delete, &[&gone[0], &gone[1]]).await?;
     }
-    if !states.created_at.is_empty() {
+    if !states.numbers[0].is_empty() {
         let write = transaction.prepare_cached(WRITE).await?;
         let (node, lease) = (node.to_string(), millis(JOB_LEASE));
-        let [id, owner, kind, provider, credential] = &states.texts;
-        let [body, job] = &states.optional;
-        let parameters: [&(dyn ToSql + Sync); 12] = [
-            id,
-            owner,
-            kind,
-            provider,
-            credential,
-            body,
-            job,
-            &states.endpoint,
-            &states.created_at,
-            &states.expires_at,
-            &node,
-            &lease,
-        ];
+        let mut parameters = Vec::from_iter(arrays(&states.texts));
+        parameters.extend(arrays(&states.optional));
+        parameters.extend(arrays(&states.numbers));
+        parameters.push(&node);
+        parameters.push(&lease);
         transaction.execute(&write, &parameters).await?;
     }
     Ok(())
 }
 
-/// Objects as one array per column.
+/// Objects as one array per column, in the order of [`WRITE`].
 #[derive(Default)]
 struct States<'a> {
     texts: [Vec<Cow<'a, str>>; 5],
     optional: [Vec<Option<Cow<'a, str>>>; 2],
-    endpoint: Vec<i64>,
-    created_at: Vec<i64>,
-    expires_at: Vec<i64>,
+    numbers: [Vec<i64>; 3],
 }
 
 impl<'a> States<'a> {
@@ -136,15 +122,15 @@ impl<'a> States<'a> {
             &object.provider,
             &object.credential,
         ];
-        for (column, text) in self.texts.iter_mut().zip(texts) {
-            column.push(clean(text));
-        }
-        for (column, text) in self.optional.iter_mut().zip([&object.body, &object.job]) {
-            column.push(text.as_deref().map(clean));
-        }
-        self.endpoint.push(object.endpoint.cast_signed());
-        self.created_at.push(signed(object.created_at.0));
-        self.expires_at.push(signed(object.expires_at.0));
+        let optional = [&object.body, &object.job].map(|text| text.as_deref().map(clean));
+        let numbers = [
+            object.endpoint.cast_signed(),
+            signed(object.created_at.0),
+            signed(object.expires_at.0),
+        ];
+        push_row(&mut self.texts, texts.map(|text| clean(text)));
+        push_row(&mut self.optional, optional);
+        push_row(&mut self.numbers, numbers);
     }
 }
 

@@ -6,6 +6,7 @@ use std::error::Error;
 use cluster_core::origin::NodeKey;
 pub(super) use deadpool_postgres::{ClientWrapper as Client, Transaction};
 use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
 
 use super::connect::DatabaseError;
 use crate::error::StoreError;
@@ -65,4 +66,18 @@ pub(super) fn node_of(text: &str) -> QueryResult<NodeKey> {
 pub(super) fn digest(row: &Row, column: usize) -> QueryResult<[u8; 32]> {
     let bytes: &[u8] = row.try_get(column)?;
     bytes.try_into().map_err(QueryError::content)
+}
+
+/// Adds one row to a batch that has one array per column.
+pub(super) fn push_row<T, const N: usize>(columns: &mut [Vec<T>; N], values: [T; N]) {
+    for (column, value) in columns.iter_mut().zip(values) {
+        column.push(value);
+    }
+}
+
+/// Returns each column as one parameter of a statement.
+pub(super) fn arrays<T: ToSql + Sync>(
+    columns: &[Vec<T>],
+) -> impl Iterator<Item = &(dyn ToSql + Sync)> {
+    columns.iter().map(|column| column as &(dyn ToSql + Sync))
 }

@@ -8,26 +8,28 @@ use policy::{NanoUsd, Timestamp, Usage};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::cells::{self, ChargeColumns};
-use super::objects;
-use super::query::{Client, QueryError, QueryResult, clean, signed, unsigned};
+use super::query::{Client, QueryError, QueryResult, arrays, clean, push_row, signed, unsigned};
+use super::{cells, objects};
 use crate::record::{UsageRecord, append_charges, charges_from_json, from_column, to_column};
 use crate::{UsagePage, UsageQuery};
 
+// After the node and the boot, the columns are in the order of the fields of `Columns`.
 const INSERT_USAGE: &str = "
     INSERT INTO usage_record (
-        node, boot, request_id, virtual_key, team, customer, user_name, rule, model_requested,
-        model_served, provider, credential, endpoint, stream, input_tokens, cache_read_tokens,
-        cache_write_tokens, cache_write_1h_tokens, output_tokens, reasoning_tokens, cost_nano_usd,
-        basis, status, started_at_ms, first_byte_ms, duration_ms, attempts, end_reason,
-        upstream_request_id, charges, details, tags, more_input_tokens, more_output_tokens)
-    SELECT $30::text::uuid, $1::bigint, fresh.* FROM unnest(
-        $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[],
-        $9::text[], $10::text[], $11::text[], $12::text[], $13::boolean[], $14::bigint[],
-        $15::bigint[], $16::bigint[], $17::bigint[], $18::bigint[], $19::bigint[], $20::bigint[],
-        $21::text[], $22::integer[], $23::bigint[], $24::bigint[], $25::bigint[], $26::bigint[],
-        $27::text[], $28::text[], $29::text[], $31::text[], $32::text[], $33::bigint[],
-        $34::bigint[]) AS fresh
+        node, boot,
+        request_id, virtual_key, model_requested, endpoint, basis, end_reason, charges,
+        team, customer, user_name, rule, model_served, provider, credential, upstream_request_id,
+        details, tags,
+        input_tokens, cache_read_tokens, cache_write_tokens, cache_write_1h_tokens, output_tokens,
+        reasoning_tokens, cost_nano_usd, started_at_ms, duration_ms, attempts,
+        first_byte_ms, more_input_tokens, more_output_tokens, stream, status)
+    SELECT $1::text::uuid, $2::bigint, fresh.* FROM unnest(
+        $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
+        $10::text[], $11::text[], $12::text[], $13::text[], $14::text[], $15::text[], $16::text[],
+        $17::text[], $18::text[], $19::text[],
+        $20::bigint[], $21::bigint[], $22::bigint[], $23::bigint[], $24::bigint[], $25::bigint[],
+        $26::bigint[], $27::bigint[], $28::bigint[], $29::bigint[],
+        $30::bigint[], $31::bigint[], $32::bigint[], $33::boolean[], $34::integer[]) AS fresh
     ON CONFLICT (request_id) DO NOTHING
     RETURNING request_id";
 
@@ -77,8 +79,8 @@ pub(super) async fn record(
     let stored = batch.iter().filter(|record| !record.objects.is_empty());
     let stored = stored.filter(|record| fresh.contains(&*clean(&record.request_id)));
     objects::write(&transaction, origin.node, stored).await?;
-    let additions = ChargeColumns::of(batch, &mut fresh);
-    cells::add(&transaction, origin, &additions).await?;
+    let additions = cells::sum_charges(batch, &mut fresh);
+    cells::add(&transaction, origin, additions).await?;
     transaction.commit().await?;
     Ok(rows.len() as u64)
 }
@@ -108,10 +110,9 @@ pub(super) async fn count(client: &mut Client) -> QueryResult<u64> {
 struct Columns<'a> {
     texts: [Vec<Cow<'a, str>>; 7],
     optional: [Vec<Option<Cow<'a, str>>>; 10],
-    stream: Vec<bool>,
     numbers: [Vec<i64>; 10],
-    first_byte_ms: Vec<Option<i64>>,
-    more_tokens: [Vec<Option<i64>>; 2],
+    optional_numbers: [Vec<Option<i64>>; 3],
+    stream: Vec<bool>,
     status: Vec<i32>,
 }
 
@@ -163,86 +164,29 @@ impl<'a> Columns<'a> {
             record.duration_ms,
             record.attempts.into(),
         ];
-        fill(&mut self.texts, texts);
-        fill(&mut self.optional, optional);
-        fill(&mut self.numbers, numbers.map(signed));
-        let more = record.more_tokens();
-        fill(&mut self.more_tokens, more.map(|tokens| tokens.map(signed)));
+        push_row(&mut self.texts, texts);
+        push_row(&mut self.optional, optional);
+        push_row(&mut self.numbers, numbers.map(signed));
+        let [more_input, more_output] = record.more_tokens();
+        let optional = [record.first_byte_ms, more_input, more_output];
+        push_row(
+            &mut self.optional_numbers,
+            optional.map(|it| it.map(signed)),
+        );
         self.stream.push(record.stream);
-        self.first_byte_ms.push(record.first_byte_ms.map(signed));
         self.status.push(record.status.into());
     }
 
     /// Returns the parameters in the order of the statement.
-    fn parameters<'b>(&'b self, boot: &'b i64, node: &'b String) -> [&'b (dyn ToSql + Sync); 34] {
-        let [id, key, model, endpoint, basis, end, charges] = &self.texts;
-        let [
-            team,
-            customer,
-            user,
-            rule,
-            served,
-            provider,
-            credential,
-            upstream,
-            details,
-            tags,
-        ] = &self.optional;
-        let [more_input, more_output] = &self.more_tokens;
-        let [
-            input,
-            read,
-            write,
-            write_1h,
-            output,
-            reasoning,
-            cost,
-            started,
-            duration,
-            attempts,
-        ] = &self.numbers;
-        [
-            boot,
-            id,
-            key,
-            team,
-            customer,
-            user,
-            rule,
-            model,
-            served,
-            provider,
-            credential,
-            endpoint,
-            &self.stream,
-            input,
-            read,
-            write,
-            write_1h,
-            output,
-            reasoning,
-            cost,
-            basis,
-            &self.status,
-            started,
-            &self.first_byte_ms,
-            duration,
-            attempts,
-            end,
-            upstream,
-            charges,
-            node,
-            details,
-            tags,
-            more_input,
-            more_output,
-        ]
-    }
-}
-
-fn fill<T, const N: usize>(columns: &mut [Vec<T>; N], values: [T; N]) {
-    for (column, value) in columns.iter_mut().zip(values) {
-        column.push(value);
+    fn parameters<'b>(&'b self, boot: &'b i64, node: &'b String) -> Vec<&'b (dyn ToSql + Sync)> {
+        let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![node, boot];
+        parameters.extend(arrays(&self.texts));
+        parameters.extend(arrays(&self.optional));
+        parameters.extend(arrays(&self.numbers));
+        parameters.extend(arrays(&self.optional_numbers));
+        parameters.push(&self.stream);
+        parameters.push(&self.status);
+        parameters
     }
 }
 
