@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
+use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{IsolationLevel, Row};
 
-use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
+use super::query::{Client, QueryResult, Transaction, begin_snapshot, node_of, signed, unsigned};
 use crate::origin_id::MERGED;
 use crate::{
     ALL_ORIGINS, CellCursor, CellLoadOptions, LoadedCells, RecordPosition, UNKNOWN_NODE, origin_id,
@@ -90,13 +90,7 @@ pub(super) async fn load(
     client: &mut Client,
     loading: CellLoadOptions,
 ) -> QueryResult<LoadedCells> {
-    let transaction = client
-        .build_transaction()
-        .isolation_level(IsolationLevel::RepeatableRead)
-        .read_only(true)
-        .start()
-        .await?;
-    transaction.batch_execute(PATIENCE).await?;
+    let transaction = begin_snapshot(client, PATIENCE).await?;
     let position = position(&transaction, loading.tailed_origin).await?;
     let (now, tailed) = (
         signed(loading.now.0),

@@ -5,8 +5,8 @@ use std::error::Error;
 
 use cluster_core::origin::NodeKey;
 pub(super) use deadpool_postgres::{ClientWrapper as Client, Transaction};
-use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
+use tokio_postgres::{IsolationLevel, Row};
 
 use super::connect::DatabaseError;
 use crate::error::StoreError;
@@ -46,6 +46,18 @@ impl From<tokio_postgres::Error> for QueryError {
     fn from(error: tokio_postgres::Error) -> Self {
         Self::Database(error.into())
     }
+}
+
+/// Begins a read-only transaction that sees one moment, and executes `settings` in it.
+pub(super) async fn begin_snapshot<'a>(
+    client: &'a mut Client,
+    settings: &str,
+) -> QueryResult<Transaction<'a>> {
+    let builder = client.build_transaction().read_only(true);
+    let builder = builder.isolation_level(IsolationLevel::RepeatableRead);
+    let transaction = builder.start().await?;
+    transaction.batch_execute(settings).await?;
+    Ok(transaction)
 }
 
 /// Replaces NUL characters. Postgres rejects them, and one would fail its batch on every retry.

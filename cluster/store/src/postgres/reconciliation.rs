@@ -4,9 +4,11 @@
 
 use cluster_core::origin::NodeKey;
 use policy::Timestamp;
-use tokio_postgres::{IsolationLevel, Row};
+use tokio_postgres::Row;
 
-use super::query::{Client, QueryError, QueryResult, Transaction, node_of, signed, unsigned};
+use super::query::{
+    Client, QueryError, QueryResult, Transaction, begin_snapshot, node_of, signed, unsigned,
+};
 use crate::reconciliation::{CellRow, RECORD_PAGE, RecordRow};
 use crate::{ReconciliationQuery, StoredUsage, UNKNOWN_NODE};
 
@@ -37,13 +39,7 @@ pub(super) async fn read(
     client: &mut Client,
     query: &ReconciliationQuery,
 ) -> QueryResult<StoredUsage> {
-    let transaction = client
-        .build_transaction()
-        .isolation_level(IsolationLevel::RepeatableRead)
-        .read_only(true)
-        .start()
-        .await?;
-    transaction.batch_execute(PATIENCE).await?;
+    let transaction = begin_snapshot(client, PATIENCE).await?;
     let mut usage = StoredUsage::new(query);
     let (counters, charges) = usage.needles();
     let at = signed(query.at.0);

@@ -1,8 +1,8 @@
 //! Reports from the usage records in Postgres and their sums.
 
-use tokio_postgres::{IsolationLevel, Row};
+use tokio_postgres::Row;
 
-use super::query::{Client, QueryResult, Transaction, unsigned};
+use super::query::{Client, QueryResult, Transaction, begin_snapshot, unsigned};
 use super::statement::{DIALECT, parameters};
 use crate::statement::Statement;
 use crate::summary::{
@@ -25,13 +25,7 @@ const EXPIRED: &str =
 
 pub(super) async fn read(client: &mut Client, query: &SummaryQuery) -> QueryResult<UsageSummary> {
     // One moment for all statements.
-    let transaction = client
-        .build_transaction()
-        .isolation_level(IsolationLevel::RepeatableRead)
-        .read_only(true)
-        .start()
-        .await?;
-    transaction.batch_execute(PATIENCE).await?;
+    let transaction = begin_snapshot(client, PATIENCE).await?;
     let mut summary = UsageSummary::default();
     for period in &query.periods {
         let statement = query.rows_of(period, &summary, DIALECT);
