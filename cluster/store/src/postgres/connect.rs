@@ -84,8 +84,8 @@ pub(super) struct Direct {
 pub(super) struct Pooled(pub(super) Arc<Connector>);
 
 /// An error of the database, displayed in one line: its message and code, or its causes.
-#[derive(Debug)]
-pub(super) struct DatabaseError(tokio_postgres::Error);
+#[derive(Debug, thiserror::Error)]
+pub(super) struct DatabaseError(#[from] tokio_postgres::Error);
 
 impl Connector {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
@@ -153,12 +153,10 @@ impl Connector {
 
     /// Opens a connection outside of the pool within the time limit. Calls `notifier` for each
     /// notification that it receives.
-    pub(super) async fn direct(&self, notifier: EntityChangeNotifier) -> Result<Direct, String> {
-        match tokio::time::timeout(self.time_limit(), self.connect(Some(notifier))).await {
-            Ok(Ok((client, task))) => Ok(Direct { client, task }),
-            Ok(Err(error)) => Err(self.reason(error)),
-            Err(_) => Err(self.timed_out()),
-        }
+    pub(super) async fn direct(&self, notifier: EntityChangeNotifier) -> Option<Direct> {
+        let connecting = tokio::time::timeout(self.time_limit(), self.connect(Some(notifier)));
+        let (client, task) = connecting.await.ok()?.ok()?;
+        Some(Direct { client, task })
     }
 
     /// Opens a connection outside of the pool that keeps the server's settings.
@@ -223,7 +221,7 @@ impl Connector {
                     if index != first && self.primary.swap(index, Ordering::Relaxed) != index {
                         tracing::info!(host = address, "using another Postgres host");
                     }
-                    self.set_failures(Vec::new());
+                    self.failures.lock().clear();
                     return Ok(connection);
                 }
                 Ok(Err(error)) => {
@@ -234,16 +232,12 @@ impl Connector {
                 Err(_) => failures.push(format!("{address}: no response")),
             }
         }
-        self.set_failures(failures);
+        *self.failures.lock() = failures;
         match first_error {
             Some(error) => Err(error),
             // Every host has used its whole time, so the caller's time limit has passed too.
             None => pending().await,
         }
-    }
-
-    fn set_failures(&self, failures: Vec<String>) {
-        *self.failures.lock() = failures;
     }
 
     async fn log_in_at(
@@ -363,12 +357,6 @@ impl DatabaseError {
     }
 }
 
-impl From<tokio_postgres::Error> for DatabaseError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        Self(error)
-    }
-}
-
 impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(said) = self.0.as_db_error() {
@@ -393,11 +381,5 @@ impl fmt::Display for DatabaseError {
             );
         }
         f.write_str(&with_tls_advice(text))
-    }
-}
-
-impl Error for DatabaseError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.0)
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn listen(
     loop {
         tries.tick().await;
         // The pool reports that the store is unreachable.
-        let Ok(mut direct) = connector.direct(notifier.clone()).await else {
+        let Some(mut direct) = connector.direct(notifier.clone()).await else {
             continue;
         };
         if let Err(error) = direct.client.batch_execute(LISTEN).await {
