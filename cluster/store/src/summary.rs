@@ -453,35 +453,22 @@ impl Statement {
 impl UsageTotals {
     pub(super) const COLUMNS: usize = 12;
 
-    pub(super) fn from_columns(columns: [u64; Self::COLUMNS]) -> Self {
-        let [
-            requests,
-            failed,
-            input_tokens,
-            cache_read_tokens,
-            cache_write_tokens,
-            output_tokens,
-            cost_nano_usd,
-            duration_ms,
-            answered,
-            first_byte_ms,
-            cache_hits,
-            saved_nano_usd,
-        ] = columns;
-        Self {
-            requests,
-            failed,
-            input_tokens,
-            cache_read_tokens,
-            cache_write_tokens,
-            output_tokens,
-            cost_nano_usd,
-            duration_ms,
-            answered,
-            first_byte_ms,
-            cache_hits,
-            saved_nano_usd,
-        }
+    /// Reads the columns by their index in [`SUMS`].
+    pub(super) fn from_columns<E>(column: impl Fn(usize) -> Result<u64, E>) -> Result<Self, E> {
+        Ok(Self {
+            requests: column(0)?,
+            failed: column(1)?,
+            input_tokens: column(2)?,
+            cache_read_tokens: column(3)?,
+            cache_write_tokens: column(4)?,
+            output_tokens: column(5)?,
+            cost_nano_usd: column(6)?,
+            duration_ms: column(7)?,
+            answered: column(8)?,
+            first_byte_ms: column(9)?,
+            cache_hits: column(10)?,
+            saved_nano_usd: column(11)?,
+        })
     }
 
     pub(super) fn plus(&self, other: &Self) -> Self {

@@ -56,14 +56,8 @@ async fn rows(
 fn columns(row: &Row) -> QueryResult<SummaryColumns> {
     let groups = row.len() - UsageTotals::COLUMNS;
     let group = (0..groups).map(|column| Ok(row.try_get(column)?));
-    let mut sums = [0; UsageTotals::COLUMNS];
-    for (at, sum) in sums.iter_mut().enumerate() {
-        *sum = unsigned(row.try_get(groups + at)?);
-    }
-    Ok((
-        group.collect::<QueryResult<_>>()?,
-        UsageTotals::from_columns(sums),
-    ))
+    let totals = UsageTotals::from_columns(|at| row.try_get(groups + at).map(unsigned))?;
+    Ok((group.collect::<QueryResult<_>>()?, totals))
 }
 
 /// Removes sums of short periods, and adds some records of a version without reports. Returns true

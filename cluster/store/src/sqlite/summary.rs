@@ -40,12 +40,8 @@ fn rows(reader: &Connection, statement: &Statement) -> rusqlite::Result<Vec<Summ
     let groups = select.column_count() - UsageTotals::COLUMNS;
     let rows = select.query_map(params_from_iter(&statement.values), |row| {
         let group = (0..groups).map(|column| row.get(column));
-        let mut sums = [0; UsageTotals::COLUMNS];
-        for (at, sum) in sums.iter_mut().enumerate() {
-            *sum = unsigned(row.get(groups + at)?);
-        }
-        let group = group.collect::<rusqlite::Result<_>>()?;
-        Ok((group, UsageTotals::from_columns(sums)))
+        let totals = UsageTotals::from_columns(|at| row.get(groups + at).map(unsigned))?;
+        Ok((group.collect::<rusqlite::Result<_>>()?, totals))
     })?;
     rows.collect()
 }
