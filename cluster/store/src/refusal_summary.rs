@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use policy::Timestamp;
 
-use super::statement::{SqlStore, Statement};
+use super::statement::{SqlStore, Statement, json_rows};
 use super::summary::{INTERVALS_KEPT_MS, SummaryQuery, UsageGroup};
 use super::{coverage, expiry};
 use crate::error::StoreError;
@@ -195,15 +195,12 @@ fn rows(
     select
         .push(" ORDER BY sum(requests) DESC, 1 LIMIT ")
         .push_number(GROUPS_MAX as u64 + 1);
-    let parse = |text: String| {
-        let (cause, requests, admitted, group) = serde_json::from_str(&text)
-            .map_err(|error| StoreError::failed("read the counts of refusals", error))?;
-        Ok(RefusalRow {
-            period: period.clone(),
-            group,
-            cause,
-            count: RefusalCount { requests, admitted },
-        })
+    let rows = json_rows(store, &select, "read the counts of refusals")?;
+    let row = |(cause, requests, admitted, group)| RefusalRow {
+        period: period.clone(),
+        group,
+        cause,
+        count: RefusalCount { requests, admitted },
     };
-    store.texts(&select)?.into_iter().map(parse).collect()
+    Ok(rows.into_iter().map(row).collect())
 }

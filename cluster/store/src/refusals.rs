@@ -5,7 +5,7 @@ use policy::Timestamp;
 
 use super::first_request_id;
 use super::search::RequestFilter;
-use super::statement::{SqlStore, Statement};
+use super::statement::{SqlStore, Statement, json_rows};
 use crate::error::StoreError;
 use crate::record::{EndReason, UsageRecord};
 
@@ -75,12 +75,10 @@ pub(super) fn find(
     if let Some(model) = &filter.model {
         select.push(" AND model_requested = ").push_text(model);
     }
-    read(
-        store,
-        select
-            .push(" ORDER BY request_id DESC LIMIT ")
-            .push_number(limit.into()),
-    )
+    select
+        .push(" ORDER BY request_id DESC LIMIT ")
+        .push_number(limit.into());
+    json_rows(store, &select, "read a refusal")
 }
 
 /// Returns the latest refusal of each budget, for the `limit` budgets that have refused last.
@@ -91,19 +89,10 @@ pub(crate) fn by_budget(
 ) -> Result<Vec<UsageRecord>, StoreError> {
     let mut select = Statement::new("SELECT record FROM refused_request WHERE request_id IN (
         SELECT max(request_id) FROM refused_request WHERE limit_id LIKE '%/usd/%' AND request_id >= ");
-    read(
-        store,
-        select
-            .push_text(&first_request_id(since))
-            .push(" GROUP BY limit_id ORDER BY 1 DESC LIMIT ")
-            .push_number(limit as u64)
-            .push(")"),
-    )
-}
-
-fn read(store: &dyn SqlStore, select: &Statement) -> Result<Vec<UsageRecord>, StoreError> {
-    let parse = |text: String| {
-        serde_json::from_str(&text).map_err(|error| StoreError::failed("read a refusal", error))
-    };
-    store.texts(select)?.into_iter().map(parse).collect()
+    select
+        .push_text(&first_request_id(since))
+        .push(" GROUP BY limit_id ORDER BY 1 DESC LIMIT ")
+        .push_number(limit as u64)
+        .push(")");
+    json_rows(store, &select, "read a refusal")
 }

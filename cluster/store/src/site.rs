@@ -6,7 +6,7 @@ use cluster_core::site::{LeaseKey, SavedLease};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::statement::Statement;
+use super::statement::{Statement, json_rows};
 use super::{SqlStore, Store};
 use crate::{StoreError, UsageRecord};
 
@@ -117,15 +117,8 @@ impl SiteStore {
     }
 
     pub fn load(&self) -> Result<Vec<SiteRow>, StoreError> {
-        let rows = self
-            .sql()?
-            .texts(&Statement::new("SELECT body FROM site_state"))?;
-        rows.iter()
-            .map(|row| {
-                serde_json::from_str(row)
-                    .map_err(|error| StoreError::failed("read the state of the site", error))
-            })
-            .collect()
+        let select = Statement::new("SELECT body FROM site_state");
+        json_rows(self.sql()?, &select, "read the state of the site")
     }
 
     pub fn save(&self, rows: &[SiteRow]) -> Result<(), StoreError> {

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::num::ParseIntError;
 
+use serde::de::DeserializeOwned;
+
 use crate::error::StoreError;
 use crate::record::UsageRecord;
 
@@ -26,6 +28,18 @@ pub trait SqlStore {
     }
 
     fn execute(&self, statement: &Statement) -> Result<(), StoreError>;
+}
+
+/// Runs a statement that selects one column of JSON. `action` is for the error of an invalid row.
+pub(super) fn json_rows<T: DeserializeOwned>(
+    store: &dyn SqlStore,
+    select: &Statement,
+    action: &'static str,
+) -> Result<Vec<T>, StoreError> {
+    let parse = |text: String| {
+        serde_json::from_str(&text).map_err(|error| StoreError::failed(action, error))
+    };
+    store.texts(select)?.into_iter().map(parse).collect()
 }
 
 /// What the databases spell differently.
@@ -79,16 +93,8 @@ impl Statement {
         self
     }
 
-    /// Values are numbered in the order of the text, as SQLite does.
-    pub(super) fn push_value(&mut self, value: SqlValue) -> &mut Self {
-        self.push_verbatim(match value {
-            // Postgres rejects NUL.
-            SqlValue::Text(text) => SqlValue::Text(text.replace('\0', "\u{fffd}")),
-            number @ SqlValue::Number(_) => number,
-        })
-    }
-
-    /// Adds a value that the database is known to accept, such as one that was read from it.
+    /// Adds a value that the database is known to accept, such as one that was read from it. Values are
+    /// numbered in the order of the text, as SQLite does.
     pub(super) fn push_verbatim(&mut self, value: SqlValue) -> &mut Self {
         self.values.push(value);
         let _ = write!(self.text, "${}", self.values.len());
@@ -96,11 +102,12 @@ impl Statement {
     }
 
     pub(super) fn push_text(&mut self, text: &str) -> &mut Self {
-        self.push_value(SqlValue::Text(text.to_owned()))
+        // Postgres rejects NUL.
+        self.push_verbatim(SqlValue::Text(text.replace('\0', "\u{fffd}")))
     }
 
     pub(super) fn push_number(&mut self, number: u64) -> &mut Self {
-        self.push_value(SqlValue::Number(super::signed(number)))
+        self.push_verbatim(SqlValue::Number(super::signed(number)))
     }
 
     /// Adds `($1, $2)`.

@@ -196,7 +196,7 @@ impl SummaryQuery {
         statement.text.push_str(" LIMIT ");
         // One more, to detect further ones.
         let left = i64::from(self.limit) + 1 - known.rows.len() as i64;
-        statement.push_value(SqlValue::Number(left));
+        statement.push_verbatim(SqlValue::Number(left));
         statement
     }
 
@@ -349,7 +349,7 @@ impl Statement {
             UsageGroup::Tag(tag) => {
                 let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
-                self.push_value(SqlValue::Text(tag.clone()));
+                self.push_text(tag);
                 " AS TEXT), '')"
             }
         };

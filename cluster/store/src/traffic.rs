@@ -12,12 +12,12 @@ use std::ops::Range;
 use cluster_core::origin::NodeKey;
 use policy::Timestamp;
 use proto::site::RefusalTotal;
-use serde::de::DeserializeOwned;
 
 use super::first_request_id;
-use super::statement::{SqlStore, Statement};
+use super::statement::{SqlStore, Statement, json_rows};
 use crate::error::StoreError;
 
+const ACTION: &str = "count recent requests";
 /// Requests that began this long before a period are not read.
 const LOOKBACK_MS: u64 = 120_000;
 /// Bounds the work of one read. With more records, the period is shortened.
@@ -116,7 +116,7 @@ fn admitted(
         // A client that leaves before any response has usually waited for a provider that hangs.
         .push(" AND (end_reason <> 'client_gone' OR first_byte_ms IS NULL)")
         .push(" GROUP BY virtual_key, model_requested, provider, model_served, rule, end_reason, status");
-    let rows: Vec<(_, _, _, _, _, String, u16, _)> = arrays(store, &select)?;
+    let rows: Vec<(_, _, _, _, _, String, u16, _)> = json_rows(store, &select, ACTION)?;
     let rows = rows.into_iter().map(
         |(key, model, provider, served_model, rule, end, status, requests)| TrafficRow {
             key,
@@ -144,7 +144,7 @@ fn refused(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Vec<Traffi
     select
         .push(" GROUP BY virtual_key, cause ORDER BY sum(requests) DESC LIMIT ")
         .push_number(REFUSAL_ROWS_MAX);
-    let rows = arrays(store, &select)?
+    let rows = json_rows(store, &select, ACTION)?
         .into_iter()
         .map(|(key, cause, requests)| TrafficRow {
             key,
@@ -170,14 +170,15 @@ pub(crate) fn refusal_totals(
         .push_number(since.0)
         .push(" GROUP BY began_ms, virtual_key, cause ORDER BY began_ms DESC LIMIT ")
         .push_number(REFUSAL_ROWS_MAX);
-    let totals = arrays(store, &select)?
-        .into_iter()
-        .map(|(began_ms, key, cause, requests)| RefusalTotal {
-            began_ms,
-            key,
-            cause,
-            requests,
-        });
+    let totals =
+        json_rows(store, &select, ACTION)?
+            .into_iter()
+            .map(|(began_ms, key, cause, requests)| RefusalTotal {
+                began_ms,
+                key,
+                cause,
+                requests,
+            });
     Ok(totals.collect())
 }
 
@@ -210,15 +211,4 @@ fn select_array(store: &dyn SqlStore) -> Statement {
     let mut select = Statement::new("SELECT CAST(");
     select.push(store.dialect().json_array);
     select
-}
-
-fn arrays<T: DeserializeOwned>(
-    store: &dyn SqlStore,
-    select: &Statement,
-) -> Result<Vec<T>, StoreError> {
-    let parse = |text: String| {
-        serde_json::from_str(&text)
-            .map_err(|error| StoreError::failed("count recent requests", error))
-    };
-    store.texts(select)?.into_iter().map(parse).collect()
 }
