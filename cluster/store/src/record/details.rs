@@ -87,7 +87,7 @@ pub struct AttemptDetails {
     /// Until the response was accepted for the client, or until the failure.
     pub duration_ms: u64,
     /// What the provider may bill for it beside the response. Also included in the total.
-    #[serde(with = "wire::nano_usd", rename = "cost_nano_usd")]
+    #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
 }
 
@@ -96,9 +96,9 @@ pub struct AttemptDetails {
 pub struct ModelUsage {
     /// The provider's name for it.
     pub model: String,
-    #[serde(with = "wire::usage")]
+    #[serde(with = "wire::Buckets")]
     pub usage: Usage,
-    #[serde(with = "wire::nano_usd", rename = "cost_nano_usd")]
+    #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
 }
 
@@ -112,7 +112,7 @@ struct Column {
 }
 
 #[derive(Serialize, Deserialize)]
-struct AllBuckets(#[serde(with = "wire::usage")] Usage);
+struct AllBuckets(#[serde(with = "wire::Buckets")] Usage);
 
 impl UsageDetails {
     /// Adds the usage of one model. Models beyond the maximum are added to the last one.

@@ -50,16 +50,16 @@ pub struct UsageRecord {
     pub endpoint: String,
     pub stream: bool,
     /// Tokens, in disjoint buckets.
-    #[serde(with = "wire::usage")]
+    #[serde(with = "wire::Buckets")]
     pub usage: Usage,
     /// Nano-dollars.
-    #[serde(with = "wire::nano_usd", rename = "cost_nano_usd")]
+    #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
     /// The source of `usage`.
     pub basis: Basis,
     /// HTTP status that the client received.
     pub status: u16,
-    #[serde(with = "wire::timestamp", rename = "started_at_ms")]
+    #[serde(with = "wire::Millis", rename = "started_at_ms")]
     pub started_at: Timestamp,
     /// Milliseconds from the start to the first byte for the client; absent if none was sent.
     pub first_byte_ms: Option<u64>,

@@ -33,10 +33,10 @@ pub struct StoredObject {
     pub credential: String,
     /// Identifies the provider's address; 0 if it has only one.
     pub endpoint: u64,
-    #[serde(with = "wire::timestamp", rename = "created_at_ms")]
+    #[serde(with = "wire::Millis", rename = "created_at_ms")]
     pub created_at: Timestamp,
     /// The store forgets it then.
-    #[serde(with = "wire::timestamp", rename = "expires_at_ms")]
+    #[serde(with = "wire::Millis", rename = "expires_at_ms")]
     pub expires_at: Timestamp,
     /// What a list shows of it. Only objects with a body are listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -6,100 +6,51 @@
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(super) mod nano_usd {
-    use super::*;
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "NanoUsd")]
+pub(super) struct Cost(u64);
 
-    pub(in crate::record) fn serialize<S: Serializer>(
-        value: &NanoUsd,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u64(value.0)
-    }
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Timestamp")]
+pub(super) struct Millis(u64);
 
-    pub(in crate::record) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<NanoUsd, D::Error> {
-        u64::deserialize(deserializer).map(NanoUsd)
-    }
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Usage", default = "Usage::default")]
+pub(super) struct Buckets {
+    input: u64,
+    cache_read: u64,
+    cache_write: u64,
+    cache_write_1h: u64,
+    output: u64,
+    reasoning: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    audio_input: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    image_input: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    image_cache_read: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    audio_output: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    image_output: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    video_input: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    video_output: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    web_search: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    images: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    audio_seconds: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    characters: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    rerank: u64,
 }
 
-pub(super) mod timestamp {
-    use super::*;
-
-    pub(in crate::record) fn serialize<S: Serializer>(
-        value: &Timestamp,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u64(value.0)
-    }
-
-    pub(in crate::record) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Timestamp, D::Error> {
-        u64::deserialize(deserializer).map(Timestamp)
-    }
-}
-
-pub(super) mod usage {
-    use super::*;
-
-    #[derive(Serialize, Deserialize)]
-    #[serde(remote = "Usage")]
-    struct Buckets {
-        #[serde(default)]
-        input: u64,
-        #[serde(default)]
-        cache_read: u64,
-        #[serde(default)]
-        cache_write: u64,
-        #[serde(default)]
-        cache_write_1h: u64,
-        #[serde(default)]
-        output: u64,
-        #[serde(default)]
-        reasoning: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        audio_input: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        image_input: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        image_cache_read: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        audio_output: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        image_output: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        video_input: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        video_output: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        web_search: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        images: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        audio_seconds: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        characters: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
-        rerank: u64,
-    }
-
-    fn is_zero(count: &u64) -> bool {
-        *count == 0
-    }
-
-    pub(in crate::record) fn serialize<S: Serializer>(
-        value: &Usage,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        Buckets::serialize(value, serializer)
-    }
-
-    pub(in crate::record) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Usage, D::Error> {
-        Buckets::deserialize(deserializer)
-    }
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 pub(in crate::record) mod charges {
