@@ -56,7 +56,7 @@ impl TemporaryDatabase {
         let name = copy.path.as_os_str().as_encoded_bytes();
         source
             .execute("VACUUM INTO CAST(?1 AS TEXT)", [name])
-            .map_err(|error| failed("copy the SQLite file", error))?;
+            .map_err(failed("copy the SQLite file"))?;
         Ok(copy)
     }
 

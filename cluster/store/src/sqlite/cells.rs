@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Charge, Timestamp};
-use rusqlite::{Connection, Row, Transaction, TransactionBehavior, params};
+use rusqlite::{Connection, Row, Transaction, params};
 
-use super::{bytes, parsed, signed, unsigned};
+use super::{begin, bytes, parsed, signed, unsigned};
 use crate::record::charges_from_json;
 use crate::{
     ALL_ORIGINS, AddedCells, CellCursor, CellLoadOptions, CellSums, LoadedCells, RecordPosition,
@@ -137,7 +137,7 @@ pub(super) fn merge(
     me: Origin,
     after: &CellCursor,
 ) -> rusqlite::Result<Option<CellCursor>> {
-    let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let transaction = begin(writer)?;
     let page = transaction
         .prepare_cached(SELECT_PAGE)?
         .query_map(

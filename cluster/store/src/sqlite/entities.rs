@@ -61,18 +61,18 @@ pub(super) fn write(
     let revision: u64 = transaction
         .query_row(RAISE_REVISION, [raise], |row| row.get(0))
         .map(unsigned)
-        .map_err(|source| failed("increase the revision", source))?;
+        .map_err(failed("increase the revision"))?;
     let mut entities = Vec::with_capacity(writes.len());
     for write in writes {
         entities.push(write_one(transaction, write, revision, change.at)?);
     }
-    let head = head(transaction).map_err(|source| failed("read the audit head", source))?;
+    let head = head(transaction).map_err(failed("read the audit head"))?;
     let before = head.as_ref().map_or(0, |head| head.seq.saturating_sub(1));
     let last = rows(transaction, before, 2);
-    let last = last.map_err(|source| failed("read the end of the audit log", source))?;
+    let last = last.map_err(failed("read the end of the audit log"))?;
     audit::verify_tail(head.as_ref(), &last, key)?;
     let (row, head) = audit::next(head.as_ref(), change, revision, key)?;
-    append(transaction, &row, &head).map_err(|source| failed("append to the audit log", source))?;
+    append(transaction, &row, &head).map_err(failed("append to the audit log"))?;
     Ok(WrittenEntities { entities, row })
 }
 
@@ -88,7 +88,7 @@ fn write_one(
             let place = [&write.kind, &write.name];
             statement.query_row(place, |row| row.get(0)).optional()
         })
-        .map_err(|source| failed("read an entity", source))?;
+        .map_err(failed("read an entity"))?;
     check_expectation(write, found.map(unsigned))?;
     let at = write.changed_at.unwrap_or(at);
     transaction
@@ -102,7 +102,7 @@ fn write_one(
                 signed(at.0),
             ])
         })
-        .map_err(|source| failed("write an entity", source))?;
+        .map_err(failed("write an entity"))?;
     Ok(Entity {
         kind: write.kind.clone(),
         name: write.name.clone(),

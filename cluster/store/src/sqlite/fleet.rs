@@ -6,9 +6,9 @@ use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
 use policy::{Cell, Timestamp};
-use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension, Row, Transaction, params};
 
-use super::{SqliteStore, bytes, cells, failed, seal, signed, unsigned};
+use super::{SqliteStore, begin, bytes, cells, failed, seal, signed, unsigned};
 use crate::error::StoreError;
 use crate::fleet::{heartbeat_kept_ms, millis};
 use crate::{ClusterStore, WindowSealRequest, WindowSealResult};
@@ -76,7 +76,7 @@ const SELECT_OUTCOMES: &str =
 
 impl ClusterStore for SqliteStore {
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
-        cells::by_origin(&self.reader.lock(), now).map_err(|source| failed("read counters", source))
+        cells::by_origin(&self.reader.lock(), now).map_err(failed("read counters"))
     }
 
     fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError> {
@@ -107,7 +107,7 @@ impl ClusterStore for SqliteStore {
 
     fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
         let reader = self.reader.lock();
-        beats(&reader).map_err(|source| failed("read heartbeats", source))
+        beats(&reader).map_err(failed("read heartbeats"))
     }
 
     fn acquire_lease(
@@ -143,7 +143,7 @@ impl ClusterStore for SqliteStore {
         let term = reader.query_row(SELECT_TERM, [scope, task], |row| row.get(0));
         let term = term.optional();
         term.map(|term| term.map(unsigned))
-            .map_err(|source| failed("read a lease", source))
+            .map_err(failed("read a lease"))
     }
 
     fn save_outcome(&self, outcome: &Outcome) -> Result<bool, StoreError> {
@@ -167,7 +167,7 @@ impl ClusterStore for SqliteStore {
 
     fn outcomes(&self) -> Result<Vec<Outcome>, StoreError> {
         let reader = self.reader.lock();
-        outcomes(&reader).map_err(|source| failed("read task results", source))
+        outcomes(&reader).map_err(failed("read task results"))
     }
 
     fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
@@ -192,12 +192,12 @@ impl SqliteStore {
     ) -> Result<T, StoreError> {
         let mut writer = self.writer.lock();
         let write = || {
-            let transaction = writer.transaction_with_behavior(TransactionBehavior::Immediate)?;
+            let transaction = begin(&mut writer)?;
             let done = work(&transaction)?;
             transaction.commit()?;
             Ok(done)
         };
-        write().map_err(|source| failed(action, source))
+        write().map_err(failed(action))
     }
 }
 

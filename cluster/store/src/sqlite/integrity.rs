@@ -28,7 +28,7 @@ const MAX_WAL_BYTES: u64 = 512 << 20;
 pub(super) fn verify(connection: &Connection) -> Result<(), StoreError> {
     let finding: String = connection
         .query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))
-        .map_err(|source| failed("check the SQLite file", source))?;
+        .map_err(failed("check the SQLite file"))?;
     if finding == "ok" {
         return Ok(());
     }

@@ -35,7 +35,7 @@ use std::{io, thread};
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_core::origin::{NodeKey, Origin};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{NanoUsd, Timestamp, Usage};
 use rusqlite::config::DbConfig;
 use rusqlite::{
@@ -131,6 +131,7 @@ const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 /// A store in one SQLite file (with its `-wal` and `-shm` beside it).
 #[derive(Debug)]
 pub struct SqliteStore {
+    /// After a panic the transaction is rolled back and the connection is still valid.
     writer: Mutex<Connection>,
     reader: Mutex<Connection>,
     integrity: Mutex<IntegrityMonitor>,
@@ -151,7 +152,7 @@ fn open_existing(path: &Path) -> Result<Connection, StoreError> {
     // A read-only connection would leave `-wal` and `-shm` behind.
     Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
         .and_then(|connection| connection.busy_timeout(BUSY_TIMEOUT).map(|()| connection))
-        .map_err(|source| failed("open the SQLite file", source))
+        .map_err(failed("open the SQLite file"))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -165,18 +166,17 @@ impl SqliteStore {
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         create_private(path)
             .map_err(|source| StoreError::failed("create the SQLite file", source))?;
-        let mut writer =
-            Connection::open(path).map_err(|source| failed("open the SQLite file", source))?;
-        prepare(&writer).map_err(|source| failed("configure the SQLite file", source))?;
+        let mut writer = Connection::open(path).map_err(failed("open the SQLite file"))?;
+        prepare(&writer).map_err(failed("configure the SQLite file"))?;
         migrate(&mut writer, |version| {
             backup::before_migration(path, version)
         })?;
         writer
             .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)
-            .map_err(|source| failed("configure the SQLite file", source))?;
+            .map_err(failed("configure the SQLite file"))?;
         let reader = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
             .and_then(|reader| reader.busy_timeout(BUSY_TIMEOUT).map(|()| reader))
-            .map_err(|source| failed("open the SQLite file for reading", source))?;
+            .map_err(failed("open the SQLite file for reading"))?;
         let integrity = IntegrityMonitor::new(path)
             .map_err(|source| StoreError::failed("open the SQLite file", source))?;
         Ok(Self {
@@ -190,7 +190,7 @@ impl SqliteStore {
     #[cfg(test)]
     pub(crate) fn setting(&self, name: &str) -> String {
         let read = |row: &Row<'_>| row.get::<_, rusqlite::types::Value>(0);
-        match lock(&self.writer).pragma_query_value(None, name, read) {
+        match self.writer.lock().pragma_query_value(None, name, read) {
             Ok(rusqlite::types::Value::Text(text)) => text,
             Ok(rusqlite::types::Value::Integer(number)) => number.to_string(),
             other => panic!("{name}: {other:?}"),
@@ -200,26 +200,22 @@ impl SqliteStore {
 
 impl Store for SqliteStore {
     fn record_usage(&self, origin: Origin, batch: &[UsageRecord]) -> Result<u64, StoreError> {
-        let mut writer = lock(&self.writer);
-        let transaction = writer
-            .transaction_with_behavior(TransactionBehavior::Immediate)
-            .map_err(|source| failed("begin a transaction", source))?;
+        let mut writer = self.writer.lock();
+        let transaction = begin(&mut writer).map_err(failed("begin a transaction"))?;
         let (fresh, additions) = insert(&transaction, origin, batch)?;
-        cells::add(&transaction, origin, additions)
-            .map_err(|source| failed("add charges", source))?;
+        cells::add(&transaction, origin, additions).map_err(failed("add charges"))?;
         usage_sums::add(&transaction, fresh.iter().copied())
-            .map_err(|source| failed("add up usage records", source))?;
+            .map_err(failed("add up usage records"))?;
         objects::write(&transaction, origin.node, fresh.iter().copied())
-            .map_err(|source| failed("write objects", source))?;
+            .map_err(failed("write objects"))?;
         transaction
             .commit()
-            .map_err(|source| failed("commit a transaction", source))?;
+            .map_err(failed("commit a transaction"))?;
         Ok(fresh.len() as u64)
     }
 
     fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError> {
-        cells::load(&mut lock(&self.reader), loading)
-            .map_err(|source| failed("read counters", source))
+        cells::load(&mut self.reader.lock(), loading).map_err(failed("read counters"))
     }
 
     fn purge_usage(
@@ -227,7 +223,7 @@ impl Store for SqliteStore {
         began: Range<Timestamp>,
         archive: Option<&Archive>,
     ) -> Result<u64, StoreError> {
-        retention::usage(&mut lock(&self.writer), began, archive)
+        retention::usage(&mut self.writer.lock(), began, archive)
     }
 
     fn purge_audit(
@@ -236,35 +232,35 @@ impl Store for SqliteStore {
         key: &AuditKey,
         archive: Option<&Archive>,
     ) -> Result<u64, StoreError> {
-        retention::audit(&mut lock(&self.writer), kept, key, archive)
+        retention::audit(&mut self.writer.lock(), kept, key, archive)
     }
 
     fn audit_start(&self) -> Result<Option<AuditStart>, StoreError> {
-        retention::start(&lock(&self.reader)).map_err(|source| failed("read the audit log", source))
+        retention::start(&self.reader.lock()).map_err(failed("read the audit log"))
     }
 
     fn check(&self) -> Result<(), StoreError> {
-        lock(&self.integrity).poll();
+        self.integrity.lock().poll();
         Ok(())
     }
 
     fn reusable_bytes(&self) -> Result<Option<u64>, StoreError> {
-        let writer = lock(&self.writer);
+        let writer = self.writer.lock();
         // On a full disk the checkpoint may fail, and the WAL then keeps its pages.
         let _ = writer.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()));
         writer
             .query_row(SELECT_FREE_BYTES, [], |row| row.get(0))
             .map(|bytes| Some(unsigned(bytes)))
-            .map_err(|source| failed("count free pages", source))
+            .map_err(failed("count free pages"))
     }
 
     fn close(&self) {
-        lock(&self.integrity).stop();
+        self.integrity.lock().stop();
         // The last connection to close copies the WAL into the file and removes it, which needs
         // write access.
         for connection in [&self.reader, &self.writer] {
             match Connection::open_in_memory() {
-                Ok(nothing) => *lock(connection) = nothing,
+                Ok(nothing) => *connection.lock() = nothing,
                 Err(error) => tracing::warn!(%error, "cannot close the SQLite file"),
             }
         }
@@ -275,8 +271,7 @@ impl Store for SqliteStore {
         me: Origin,
         after: &CellCursor,
     ) -> Result<Option<CellCursor>, StoreError> {
-        cells::merge(&mut lock(&self.writer), me, after)
-            .map_err(|source| failed("merge counters", source))
+        cells::merge(&mut self.writer.lock(), me, after).map_err(failed("merge counters"))
     }
 
     fn added_cells(
@@ -285,21 +280,20 @@ impl Store for SqliteStore {
         after: RecordPosition,
         limit: u32,
     ) -> Result<AddedCells, StoreError> {
-        cells::added(&lock(&self.reader), origin, after, limit)
-            .map_err(|source| failed("read new usage records", source))
+        cells::added(&self.reader.lock(), origin, after, limit)
+            .map_err(failed("read new usage records"))
     }
 
     fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError> {
-        cells::expire(&lock(&self.writer), now)
-            .map_err(|source| failed("remove expired counters", source))
+        cells::expire(&self.writer.lock(), now).map_err(failed("remove expired counters"))
     }
 
     fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
-        let reader = lock(&self.reader);
+        let reader = self.reader.lock();
         reader
             .prepare_cached(SELECT_USAGE)
             .and_then(|mut statement| statement.query_row([request_id], read_row).optional())
-            .map_err(|source| failed("read a usage record", source))
+            .map_err(failed("read a usage record"))
     }
 
     fn sql(&self) -> Option<&dyn SqlStore> {
@@ -307,31 +301,29 @@ impl Store for SqliteStore {
     }
 
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
-        recent(&lock(&self.reader), query).map_err(|source| failed("read usage records", source))
+        recent(&self.reader.lock(), query).map_err(failed("read usage records"))
     }
 
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
-        reconciliation::read(&self.reader, query)
-            .map_err(|source| failed("reconcile usage", source))
+        reconciliation::read(&self.reader, query).map_err(failed("reconcile usage"))
     }
 
     fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
-        summary::read(&self.reader, query).map_err(|source| failed("add up usage", source))
+        summary::read(&self.reader, query).map_err(failed("add up usage"))
     }
 
     fn maintain_summary(&self) -> Result<bool, StoreError> {
-        summary::expire(&lock(&self.writer))
+        summary::expire(&self.writer.lock())
             .map(|()| false)
-            .map_err(|source| failed("remove old sums of usage", source))
+            .map_err(failed("remove old sums of usage"))
     }
 
     fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
-        objects::find(&lock(&self.reader), id, owner)
-            .map_err(|source| failed("read an object", source))
+        objects::find(&self.reader.lock(), id, owner).map_err(failed("read an object"))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {
-        objects::list(&lock(&self.reader), query).map_err(|source| failed("list objects", source))
+        objects::list(&self.reader.lock(), query).map_err(failed("list objects"))
     }
 
     fn claim_jobs(
@@ -340,21 +332,19 @@ impl Store for SqliteStore {
         lease: Duration,
         limit: u32,
     ) -> Result<Vec<StoredObject>, StoreError> {
-        objects::claim_jobs(&lock(&self.writer), node, lease, limit)
-            .map_err(|source| failed("claim jobs", source))
+        objects::claim_jobs(&self.writer.lock(), node, lease, limit).map_err(failed("claim jobs"))
     }
 
     fn expire_objects(&self) -> Result<u64, StoreError> {
-        objects::expire(&lock(&self.writer))
-            .map_err(|source| failed("remove expired objects", source))
+        objects::expire(&self.writer.lock()).map_err(failed("remove expired objects"))
     }
 
     fn usage_count(&self) -> Result<u64, StoreError> {
-        let reader = lock(&self.reader);
+        let reader = self.reader.lock();
         reader
             .query_row(COUNT_USAGE, [], |row| row.get::<_, i64>(0))
             .map(unsigned)
-            .map_err(|source| failed("count usage records", source))
+            .map_err(failed("count usage records"))
     }
 
     fn write_entities(
@@ -363,35 +353,31 @@ impl Store for SqliteStore {
         change: &Change,
         key: &AuditKey,
     ) -> Result<WrittenEntities, WriteError> {
-        let mut writer = lock(&self.writer);
-        let transaction = writer
-            .transaction_with_behavior(TransactionBehavior::Immediate)
-            .map_err(|source| failed("begin a transaction", source))?;
+        let mut writer = self.writer.lock();
+        let transaction = begin(&mut writer).map_err(failed("begin a transaction"))?;
         let written = entities::write(&transaction, writes, change, key)?;
         transaction
             .commit()
-            .map_err(|source| failed("commit a transaction", source))?;
+            .map_err(failed("commit a transaction"))?;
         Ok(written)
     }
 
     fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError> {
-        entities::since(&lock(&self.reader), after, limit)
-            .map_err(|source| failed("read entities", source))
+        entities::since(&self.reader.lock(), after, limit).map_err(failed("read entities"))
     }
 
     fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError> {
-        entities::rows(&lock(&self.reader), after_seq, limit)
-            .map_err(|source| failed("read the audit log", source))
+        entities::rows(&self.reader.lock(), after_seq, limit).map_err(failed("read the audit log"))
     }
 
     fn audit_head(&self) -> Result<Option<AuditHead>, StoreError> {
-        entities::head(&lock(&self.reader)).map_err(|source| failed("read the audit head", source))
+        entities::head(&self.reader.lock()).map_err(failed("read the audit head"))
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // After a panic the transaction is rolled back and the connection is still valid.
-    mutex.lock()
+/// Begins a transaction that has the write lock of the file.
+fn begin(writer: &mut Connection) -> rusqlite::Result<Transaction<'_>> {
+    writer.transaction_with_behavior(TransactionBehavior::Immediate)
 }
 
 fn prepare(writer: &Connection) -> rusqlite::Result<()> {
@@ -426,7 +412,7 @@ fn schema_version(connection: &Connection) -> Result<i64, StoreError> {
     let known = MIGRATIONS.len() as i64;
     let found = connection
         .pragma_query_value(None, "user_version", |row| row.get(0))
-        .map_err(|source| failed("read the schema version", source))?;
+        .map_err(failed("read the schema version"))?;
     if found > known {
         return Err(StoreError::SchemaTooNew { found, known });
     }
@@ -441,9 +427,7 @@ fn migrate(
 ) -> Result<(), StoreError> {
     let version = MIGRATIONS.len() as i64;
     // Read under the lock, because another process may migrate the same file.
-    let transaction = writer
-        .transaction_with_behavior(TransactionBehavior::Immediate)
-        .map_err(|source| failed("begin a transaction", source))?;
+    let transaction = begin(writer).map_err(failed("begin a transaction"))?;
     let done = schema_version(&transaction)?;
     if done == version {
         return Ok(());
@@ -456,7 +440,7 @@ fn migrate(
         .try_for_each(|migration| transaction.execute_batch(migration))
         .and_then(|()| transaction.pragma_update(None, "user_version", version))
         .and_then(|()| transaction.commit())
-        .map_err(|source| failed("migrate the schema", source))?;
+        .map_err(failed("migrate the schema"))?;
     tracing::info!(version, "store schema migrated");
     Ok(())
 }
@@ -469,7 +453,7 @@ fn insert<'a>(
 ) -> Result<(Vec<&'a UsageRecord>, ChargeSums<'a>), StoreError> {
     let mut statement = transaction
         .prepare_cached(INSERT_USAGE)
-        .map_err(|source| failed("prepare to insert usage records", source))?;
+        .map_err(failed("prepare to insert usage records"))?;
     let (mut fresh, mut additions) = (Vec::new(), ChargeSums::default());
     let mut charges = Vec::new();
     for record in yielding(batch) {
@@ -477,14 +461,13 @@ fn insert<'a>(
         append_charges(&record.charges, &mut charges);
         let charges = std::str::from_utf8(&charges).expect("JSON text made of texts");
         let inserted = insert_one(&mut statement, origin, record, charges)
-            .map_err(|source| failed("insert a usage record", source))?;
+            .map_err(failed("insert a usage record"))?;
         if inserted {
             additions.add(&record.charges);
             fresh.push(record);
         }
     }
-    queue_for_hub(transaction, &fresh)
-        .map_err(|source| failed("queue usage records for the hub", source))?;
+    queue_for_hub(transaction, &fresh).map_err(failed("queue usage records for the hub"))?;
     Ok((fresh, additions))
 }
 
@@ -635,9 +618,10 @@ fn bytes(node: NodeKey) -> [u8; 16] {
     node.0.to_be_bytes()
 }
 
-fn failed(action: &'static str, source: rusqlite::Error) -> StoreError {
+/// Returns the conversion of an error of SQLite during `action`.
+fn failed(action: &'static str) -> impl Fn(rusqlite::Error) -> StoreError + Copy {
     use ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, TooBig, TypeMismatch};
-    match source.sqlite_error_code() {
+    move |source| match source.sqlite_error_code() {
         Some(DatabaseCorrupt | NotADatabase) => damage::report(source),
         Some(ConstraintViolation | TooBig | TypeMismatch) => StoreError::Rejected {
             action,

@@ -88,8 +88,7 @@ impl SqliteRestore {
 
     /// Returns the entities of the backup, including tombstones.
     pub fn restored_entities(&self) -> Result<Vec<Entity>, StoreError> {
-        entities::since(&self.restored, 0, u32::MAX)
-            .map_err(|error| failed("read the backup", error))
+        entities::since(&self.restored, 0, u32::MAX).map_err(failed("read the backup"))
     }
 
     /// Returns the entities of the replaced database, if they are readable.
@@ -104,7 +103,7 @@ impl SqliteRestore {
         change: &Change,
         key: &AuditKey,
     ) -> Result<RestoreSummary, BackupError> {
-        let unwritable = |error| failed("write the restored database", error);
+        let unwritable = failed("write the restored database");
         let mut summary = RestoreSummary::default();
         let transaction = self.restored.transaction().map_err(unwritable)?;
         let intact = self.replaced.as_ref().filter(|replaced| {
@@ -185,7 +184,7 @@ fn link_database(database: &Path, target: &Path) -> io::Result<()> {
 
 /// A site keeps its present leases and unsent records. With older ones, it would spend its allowance again.
 fn keep_site_state(from: &Connection, to: &Transaction<'_>) -> Result<(), StoreError> {
-    let not_kept = |error| failed("keep the state of the site", error);
+    let not_kept = failed("keep the state of the site");
     for table in ["site_state", "site_outbox"] {
         to.execute(&format!("DELETE FROM {table}"), [])
             .map_err(not_kept)?;

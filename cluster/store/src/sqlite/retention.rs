@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use policy::Timestamp;
-use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension, params};
 
 use super::fleet::now;
 use super::statement::DIALECT;
-use super::{entities, failed, signed, unsigned};
+use super::{begin, entities, failed, signed, unsigned};
 use crate::archive::Archive;
 use crate::audit::{self, AuditKey, AuditStart};
 use crate::error::StoreError;
@@ -33,7 +33,7 @@ pub(super) fn usage(
     began: Range<Timestamp>,
     archive: Option<&Archive>,
 ) -> Result<u64, StoreError> {
-    let broken = |source| failed("remove old usage records", source);
+    let broken = failed("remove old usage records");
     let batch = format!(
         "FROM usage_record WHERE rowid IN (
             SELECT rowid FROM usage_record WHERE started_at_ms >= ?1 AND started_at_ms < ?2 AND {}
@@ -41,9 +41,7 @@ pub(super) fn usage(
         DIALECT.is_removable_record
     );
     let range = [signed(began.start.0), signed(began.end.0)];
-    let transaction = writer
-        .transaction_with_behavior(TransactionBehavior::Immediate)
-        .map_err(broken)?;
+    let transaction = begin(writer).map_err(broken)?;
     if let Some(archive) = archive {
         let records: Vec<_> = transaction
             .prepare(&format!("SELECT * {batch} ORDER BY request_id"))
@@ -68,10 +66,8 @@ pub(super) fn audit(
     key: &AuditKey,
     archive: Option<&Archive>,
 ) -> Result<u64, StoreError> {
-    let broken = |source| failed("remove old audit rows", source);
-    let transaction = writer
-        .transaction_with_behavior(TransactionBehavior::Immediate)
-        .map_err(broken)?;
+    let broken = failed("remove old audit rows");
+    let transaction = begin(writer).map_err(broken)?;
     let start = start(&transaction).map_err(broken)?;
     let after = start.as_ref().map_or(0, |start| start.seq);
     let rows = entities::rows(&transaction, after, PURGE_BATCH + 1).map_err(broken)?;

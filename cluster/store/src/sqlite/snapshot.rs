@@ -44,7 +44,7 @@ impl SqliteSnapshot {
     /// Prepares a query; read its rows with [`TableRows::of`].
     pub(crate) fn prepare(&self, select: &str) -> Result<Statement<'_>, StoreError> {
         let prepared = self.connection.prepare(select);
-        prepared.map_err(|error| failed("read the copy", error))
+        prepared.map_err(failed("read the copy"))
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn unused(source: &Connection) -> Result<(), StoreError> {
             let reason = "another process uses it: stop the node first";
             Err(StoreError::failed("read the SQLite file", reason))
         }
-        Err(error) => Err(failed("read the SQLite file", error)),
+        Err(error) => Err(failed("read the SQLite file")(error)),
     }
 }
 
@@ -65,13 +65,13 @@ impl<'a> TableRows<'a> {
     pub(crate) fn of(statement: &'a mut Statement<'_>) -> Result<Self, StoreError> {
         let columns = statement.column_count();
         let rows = statement.query([]);
-        let rows = rows.map_err(|error| failed("read the copy", error))?;
+        let rows = rows.map_err(failed("read the copy"))?;
         Ok(TableRows { rows, columns })
     }
 
     /// Appends the next row to `text`. Returns false at the end.
     pub(crate) fn append_next(&mut self, text: &mut Vec<u8>) -> Result<bool, StoreError> {
-        let read = |error| failed("read the copy", error);
+        let read = failed("read the copy");
         let Some(row) = self.rows.next().map_err(read)? else {
             return Ok(false);
         };

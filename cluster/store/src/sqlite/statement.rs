@@ -41,9 +41,7 @@ impl SqlStore for SqliteStore {
             .writer
             .lock()
             .execute(&statement.text, params_from_iter(&statement.values));
-        result
-            .map(drop)
-            .map_err(|source| failed("write the request log", source))
+        result.map(drop).map_err(failed("write the request log"))
     }
 }
 
@@ -61,7 +59,7 @@ impl SqliteStore {
                     .query_map(params_from_iter(&statement.values), read)?
                     .collect()
             })
-            .map_err(|source| failed("search requests", source))
+            .map_err(failed("search requests"))
     }
 }
 
