@@ -65,10 +65,8 @@ impl Archive {
                 text.push(b'\n');
             }
             let name = format!("{kind}-{month}-{}.jsonl", self.node);
-            append(&self.folder, &name, &text).map_err(|source| StoreError::Failed {
-                action: "write to the archive of old rows",
-                source: Box::new(source),
-            })?;
+            append(&self.folder, &name, &text)
+                .map_err(|source| StoreError::failed("write to the archive of old rows", source))?;
         }
         Ok(())
     }

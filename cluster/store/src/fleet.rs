@@ -36,7 +36,7 @@ pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
 pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 /// Retention of the heartbeat of a node that has stopped.
-const HEARTBEAT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub(super) const HEARTBEAT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The part of a store that clusters use. Calls block; none is made on a request's path.
 pub trait ClusterStore {
@@ -185,11 +185,6 @@ pub struct EntityChangeNotifier(Arc<dyn Fn() + Send + Sync>);
 pub(super) fn is_calendar_counter(counter: &str) -> bool {
     let id = counter.parse::<CounterId>();
     id.is_ok_and(|id| id.window == WindowKind::Calendar)
-}
-
-/// Returns the retention of heartbeats in milliseconds.
-pub(super) fn heartbeat_kept_ms() -> i64 {
-    i64::try_from(HEARTBEAT_KEPT.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Converts a duration to milliseconds, as databases take it.

@@ -134,17 +134,11 @@ impl<'a> Verifier<'a> {
 
     /// Starts after the rows that retention removed.
     pub fn resume_after(&mut self, start: &AuditStart) -> Result<(), InvalidAuditRow> {
-        let broken = |why| {
-            let seq = start.seq;
-            Err(InvalidAuditRow { seq, why })
-        };
-        let key = match self.key(start.key_id.as_deref()) {
-            Ok(key) => key,
-            Err(why) => return broken(why),
-        };
+        let key = self.key(start.seq, start.key_id.as_deref())?;
         let is_keyless = key.id().is_none();
         if !key.agrees(&start.bytes(), &start.mac) || (is_keyless && start.keyless < start.seq) {
-            return broken(AuditDefect::StartAltered);
+            let (seq, why) = (start.seq, AuditDefect::StartAltered);
+            return Err(InvalidAuditRow { seq, why });
         }
         self.seq = start.seq;
         self.last = start.hash;
@@ -165,10 +159,7 @@ impl<'a> Verifier<'a> {
         if row.seq > place {
             return broken(place, AuditDefect::Removed);
         }
-        let key = match self.key(row.key_id.as_deref()) {
-            Ok(key) => key,
-            Err(why) => return broken(row.seq, why),
-        };
+        let key = self.key(row.seq, row.key_id.as_deref())?;
         if !key.agrees(&row.bytes(), &row.hash) {
             return broken(row.seq, self.mismatch(row, &key));
         }
@@ -203,10 +194,7 @@ impl<'a> Verifier<'a> {
             None if self.seq == 0 => {}
             None => return broken(self.seq, AuditDefect::HeadRemoved),
             Some(head) => {
-                let key = match self.key(head.key_id.as_deref()) {
-                    Ok(key) => key,
-                    Err(why) => return broken(head.seq, why),
-                };
+                let key = self.key(head.seq, head.key_id.as_deref())?;
                 if !key.agrees(&head.bytes(), &head.mac) {
                     return broken(head.seq, AuditDefect::HeadAltered);
                 }
@@ -228,13 +216,17 @@ impl<'a> Verifier<'a> {
         })
     }
 
-    fn key(&self, id: Option<&str>) -> Result<AuditKey, AuditDefect> {
+    /// Returns the key with this id. An unknown one is a defect of the row `seq`.
+    fn key(&self, seq: u64, id: Option<&str>) -> Result<AuditKey, InvalidAuditRow> {
         let Some(id) = id else {
             return Ok(AuditKey::keyless());
         };
         let known = self.keys.iter().find(|key| key.id() == Some(id));
-        known.cloned().ok_or_else(|| AuditDefect::UnknownKey {
-            key_id: id.to_owned(),
+        known.cloned().ok_or_else(|| InvalidAuditRow {
+            seq,
+            why: AuditDefect::UnknownKey {
+                key_id: id.to_owned(),
+            },
         })
     }
 

@@ -17,7 +17,7 @@ use tokio_postgres::types::ToSql;
 use super::cells::{self, Old};
 use super::query::{QueryResult, Transaction, digest, node_of, signed, unsigned};
 use super::{PostgresStore, leases, listener, seal, stranded_leases};
-use crate::fleet::{ServerTime, heartbeat_kept_ms, millis};
+use crate::fleet::{HEARTBEAT_KEPT, ServerTime, millis};
 use crate::{
     CellLoadOptions, ClusterStore, EntityChangeNotifier, Store, StoreError, WindowSealRequest,
     WindowSealResult,
@@ -107,7 +107,7 @@ impl ClusterStore for PostgresStore {
         self.call("remove expired counters", async |client| {
             // Removes the heartbeats of nodes that stopped days ago.
             let forget = client.prepare_cached(FORGET_BEATS).await?;
-            client.execute(&forget, &[&heartbeat_kept_ms()]).await?;
+            client.execute(&forget, &[&millis(HEARTBEAT_KEPT)]).await?;
             leases::expire(client, now).await?;
             cells::expire(client, now, Old::Rest).await
         })

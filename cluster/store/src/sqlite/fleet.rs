@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension, Row, Transaction, params};
 
 use super::{SqliteStore, begin, bytes, cells, failed, seal, signed, unsigned};
 use crate::error::StoreError;
-use crate::fleet::{heartbeat_kept_ms, millis};
+use crate::fleet::{HEARTBEAT_KEPT, millis};
 use crate::{ClusterStore, WindowSealRequest, WindowSealResult};
 
 /// Unix milliseconds by the machine's clock.
@@ -87,7 +87,7 @@ impl ClusterStore for SqliteStore {
 
     fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError> {
         self.write("remove expired counters", |transaction| {
-            transaction.execute(FORGET_BEATS, [heartbeat_kept_ms()])?;
+            transaction.execute(FORGET_BEATS, [millis(HEARTBEAT_KEPT)])?;
             seal::expire_rest(transaction, now)
         })
     }
