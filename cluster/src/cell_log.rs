@@ -155,13 +155,11 @@ fn encode(lines: &mut Vec<u8>, origin: Origin, cell: &WireCell) {
         held: cell.held,
         expires_at_ms: cell.expires_at.0,
     };
-    frame::append(lines, |json| {
-        serde_json::to_writer(json, &line).expect("a Vec takes every byte");
-    });
+    frame::encode(&line, lines);
 }
 
 fn decode(line: &[u8]) -> Option<(Origin, WireCell)> {
-    let line: CellLogLine = serde_json::from_slice(frame::json(line)?).ok()?;
+    let line: CellLogLine = frame::decode(line)?;
     let origin = Origin {
         node: NodeKey(u128::from_str_radix(&line.node, 16).ok()?),
         boot: line.boot,

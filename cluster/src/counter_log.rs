@@ -333,9 +333,7 @@ fn snapshot<'a>(cells: &'a [(Origin, Cell)], offsets: &[SegmentOffset]) -> Vec<C
 
 fn encode(line: &CounterLogLine<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    frame::append(&mut bytes, |json| {
-        serde_json::to_writer(json, line).expect("a Vec takes every byte");
-    });
+    frame::encode(line, &mut bytes);
     bytes
 }
 
@@ -354,8 +352,7 @@ fn read(path: &Path) -> io::Result<(CounterLogContents, u64, u64)> {
         }
         bytes += read as u64;
         // A line that lacks only its newline is valid: reopening the log adds one.
-        let json = frame::json(text.strip_suffix(b"\n").unwrap_or(&text));
-        match json.and_then(|json| serde_json::from_slice::<CounterLogLine<'_>>(json).ok()) {
+        match frame::decode(text.strip_suffix(b"\n").unwrap_or(&text)) {
             Some(line) => contents.take(line),
             // Empty lines are written after a line that may be torn.
             None => damaged += u64::from(text != b"\n"),

@@ -2,6 +2,8 @@
 //!
 //! The checksum detects lines that were written partially or corrupted on disk.
 
+use serde::{Deserialize, Serialize};
+
 const CRC_DIGITS: usize = 8;
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
@@ -24,4 +26,16 @@ pub(crate) fn json(line: &[u8]) -> Option<&[u8]> {
     let json = rest.strip_prefix(b" ")?;
     let crc = u32::from_str_radix(std::str::from_utf8(crc).ok()?, 16).ok()?;
     (crc == crc32fast::hash(json)).then_some(json)
+}
+
+/// Appends a line with this value to `buffer`.
+pub(crate) fn encode(value: &impl Serialize, buffer: &mut Vec<u8>) {
+    append(buffer, |json| {
+        serde_json::to_writer(json, value).expect("a Vec takes every byte");
+    });
+}
+
+/// Parses a line without its newline. Returns `None` if it is damaged.
+pub(crate) fn decode<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Option<T> {
+    serde_json::from_slice(json(line)?).ok()
 }

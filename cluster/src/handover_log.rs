@@ -54,9 +54,7 @@ impl HandoverLog {
         while let Some(part) = parts.next() {
             let version = parts.peek().map_or(batch.version, |_| 0);
             let line = Line::new(batch.origin.boot, part, version);
-            frame::append(&mut lines, |json| {
-                serde_json::to_writer(json, &line).expect("a Vec takes every byte");
-            });
+            frame::encode(&line, &mut lines);
         }
         let path = self.folder.join(format!("{PREFIX}{}.log", self.me.boot));
         let mut options = OpenOptions::new();
@@ -80,8 +78,7 @@ impl HandoverLog {
             while file.read_until(b'\n', &mut line)? > 0
                 && let Some(text) = line.strip_suffix(b"\n")
             {
-                let json = frame::json(text);
-                let read = json.and_then(|json| serde_json::from_slice::<Line>(json).ok());
+                let read = frame::decode::<Line>(text);
                 batches.extend(read.map(|read| read.into_batch(self.me)));
                 *offset += line.len() as u64;
                 line.clear();

@@ -370,9 +370,11 @@ impl EntityLog {
     /// Adds changes of the store to the last-good file.
     fn note(&self, seen: &mut EntityReadProgress, entities: &[Entity], up_to: Option<u64>) {
         let entities = entities.iter().cloned().map(LastGoodLine::Entity);
-        let up_to = up_to.filter(|_| !seen.gap).map(LastGoodLine::Seen);
-        let mut lines = vec![LastGoodLine::Begin];
-        lines.extend(entities.chain([LastGoodLine::Commit]).chain(up_to));
+        let up_to = up_to
+            .filter(|_| !seen.gap)
+            .map(|revision| LastGoodLine::Seen { revision });
+        let mut lines = vec![LastGoodLine::Begin {}];
+        lines.extend(entities.chain([LastGoodLine::Commit {}]).chain(up_to));
         if let Err(error) = self.shared.last_good.append(&lines) {
             tracing::warn!(%error, "cannot update the local copy of the entities");
             seen.gap = true;

@@ -179,7 +179,10 @@ impl EntityLog {
             revocations.pending.insert(hash.to_owned(), waiting);
             revocations.own.insert(hash.to_owned());
         }
-        let line = LastGoodLine::Pending(hash.to_owned(), change.clone());
+        let line = LastGoodLine::Pending {
+            hash: hash.to_owned(),
+            change: change.clone(),
+        };
         match self.shared.last_good.append(&[line]) {
             Ok(()) => {
                 if let Some(waiting) = self.shared.revocations.lock().pending.get_mut(hash) {
@@ -226,7 +229,9 @@ impl EntityLog {
         {
             let entities = written.into_iter().map(LastGoodLine::Entity);
             let lines: Vec<LastGoodLine> = entities
-                .chain([LastGoodLine::Brought(hash.to_owned())])
+                .chain([LastGoodLine::Brought {
+                    hash: hash.to_owned(),
+                }])
                 .collect();
             if let Err(error) = self.shared.last_good.append(&lines) {
                 // It stays pending in the file. The next start finds it in the store.

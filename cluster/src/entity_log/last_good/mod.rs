@@ -23,6 +23,7 @@ use durable_file::{replace_file, sync_dir};
 use parking_lot::Mutex;
 
 pub(super) use self::line::LastGoodLine;
+use crate::frame;
 
 const FILE: &str = "entities.log";
 const ASIDE: &str = "entities.log.new";
@@ -127,7 +128,8 @@ impl LastGoodFile {
                 before: None,
                 after: None,
             };
-            line::encode(&LastGoodLine::Pending(entity.name, change), &mut bytes);
+            let hash = entity.name;
+            frame::encode(&LastGoodLine::Pending { hash, change }, &mut bytes);
         }
         self.append_bytes(&bytes)
     }
@@ -147,7 +149,7 @@ impl LastGoodFile {
         let mut bytes = Vec::new();
         for line in lines {
             let start = bytes.len();
-            line::encode(line, &mut bytes);
+            frame::encode(line, &mut bytes);
             if (bytes.len() - start) as u64 > LINE_BYTES {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
@@ -236,7 +238,7 @@ impl LastGoodFile {
             if whole.is_some_and(|line| !is_wanted(line)) {
                 continue;
             }
-            match whole.and_then(line::decode) {
+            match whole.and_then(frame::decode) {
                 Some(line) => visit(line),
                 None => damaged += 1,
             }
@@ -271,19 +273,16 @@ impl LastGoodFile {
         seen: u64,
         pending: &BTreeMap<String, Change>,
     ) -> io::Result<u64> {
+        let pending = pending.clone().into_iter();
         let lines = entities
             .map(|entity| LastGoodLine::Entity(entity.clone()))
-            .chain([LastGoodLine::Seen(seen)])
-            .chain(
-                pending
-                    .iter()
-                    .map(|(hash, change)| LastGoodLine::Pending(hash.clone(), change.clone())),
-            );
+            .chain([LastGoodLine::Seen { revision: seen }])
+            .chain(pending.map(|(hash, change)| LastGoodLine::Pending { hash, change }));
         let (mut count, mut bytes) = (0, Vec::new());
         replace_file(&self.folder.join(FILE), &self.folder.join(ASIDE), |file| {
             for line in lines {
                 bytes.clear();
-                line::encode(&line, &mut bytes);
+                frame::encode(&line, &mut bytes);
                 file.write_all(&bytes)?;
                 count += 1;
             }
@@ -316,8 +315,8 @@ fn whole_lines(file: &mut File) -> io::Result<u64> {
 impl LastGoodContents {
     fn take(&mut self, line: LastGoodLine) {
         match line {
-            LastGoodLine::Begin => self.uncommitted = Some(Vec::new()),
-            LastGoodLine::Commit => self.commit(),
+            LastGoodLine::Begin {} => self.uncommitted = Some(Vec::new()),
+            LastGoodLine::Commit {} => self.commit(),
             LastGoodLine::Entity(entity) => {
                 if let Some(uncommitted) = &mut self.uncommitted
                     && entity.kind != REVOCATION_KIND
@@ -332,15 +331,15 @@ impl LastGoodContents {
                     self.entities.insert(place, entity);
                 }
             }
-            LastGoodLine::Seen(revision) => {
+            LastGoodLine::Seen { revision } => {
                 // The marker may be damaged, and earlier versions write none.
                 self.commit();
                 self.seen = self.seen.max(revision);
             }
-            LastGoodLine::Pending(hash, change) => {
+            LastGoodLine::Pending { hash, change } => {
                 self.pending.entry(hash).or_insert(change);
             }
-            LastGoodLine::Brought(hash) => {
+            LastGoodLine::Brought { hash } => {
                 self.pending.remove(&hash);
             }
         }

@@ -25,13 +25,21 @@ fn folded(lines: &[LastGoodLine]) -> LastGoodContents {
 fn some_lines() -> Vec<LastGoodLine> {
     vec![
         LastGoodLine::Entity(entity("a", 1, Some("{\"x\": \"é\\n\"}"))),
-        LastGoodLine::Seen(1),
-        LastGoodLine::Pending("00ff".to_owned(), change("k")),
+        LastGoodLine::Seen { revision: 1 },
+        LastGoodLine::Pending {
+            hash: "00ff".to_owned(),
+            change: change("k"),
+        },
         LastGoodLine::Entity(entity("a", 2, None)),
         LastGoodLine::Entity(entity("b", 2, Some("{ }\n"))),
-        LastGoodLine::Brought("00ff".to_owned()),
-        LastGoodLine::Pending("11ff".to_owned(), change("l")),
-        LastGoodLine::Seen(2),
+        LastGoodLine::Brought {
+            hash: "00ff".to_owned(),
+        },
+        LastGoodLine::Pending {
+            hash: "11ff".to_owned(),
+            change: change("l"),
+        },
+        LastGoodLine::Seen { revision: 2 },
     ]
 }
 
@@ -63,12 +71,12 @@ fn an_older_line_does_not_undo_a_newer_one() {
     let [old, new] = [(); 2].map(|()| LastGoodFile::new(dir.path()));
     new.append(&[
         LastGoodLine::Entity(entity("a", 5, None)),
-        LastGoodLine::Seen(5),
+        LastGoodLine::Seen { revision: 5 },
     ])
     .unwrap();
     old.append(&[
         LastGoodLine::Entity(entity("a", 4, Some("{}"))),
-        LastGoodLine::Seen(4),
+        LastGoodLine::Seen { revision: 4 },
     ])
     .unwrap();
     let contents = new.read().unwrap();
@@ -128,7 +136,7 @@ proptest! {
             prop_assert!(lines.contains(&LastGoodLine::Entity(entity.clone())));
         }
         prop_assert!(contents.seen <= 2);
-        file.append(&[LastGoodLine::Seen(7)]).unwrap();
+        file.append(&[LastGoodLine::Seen { revision: 7 }]).unwrap();
         prop_assert_eq!(file.read().unwrap().seen, 7);
     }
 }
@@ -137,15 +145,21 @@ proptest! {
 fn what_is_out_of_date_is_left_out_when_it_is_most() {
     let dir = tempfile::tempdir().unwrap();
     let file = LastGoodFile::new(dir.path());
-    file.append(&[LastGoodLine::Pending("aa".to_owned(), change("k"))])
-        .unwrap();
+    file.append(&[LastGoodLine::Pending {
+        hash: "aa".to_owned(),
+        change: change("k"),
+    }])
+    .unwrap();
     let path = LastGoodFile::file(dir.path());
     let mut longest = 0;
     for first in (1..5_000_u64).step_by(100) {
         let lines = (first..first + 100).flat_map(|revision| {
             let name = (revision % 10).to_string();
             let entity = entity(&name, revision, Some("{}"));
-            [LastGoodLine::Entity(entity), LastGoodLine::Seen(revision)]
+            [
+                LastGoodLine::Entity(entity),
+                LastGoodLine::Seen { revision },
+            ]
         });
         file.append(&lines.collect::<Vec<_>>()).unwrap();
         longest = longest.max(std::fs::metadata(&path).unwrap().len());
@@ -181,7 +195,7 @@ fn nobody_else_may_read_it() {
         let file = std::fs::metadata(LastGoodFile::file(dir.path())).unwrap();
         file.permissions().mode() & 0o777
     };
-    file.append(&[LastGoodLine::Seen(1)]).unwrap();
+    file.append(&[LastGoodLine::Seen { revision: 1 }]).unwrap();
     assert_eq!(mode(), 0o600);
     file.replace(&[], 1).unwrap();
     assert_eq!(mode(), 0o600);
@@ -201,10 +215,10 @@ fn a_line_too_long_to_be_read_is_not_written() {
 fn a_change_that_was_cut_short_has_no_effect() {
     let change = |name, revision| {
         [
-            LastGoodLine::Begin,
+            LastGoodLine::Begin {},
             LastGoodLine::Entity(entity(name, revision, Some("{}"))),
             LastGoodLine::Entity(entity("shared", revision, Some("{}"))),
-            LastGoodLine::Commit,
+            LastGoodLine::Commit {},
         ]
     };
     for cut in 0..4 {
@@ -215,5 +229,20 @@ fn a_change_that_was_cut_short_has_no_effect() {
         file.append(&change("whole", 2)).unwrap();
         let entities = file.read().unwrap().entities.into_values();
         assert!(entities.map(|entity| entity.name).eq(["shared", "whole"]));
+    }
+}
+
+#[test]
+fn lines_keep_their_format() {
+    for json in [
+        r#"{"entity":{"kind":"team","name":"a","revision":2,"changed_at_ms":1,"body":"{}"}}"#,
+        r#"{"seen":{"revision":2}}"#,
+        r#"{"pending":{"hash":"ab","at_ms":1,"actor":"ops","peer":"","action":"revoke","kind":"virtual_key","name":"k","before":"{}","after":null}}"#,
+        r#"{"brought":{"hash":"ab"}}"#,
+        r#"{"begin":{}}"#,
+        r#"{"commit":{}}"#,
+    ] {
+        let line: LastGoodLine = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&line).unwrap(), json);
     }
 }
