@@ -190,19 +190,21 @@ async fn run(
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                recorder.request_prune(clock.now());
+                let now = clock.now();
+                recorder.schedule(|tasks| tasks.prune = Some(now));
                 report(&recorder);
             }
             // Other threads change these conditions, so each tick checks them again.
             _ = revocation_ticks.tick() => if entities.waiting_revocations() > 0 {
-                recorder.request_revocations();
+                recorder.schedule(|tasks| tasks.sync_revocations = true);
             },
             _ = recovery_ticks.tick() => if recovery.is_pending() {
-                recorder.request_recovery(clock.now());
+                let now = clock.now();
+                recorder.schedule(|tasks| tasks.recover = Some(now));
             },
-            _ = checks.tick() => recorder.request_check(),
+            _ = checks.tick() => recorder.schedule(|tasks| tasks.check = true),
             _ = succession_ticks.tick() => if status.taking_over() {
-                recorder.request_takeover_check();
+                recorder.schedule(|tasks| tasks.check_takeover = true);
             },
         }
     }

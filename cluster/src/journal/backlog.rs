@@ -47,11 +47,7 @@ struct BacklogState {
     handed: VecDeque<DurableBatch>,
     handed_records: usize,
     waiters: Vec<FlushReply>,
-    prune: Option<Timestamp>,
-    check_takeover: bool,
-    sync_revocations: bool,
-    check: bool,
-    recover: Option<Timestamp>,
+    tasks: StoreTasks,
     closing: bool,
     closed: bool,
     losses: LogThrottle,
@@ -94,18 +90,24 @@ pub(super) struct PendingWork {
     /// Bytes to read per segment; empty for one that only waits to be removed.
     pub(super) segments: Vec<(SegmentId, Range<u64>)>,
     pub(super) waiters: Vec<FlushReply>,
-    /// Remove cells that have expired at this time.
-    pub(super) prune: Option<Timestamp>,
-    /// Check if the predecessor has exited.
-    pub(super) check_takeover: bool,
-    /// Write pending revocations to the store.
-    pub(super) sync_revocations: bool,
-    /// Check if the store is reachable.
-    pub(super) check: bool,
-    /// Read the cells of the store as of this time, if it is reachable again.
-    pub(super) recover: Option<Timestamp>,
+    pub(super) tasks: StoreTasks,
     /// This is the last round.
     pub(super) closing: bool,
+}
+
+/// What the store thread is asked to do besides storing records.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoreTasks {
+    /// Remove cells that have expired at this time.
+    pub(crate) prune: Option<Timestamp>,
+    /// Check if the predecessor has exited.
+    pub(crate) check_takeover: bool,
+    /// Write pending revocations to the store.
+    pub(crate) sync_revocations: bool,
+    /// Check if the store is reachable.
+    pub(crate) check: bool,
+    /// Read the cells of the store as of this time, if it is reachable again.
+    pub(crate) recover: Option<Timestamp>,
 }
 
 /// What to do with a file that is fully in the store.
@@ -275,29 +277,9 @@ impl Backlog {
         });
     }
 
-    /// Requests the removal of cells that have expired at `now`.
-    pub(super) fn request_prune(&self, now: Timestamp) {
-        self.change(|state| state.prune = Some(now));
-    }
-
-    /// Requests a check if the predecessor has exited.
-    pub(super) fn request_takeover_check(&self) {
-        self.change(|state| state.check_takeover = true);
-    }
-
-    /// Requests that pending revocations are written to the store.
-    pub(super) fn request_revocations(&self) {
-        self.change(|state| state.sync_revocations = true);
-    }
-
-    /// Requests a check if the store is reachable.
-    pub(super) fn request_check(&self) {
-        self.change(|state| state.check = true);
-    }
-
-    /// Requests the recovery from a start without the store.
-    pub(super) fn request_recovery(&self, now: Timestamp) {
-        self.change(|state| state.recover = Some(now));
+    /// Adds to the tasks of the next round.
+    pub(super) fn schedule(&self, add: impl FnOnce(&mut StoreTasks)) {
+        self.change(|state| add(&mut state.tasks));
     }
 
     /// The segments with work, and their bytes to read.
@@ -354,7 +336,7 @@ impl Backlog {
             let urgent = state.closing || !state.waiters.is_empty();
             let delay = if urgent { None } else { state.delay(now) };
             let has_records = delay.is_none() && state.has_records();
-            if urgent || (pause.is_none() && (has_records || state.has_requests())) {
+            if urgent || (pause.is_none() && (has_records || state.has_tasks())) {
                 let mut work = state.pending_work();
                 if delay.is_some() {
                     work.segments.clear();
@@ -462,12 +444,8 @@ impl BacklogState {
         batches
     }
 
-    fn has_requests(&self) -> bool {
-        self.prune.is_some()
-            || self.check_takeover
-            || self.sync_revocations
-            || self.check
-            || self.recover.is_some()
+    fn has_tasks(&self) -> bool {
+        self.tasks != StoreTasks::default()
     }
 
     fn has_records(&self) -> bool {
@@ -502,11 +480,7 @@ impl BacklogState {
         PendingWork {
             segments: self.waiting(),
             waiters: std::mem::take(&mut self.waiters),
-            prune: self.prune.take(),
-            check_takeover: std::mem::take(&mut self.check_takeover),
-            sync_revocations: std::mem::take(&mut self.sync_revocations),
-            check: std::mem::take(&mut self.check),
-            recover: self.recover.take(),
+            tasks: std::mem::take(&mut self.tasks),
             closing: self.closing,
         }
     }

@@ -13,9 +13,8 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
 use cluster_store::UsageRecord;
 use parking_lot::{Mutex, MutexGuard};
-use policy::Timestamp;
 
-use super::backlog::{Backlog, FlushReply};
+use super::backlog::{Backlog, FlushReply, StoreTasks};
 use super::line;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
 use super::waker::ThreadWaker;
@@ -196,29 +195,9 @@ impl Recorder {
         self.shared.waker.wake();
     }
 
-    /// Requests the removal of cells that have expired at `now`; returns at once.
-    pub(crate) fn request_prune(&self, now: Timestamp) {
-        self.shared.backlog.request_prune(now);
-    }
-
-    /// Requests a check if the predecessor has exited; returns at once.
-    pub(crate) fn request_takeover_check(&self) {
-        self.shared.backlog.request_takeover_check();
-    }
-
-    /// Requests the recovery from a start without the store, as of `now`; returns at once.
-    pub(crate) fn request_recovery(&self, now: Timestamp) {
-        self.shared.backlog.request_recovery(now);
-    }
-
-    /// Requests a check if the store is reachable; returns at once.
-    pub(crate) fn request_check(&self) {
-        self.shared.backlog.request_check();
-    }
-
-    /// Requests that pending revocations are written to the store; returns at once.
-    pub(crate) fn request_revocations(&self) {
-        self.shared.backlog.request_revocations();
+    /// Adds to the tasks of the store thread; returns at once.
+    pub(crate) fn schedule(&self, add: impl FnOnce(&mut StoreTasks)) {
+        self.shared.backlog.schedule(add);
     }
 
     pub(crate) fn status(&self) -> &Arc<NodeStatus> {

@@ -123,20 +123,20 @@ impl SegmentUploader {
         if let Err(sync_error) = &outcome {
             self.log_sync_error(sync_error);
         }
-        if let Some(now) = pending_work.prune {
+        if let Some(now) = pending_work.tasks.prune {
             self.prune(now);
             self.compact_counter_log(now);
         }
-        if pending_work.check && outcome.is_ok() {
+        if pending_work.tasks.check && outcome.is_ok() {
             self.check();
         }
-        if let Some(now) = pending_work.recover {
+        if let Some(now) = pending_work.tasks.recover {
             self.recover(now);
         }
-        if pending_work.sync_revocations || pending_work.closing {
+        if pending_work.tasks.sync_revocations || pending_work.closing {
             self.sync_revocations();
         }
-        if pending_work.check_takeover {
+        if pending_work.tasks.check_takeover {
             self.check_takeover();
         }
         outcome.map_err(|sync_error| FlushError::NotStored {

@@ -102,7 +102,7 @@ impl Process {
     }
 
     fn run_once(&mut self) -> Result<(), FlushError> {
-        self.backlog.request_takeover_check();
+        self.backlog.schedule(|tasks| tasks.check_takeover = true);
         self.uploader.run_once(&self.backlog.pending_work())
     }
 

@@ -288,7 +288,7 @@ fn without_traffic_a_check_shows_an_outage_and_its_end() {
     let recorder = journal.recorder();
     for down in [true, false] {
         bench.store.set_down(down);
-        recorder.request_check();
+        recorder.schedule(|tasks| tasks.check = true);
         // The flush returns after the round of the check.
         let _ = recorder.flush();
         assert_eq!(recorder.status().store_ok(), !down);
