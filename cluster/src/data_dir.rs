@@ -22,7 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
 
 use crate::disk_reserve::DiskReserve;
-use crate::error::StartError;
+use crate::error::{StartError, file_error};
 
 const LOCK: &str = "lock";
 const LOCK_NEXT: &str = "lock.next";
@@ -79,13 +79,13 @@ impl DataDir {
             .recursive(true)
             .mode(0o700)
             .create(path)
-            .map_err(failed("create", path))?;
+            .map_err(file_error("create", path))?;
         let (mut locks, predecessor) = enter(path, lock_mode)?;
-        let reserve = DiskReserve::open(path).map_err(failed("reserve space in", path))?;
+        let reserve = DiskReserve::open(path).map_err(file_error("reserve space in", path))?;
         let node_key = node_key(path)?;
         let boot = next_boot(path, now)?;
         if let Some(lock) = &locks.lock {
-            sign(lock, boot).map_err(failed("write", &path.join(LOCK)))?;
+            sign(lock, boot).map_err(file_error("write", &path.join(LOCK)))?;
             locks.next = None;
         }
         Ok(Self {
@@ -107,7 +107,7 @@ impl DataDir {
         self.boot = boot.saturating_add(1);
         replace(&self.path.join(BOOT), &self.boot.to_string())?;
         if let Some(lock) = &self.locks().lock {
-            sign(lock, self.boot).map_err(failed("write", &self.path.join(LOCK)))?;
+            sign(lock, self.boot).map_err(file_error("write", &self.path.join(LOCK)))?;
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl DataDir {
         let Some(lock) = lock(&self.path.join(LOCK))? else {
             return Ok(false);
         };
-        sign(&lock, self.boot).map_err(failed("write", &self.path.join(LOCK)))?;
+        sign(&lock, self.boot).map_err(file_error("write", &self.path.join(LOCK)))?;
         locks.lock = Some(lock);
         Ok(true)
     }
@@ -209,11 +209,11 @@ fn lock(path: &Path) -> Result<Option<FileLock>, StartError> {
         .write(true)
         .mode(0o600)
         .open(path)
-        .map_err(failed("open", path))?;
+        .map_err(file_error("open", path))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(FileLock(file))),
         Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(source)) => Err(failed("lock", path)(source)),
+        Err(TryLockError::Error(source)) => Err(file_error("lock", path)(source)),
     }
 }
 
@@ -271,23 +271,14 @@ fn read(path: &Path) -> Result<Option<String>, StartError> {
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", path)(error)),
+        Err(error) => Err(file_error("read", path)(error)),
     }
 }
 
 fn replace(path: &Path, text: &str) -> Result<(), StartError> {
     let write = |file: &mut dyn Write| writeln!(file, "{text}");
     let replaced = replace_file(path, &path.with_extension("new"), write);
-    replaced.map(drop).map_err(failed("write", path))
-}
-
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError {
-    let path = path.to_owned();
-    move |source| StartError::DataDir {
-        action,
-        path,
-        source,
-    }
+    replaced.map(drop).map_err(file_error("write", path))
 }
 
 #[cfg(test)]

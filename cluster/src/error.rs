@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cluster_net::transport::keys::KeyError;
 use cluster_net::transport::tls::TlsError;
@@ -63,6 +63,18 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
+}
+
+/// Returns the conversion of an error of `action` on this folder or file.
+pub(crate) fn file_error(
+    action: &'static str,
+    path: &Path,
+) -> impl Fn(io::Error) -> StartError + Copy {
+    move |source| StartError::DataDir {
+        action,
+        path: path.to_owned(),
+        source,
+    }
 }
 
 /// A backup was not restored. The database keeps its content.

@@ -1,4 +1,4 @@
-//! A thread with an async runtime of its own.
+//! Starts threads, with or without an async runtime of their own.
 
 use std::thread::{self, JoinHandle};
 
@@ -19,20 +19,16 @@ impl Worker {
         name: &'static str,
         work: impl AsyncFnOnce(oneshot::Receiver<()>) + Send + 'static,
     ) -> Result<Self, StartError> {
-        let failed = |source| StartError::Thread { name, source };
         let runtime = control_plane_runtime()
             .thread_name(name)
             .build()
-            .map_err(failed)?;
+            .map_err(|source| StartError::Thread { name, source })?;
         let (stop, stopped) = oneshot::channel();
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let thread = spawn_thread(name, move || {
             runtime.block_on(work(stopped));
             runtime.shutdown_background();
-        });
-        Ok(Self {
-            stop,
-            thread: thread.map_err(failed)?,
-        })
+        })?;
+        Ok(Self { stop, thread })
     }
 
     /// Stops the thread and waits for its end.
@@ -43,4 +39,15 @@ impl Worker {
             tracing::error!(thread = thread.name(), "thread panicked");
         }
     }
+}
+
+/// Starts a thread with this name.
+pub(crate) fn spawn_thread(
+    name: &'static str,
+    work: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, StartError> {
+    // Boxed, so that the binary has one copy of the code that starts a thread.
+    let work: Box<dyn FnOnce() + Send> = Box::new(work);
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(work);
+    thread.map_err(|source| StartError::Thread { name, source })
 }

@@ -22,6 +22,7 @@ use super::lease_client::{LeaseClient, Waker};
 use super::store_worker::FailureLog;
 use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
+use crate::worker::spawn_thread;
 
 const THREAD: &str = "tyr-leases";
 
@@ -74,13 +75,9 @@ impl LeaseDriver {
             store: Arc::downgrade(&store),
             clock: Arc::clone(&clock),
         };
-        std::thread::Builder::new()
-            .name(THREAD.to_owned())
-            .spawn(move || run_statements(&*store, &*clock, &queued, &answered))
-            .map_err(|source| StartError::Thread {
-                name: THREAD,
-                source,
-            })?;
+        spawn_thread(THREAD, move || {
+            run_statements(&*store, &*clock, &queued, &answered)
+        })?;
         let driver = Self {
             requests,
             wakers: HashMap::new(),

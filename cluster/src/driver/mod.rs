@@ -21,7 +21,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -42,6 +42,7 @@ pub(crate) use self::store_worker::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Recorder, StoreRecovery};
+use crate::worker::spawn_thread;
 
 const THREAD: &str = "tyr-cluster";
 
@@ -89,31 +90,28 @@ impl Driver {
         let runtime = crate::control_plane_runtime().build().map_err(failed)?;
         let (stop, stopped) = oneshot::channel();
         let (ends, ended) = sync_channel(0);
-        let thread = thread::Builder::new()
-            .name(THREAD.to_owned())
-            .spawn(move || {
-                let _ends = ends;
-                let fatal = mesh.as_ref().map(Mesh::fatal);
-                let first = match mesh {
-                    // By then the nodes have compared their clocks.
-                    Some(_) => EVERY,
-                    None => Duration::ZERO,
-                };
-                let work = run(clock, recorder, entities, recovery, first);
-                let all = AssertUnwindSafe(|| runtime.block_on(work_until(stopped, work, mesh)));
-                let store_worker = catch_unwind(all).unwrap_or_else(|_| {
-                    if let Some(fatal) = fatal {
-                        fatal("the thread tyr-cluster panicked");
-                    }
-                    None
-                });
-                // Aborts the remaining tasks, so that the store worker's replies have no receiver.
-                runtime.shutdown_background();
-                if let Some(store_worker) = store_worker {
-                    store_worker.stop();
+        let thread = spawn_thread(THREAD, move || {
+            let _ends = ends;
+            let fatal = mesh.as_ref().map(Mesh::fatal);
+            let first = match mesh {
+                // By then the nodes have compared their clocks.
+                Some(_) => EVERY,
+                None => Duration::ZERO,
+            };
+            let work = run(clock, recorder, entities, recovery, first);
+            let all = AssertUnwindSafe(|| runtime.block_on(work_until(stopped, work, mesh)));
+            let store_worker = catch_unwind(all).unwrap_or_else(|_| {
+                if let Some(fatal) = fatal {
+                    fatal("the thread tyr-cluster panicked");
                 }
-            })
-            .map_err(failed)?;
+                None
+            });
+            // Aborts the remaining tasks, so that the store worker's replies have no receiver.
+            runtime.shutdown_background();
+            if let Some(store_worker) = store_worker {
+                store_worker.stop();
+            }
+        })?;
         Ok(Self {
             stop,
             ended: Mutex::new(ended),

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
@@ -28,6 +28,7 @@ use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
+use crate::worker::spawn_thread;
 
 const THREAD: &str = "tyr-cluster-store";
 
@@ -108,18 +109,12 @@ impl StoreWorker {
             alone: None,
             failures: FailureLog::default(),
         };
-        let thread = thread::Builder::new()
-            .name(THREAD.to_owned())
-            .spawn(move || {
-                let fatal = worker.parts.fatal;
-                if catch_unwind(AssertUnwindSafe(|| worker.run())).is_err() {
-                    fatal("the thread tyr-cluster-store panicked");
-                }
-            })
-            .map_err(|source| StartError::Thread {
-                name: THREAD,
-                source,
-            })?;
+        let thread = spawn_thread(THREAD, move || {
+            let fatal = worker.parts.fatal;
+            if catch_unwind(AssertUnwindSafe(|| worker.run())).is_err() {
+                fatal("the thread tyr-cluster-store panicked");
+            }
+        })?;
         Ok(Self { requests, thread })
     }
 

@@ -28,7 +28,7 @@ use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
-use crate::error::StartError;
+use crate::error::{StartError, file_error};
 
 /// Number of entities per read from the store.
 const PAGE: u32 = 4_096;
@@ -413,11 +413,7 @@ pub(crate) fn log_audit_row(row: &AuditRow) {
 
 fn unreadable(data_dir: &Path) -> impl FnOnce(io::Error) -> StartError {
     let path = LastGoodFile::file(data_dir);
-    move |source| StartError::DataDir {
-        action: "read",
-        path,
-        source,
-    }
+    move |source| file_error("read", &path)(source)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

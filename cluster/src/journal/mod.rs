@@ -38,7 +38,7 @@ mod tests;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Instant;
 
 use cluster_core::origin::Origin;
@@ -61,8 +61,9 @@ use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::disk_reserve::{DiskSpace, Purpose};
 use crate::entity_log::EntityLog;
-use crate::error::StartError;
+use crate::error::{StartError, file_error};
 use crate::status::NodeStatus;
+use crate::worker::spawn_thread;
 
 const JOURNAL_THREAD: &str = "tyr-journal";
 const STORE_THREAD: &str = "tyr-store";
@@ -143,9 +144,9 @@ impl Journal {
             committer,
             uploader,
         } = parts;
-        let journal = spawn(JOURNAL_THREAD, move || committer.run())?;
+        let journal = spawn_thread(JOURNAL_THREAD, move || committer.run())?;
         recorder.shared.waker.register(journal.thread().clone());
-        let store = spawn(STORE_THREAD, move || uploader.run())?;
+        let store = spawn_thread(STORE_THREAD, move || uploader.run())?;
         let threads = [journal, store];
         Ok(Self { recorder, threads })
     }
@@ -323,11 +324,7 @@ fn with_unstored(
 }
 
 fn unreadable(data_dir: &DataDir) -> impl Fn(io::Error) -> StartError + Copy {
-    |source| StartError::DataDir {
-        action: "read the usage files in",
-        path: data_dir.path().to_owned(),
-        source,
-    }
+    file_error("read the usage files in", data_dir.path())
 }
 
 fn replay(
@@ -338,11 +335,7 @@ fn replay(
 ) -> Result<(), StartError> {
     let mut segments = segment_dir
         .segments()
-        .map_err(|source| StartError::DataDir {
-            action: "list",
-            path: data_dir.path().to_owned(),
-            source,
-        })?;
+        .map_err(file_error("list", data_dir.path()))?;
     segments.retain(|(id, _)| Some(id.boot) != data_dir.predecessor());
     for (id, len) in &segments {
         backlog.add_segment(*id, *len);
@@ -356,14 +349,4 @@ fn replay(
     uploader
         .run_once(&backlog.pending_work())
         .map_err(StartError::Replay)
-}
-
-fn spawn(
-    name: &'static str,
-    work: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, StartError> {
-    thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(work)
-        .map_err(|source| StartError::Thread { name, source })
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::backlog::Backlog;
 use super::segment::SegmentDir;
 use crate::data_dir::DataDir;
-use crate::error::StartError;
+use crate::error::{StartError, file_error};
 
 /// A takeover that is not complete.
 #[derive(Debug)]
@@ -46,11 +46,7 @@ impl DataDirTakeover {
             }
             let segments = segment_dir
                 .segments()
-                .map_err(|source| StartError::DataDir {
-                    action: "list",
-                    path: self.data_dir.path().to_owned(),
-                    source,
-                })?;
+                .map_err(file_error("list", self.data_dir.path()))?;
             for (id, len) in segments {
                 if id.boot == self.predecessor {
                     backlog.add_segment(id, len);

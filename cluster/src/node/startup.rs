@@ -15,7 +15,7 @@ use super::StoreConfig;
 use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
 use crate::entity_log::{EntityLog, LastGoodFile};
-use crate::error::StartError;
+use crate::error::{StartError, file_error};
 use crate::journal::{StoreMaintenance, StoreRecovery};
 
 /// A store and the local copy of its data.
@@ -254,11 +254,7 @@ impl StoreConfig {
 
 fn open_sqlite(path: &Path) -> Result<Arc<dyn Store>, StartError> {
     if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(|source| StartError::DataDir {
-            action: "create",
-            path: folder.to_owned(),
-            source,
-        })?;
+        std::fs::create_dir_all(folder).map_err(file_error("create", folder))?;
     }
     let store = SqliteStore::open(path).map_err(StartError::Store)?;
     Ok(Arc::new(store))
