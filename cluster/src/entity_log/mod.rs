@@ -87,16 +87,11 @@ impl EntityLog {
         data_dir: &Path,
     ) -> Result<Self, StartError> {
         let last_good = LastGoodFile::new(data_dir);
-        let mut seen = EntityReadProgress::default();
-        let mut loaded = Vec::new();
-        loop {
-            let page = store.entities_since(seen.revision, PAGE);
-            let page = page.map_err(StartError::Store)?;
-            let Some(last) = page.last() else { break };
-            seen.revision = last.revision;
-            loaded.extend(page);
-        }
-        keep_newest(&mut loaded);
+        let loaded = read_entities(&*store).map_err(StartError::Store)?;
+        let mut seen = EntityReadProgress {
+            revision: loaded.last().map_or(0, |last| last.revision),
+            ..EntityReadProgress::default()
+        };
         last_good
             .requeue_lost_revocations(&loaded)
             .map_err(unreadable(data_dir))?;
@@ -392,6 +387,20 @@ impl EntityReadProgress {
         while self.own.remove(&(self.revision + 1)) {
             self.revision += 1;
         }
+    }
+}
+
+/// Reads the newest state of all entities, including tombstones, in the order of their revisions.
+pub(crate) fn read_entities(store: &dyn Store) -> Result<Vec<Entity>, StoreError> {
+    let (mut after, mut all) = (0, Vec::new());
+    loop {
+        let page = store.entities_since(after, PAGE)?;
+        let Some(last) = page.last() else {
+            keep_newest(&mut all);
+            return Ok(all);
+        };
+        after = last.revision;
+        all.extend(page);
     }
 }
 

@@ -21,7 +21,7 @@ use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
 use cluster_store::{REVISION_GAP, StoreError, WriteError};
 use policy::Timestamp;
 
-use crate::entity_log::{EntityLog, EntityReadProgress, PAGE};
+use crate::entity_log::{EntityLog, EntityReadProgress, read_entities};
 
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
@@ -125,17 +125,9 @@ impl EntityLog {
     }
 
     fn stored(&self) -> Result<Entities, StoreError> {
-        let (mut after, mut stored) = (0, Entities::new());
-        loop {
-            let page = self.shared.store.entities_since(after, PAGE)?;
-            let Some(last) = page.last() else {
-                return Ok(stored);
-            };
-            after = last.revision;
-            let places = page.into_iter();
-            stored
-                .extend(places.map(|entity| ((entity.kind.clone(), entity.name.clone()), entity)));
-        }
+        let stored = read_entities(&*self.shared.store)?.into_iter();
+        let with_place = |entity: Entity| ((entity.kind.clone(), entity.name.clone()), entity);
+        Ok(stored.map(with_place).collect())
     }
 
     fn write_again(&self, lost: &[EntityWrite], at: Timestamp) -> Result<(), StoreError> {

@@ -5,18 +5,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
+use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_store::audit::{AuditKey, AuditRow, Verified, VerifyError};
 use cluster_store::{
     PostgresConfig, PostgresStore, SqliteSnapshot, Store, StoreCopySummary, StoreError, WriteError,
 };
 
 use super::StoreConfig;
-use crate::entity_log::log_audit_row;
+use crate::entity_log::{log_audit_row, read_entities};
 use crate::error::StartError;
-
-/// Number of entities per read.
-const PAGE: u32 = 4_096;
 
 /// An open store without a node. Calls block.
 #[derive(Clone, Debug)]
@@ -41,17 +38,9 @@ pub fn copy_store(from: &Path, to: &PostgresConfig) -> Result<StoreCopySummary, 
 impl StandaloneStore {
     /// Returns all entities except deleted ones, in the order of their last changes.
     pub fn entities(&self) -> Result<Vec<Entity>, StoreError> {
-        let (mut after, mut all) = (0, Vec::new());
-        loop {
-            let page = self.store.entities_since(after, PAGE)?;
-            let Some(last) = page.last() else {
-                keep_newest(&mut all);
-                all.retain(|entity| entity.body.is_some());
-                return Ok(all);
-            };
-            after = last.revision;
-            all.extend(page);
-        }
+        let mut all = read_entities(&*self.store)?;
+        all.retain(|entity| entity.body.is_some());
+        Ok(all)
     }
 
     /// Writes all entities and the audit row of the change, or nothing. Returns the entities in the
