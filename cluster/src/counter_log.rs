@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_store::{ALL_ORIGINS, CellSums};
 use durable_file::replace_file;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{Cell, Charge, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,7 @@ const SMALL: u64 = 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct CounterLog {
     folder: PathBuf,
+    /// After a panic every line of the file is still valid by itself.
     state: Mutex<CounterLogState>,
 }
 
@@ -114,7 +115,7 @@ impl CounterLog {
     /// Opens the existing log, if any, for appending until it is replaced.
     pub(crate) fn reopen(&self) {
         if self.exists() {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let opened = self.append_to(0).map(|opened| *state = opened);
             self.abandon_on_error(&mut state, opened);
         }
@@ -122,7 +123,7 @@ impl CounterLog {
 
     /// Reads the log and opens it for appending. Damaged lines are skipped.
     pub(crate) fn load(&self) -> io::Result<CounterLogContents> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let (contents, bytes, damaged) = read(&self.folder.join(FILE))?;
         if damaged > 0 {
             tracing::warn!(damaged, file = FILE, "skipped damaged lines");
@@ -148,7 +149,7 @@ impl CounterLog {
     /// Rewrites the log with the cells of the store. `read` has the offsets up to which remaining
     /// usage files are included.
     pub(crate) fn replace(&self, cells: &[(Origin, Cell)], read: &[SegmentOffset]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let written = self.write_anew(&mut state, cells, read);
         self.abandon_on_error(&mut state, written);
     }
@@ -160,7 +161,7 @@ impl CounterLog {
         read: Option<SegmentOffset>,
         charges: impl IntoIterator<Item = &'a [Charge]>,
     ) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.file.is_none() {
             return;
         }
@@ -174,7 +175,7 @@ impl CounterLog {
 
     /// Adds cells that another process has added to the store.
     pub(crate) fn append_cells(&self, origin: Origin, cells: &[Cell]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.file.is_none() || cells.is_empty() {
             return;
         }
@@ -184,7 +185,7 @@ impl CounterLog {
 
     /// Makes the log durable. Required before usage files that it covers are removed.
     pub(crate) fn sync(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(file) = state.file.as_ref().filter(|_| state.unsynced) {
             let synced = file.sync_data();
             state.unsynced = false;
@@ -195,7 +196,7 @@ impl CounterLog {
     /// Removes expired cells and sums up the others, if the log has grown much. Keeps the offsets
     /// of usage files for which `there` returns true.
     pub(crate) fn compact(&self, now: Timestamp, there: impl Fn(u64, u64) -> bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let large = state.bytes >= SMALL && state.bytes / 2 >= state.least;
         if state.file.is_none() || !large {
             return;
@@ -217,12 +218,12 @@ impl CounterLog {
 
     /// Marks the log as incomplete, so that it is rewritten from the store.
     pub(crate) fn renew(&self) {
-        self.lock().broken = true;
+        self.state.lock().broken = true;
     }
 
     /// Returns true if the log must be rewritten from the store.
     pub(crate) fn is_broken(&self) -> bool {
-        self.lock().broken
+        self.state.lock().broken
     }
 
     fn write_anew(
@@ -280,11 +281,6 @@ impl CounterLog {
         if let Err(error) = removed.or_else(absent_is_fine) {
             tracing::error!(%error, file = FILE, "cannot remove the incomplete copy");
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CounterLogState> {
-        // After a panic every line of the file is still valid by itself.
-        self.state.lock()
     }
 }
 

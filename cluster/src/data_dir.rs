@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use cluster_core::origin::{NodeKey, Origin};
 use durable_file::replace_file;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Timestamp;
 
 use crate::disk_reserve::DiskReserve;
@@ -45,6 +45,7 @@ pub(crate) struct DataDir {
     node_key: NodeKey,
     boot: u64,
     predecessor: Option<u64>,
+    /// Each change is one assignment.
     locks: Mutex<Locks>,
     pub(crate) reserve: Arc<DiskReserve>,
 }
@@ -106,7 +107,7 @@ impl DataDir {
         }
         self.boot = boot.saturating_add(1);
         replace(&self.path.join(BOOT), &self.boot.to_string())?;
-        if let Some(lock) = &self.locks().lock {
+        if let Some(lock) = &self.locks.lock().lock {
             sign(lock, self.boot).map_err(file_error("write", &self.path.join(LOCK)))?;
         }
         Ok(())
@@ -142,7 +143,7 @@ impl DataDir {
     /// Returns true if the predecessor has exited. This process then has `lock`, so another one
     /// cannot use the folder.
     pub(crate) fn try_acquire_lock(&self) -> Result<bool, StartError> {
-        let mut locks = self.locks();
+        let mut locks = self.locks.lock();
         if locks.lock.is_some() {
             return Ok(true);
         }
@@ -156,12 +157,7 @@ impl DataDir {
 
     /// Permits the next takeover. Call it once all usage of the predecessor is stored.
     pub(crate) fn allow_next_takeover(&self) {
-        self.locks().next = None;
-    }
-
-    fn locks(&self) -> MutexGuard<'_, Locks> {
-        // Each change is one assignment.
-        self.locks.lock()
+        self.locks.lock().next = None;
     }
 }
 

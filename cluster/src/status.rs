@@ -18,6 +18,7 @@ pub struct NodeStatus {
     store_ok: AtomicBool,
     journal_ok: AtomicBool,
     taking_over: AtomicBool,
+    /// Locked for one assignment or clone only.
     last_error: Mutex<Option<String>>,
     disk: Mutex<DiskSpace>,
     /// The counters whose strict budgets stop while usage cannot be recorded.
@@ -134,7 +135,7 @@ impl NodeStatus {
             journal_ok: self.journal_ok() && self.disk() != DiskSpace::Full,
             is_disk_low: self.disk() >= DiskSpace::Low,
             taking_over: self.taking_over(),
-            last_error: self.last_error_slot().clone(),
+            last_error: self.last_error.lock().clone(),
             queue_depth: read(&self.queue_depth),
             records_written: read(&self.written),
             records_stored: read(&self.stored),
@@ -192,17 +193,12 @@ impl NodeStatus {
 
     fn note<E: ToString>(&self, flag: &AtomicBool, failure: Option<&E>) -> bool {
         if let Some(failure) = failure {
-            *self.last_error_slot() = Some(failure.to_string());
+            *self.last_error.lock() = Some(failure.to_string());
         }
         let has_changed = flag.swap(failure.is_none(), Ordering::Relaxed) != failure.is_none();
         if has_changed {
             self.guard_strict_budgets();
         }
         has_changed
-    }
-
-    fn last_error_slot(&self) -> parking_lot::MutexGuard<'_, Option<String>> {
-        // The lock is held for one assignment or clone only, so a poisoned value is still valid.
-        self.last_error.lock()
     }
 }

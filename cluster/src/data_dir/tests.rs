@@ -106,7 +106,15 @@ fn a_lock_without_a_name_is_not_taken_over() {
 fn a_lock_ends_although_a_child_still_has_its_file() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path(), 1_000).unwrap();
-    let _inherited = first.locks().lock.as_ref().unwrap().0.try_clone().unwrap();
+    let _inherited = first
+        .locks
+        .lock()
+        .lock
+        .as_ref()
+        .unwrap()
+        .0
+        .try_clone()
+        .unwrap();
     drop(first);
     open(dir.path(), 2_000).unwrap();
 }

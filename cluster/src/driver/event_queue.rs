@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster_core::ClusterEvent;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 /// Most queued events. If a revocation does not fit, its sender repeats it, because it receives no
 /// confirmation.
@@ -66,7 +66,7 @@ pub enum RecvError {
 impl ClusterEventQueue {
     /// Adds an event. Returns false if the queue is full.
     pub(crate) fn push(&self, event: ClusterEvent) -> bool {
-        let is_kept = self.lock().push(event);
+        let is_kept = self.waiting.lock().push(event);
         if is_kept {
             self.bell.notify_one();
         }
@@ -75,22 +75,18 @@ impl ClusterEventQueue {
 
     /// Closes the queue. Queued events can still be received.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.waiting.lock().closed = true;
         self.bell.notify_all();
     }
 
     /// Returns the receiver. `None` after the first call.
     pub(crate) fn receiver(self: &Arc<Self>) -> Option<ClusterEventReceiver> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let first = !waiting.taken;
         waiting.taken = true;
         first.then(|| ClusterEventReceiver {
             event_queue: Arc::clone(self),
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.waiting.lock()
     }
 }
 
@@ -160,7 +156,7 @@ impl ClusterEventReceiver {
     /// Returns the oldest event. Waits for one at most `at_most`. Blocks.
     pub fn recv_timeout(&self, at_most: Duration) -> Result<ClusterEvent, RecvError> {
         let until = Instant::now() + at_most;
-        let mut waiting = self.event_queue.lock();
+        let mut waiting = self.event_queue.waiting.lock();
         loop {
             if let Some(event) = waiting.take() {
                 return Ok(event);
@@ -179,7 +175,7 @@ impl ClusterEventReceiver {
 
 impl fmt::Debug for ClusterEventQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let waiting = self.lock().events.len();
+        let waiting = self.waiting.lock().events.len();
         f.debug_struct("ClusterEventQueue")
             .field("waiting", &waiting)
             .finish()

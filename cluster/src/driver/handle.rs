@@ -345,7 +345,7 @@ fn live_members(view: &ClusterView) -> impl Iterator<Item = &MemberView> {
 impl ViewPublisher {
     pub(crate) fn publish(&self, view: ClusterView) {
         self.view.store(Arc::new(view));
-        let mut posted = self.lock();
+        let mut posted = self.posted.lock();
         posted.times += 1;
         posted.at = Some(Instant::now());
         drop(posted);
@@ -354,7 +354,7 @@ impl ViewPublisher {
 
     /// Time since the last view. Zero before the first view and after the end.
     fn silent_for(&self) -> Duration {
-        let posted = self.lock();
+        let posted = self.posted.lock();
         let since = posted.at.filter(|_| !posted.closed);
         since.map_or(Duration::ZERO, |at| at.elapsed())
     }
@@ -387,21 +387,21 @@ impl ViewPublisher {
 
     /// Marks the end: no more views will be published.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.posted.lock().closed = true;
         self.published.notify_all();
     }
 
     /// Waits until `enough`, which is called for each view, accepts one. Waits at most `at_most`.
     fn wait(&self, at_most: Duration, mut enough: impl FnMut(&ClusterView) -> bool) {
         let until = Instant::now() + at_most;
-        let mut posted = self.lock();
+        let mut posted = self.posted.lock();
         loop {
             let seen = posted.times;
             drop(posted);
             if enough(&self.view.load()) {
                 return;
             }
-            posted = self.lock();
+            posted = self.posted.lock();
             while posted.times == seen {
                 let left = until.saturating_duration_since(Instant::now());
                 if posted.closed || left.is_zero() {
@@ -410,10 +410,6 @@ impl ViewPublisher {
                 self.published.wait_for(&mut posted, left);
             }
         }
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, PublishState> {
-        self.posted.lock()
     }
 }
 

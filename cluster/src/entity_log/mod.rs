@@ -22,7 +22,7 @@ use cluster_core::entity::{Change, Entity, EntityWrite, keep_newest};
 use cluster_core::peer_entity_changes::{self, PEER_BYTES, PEER_PAGE, PeerEntityChanges};
 use cluster_store::audit::{AuditKey, AuditRow, Verified, VerifyError};
 use cluster_store::{Archive, Store, StoreError, WriteError, WrittenEntities};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
@@ -40,6 +40,7 @@ pub struct EntityLog {
     shared: Arc<EntityLogShared>,
 }
 
+/// Each change is one assignment, insertion or removal, so values are valid after a panic.
 #[derive(Debug)]
 struct EntityLogShared {
     store: Arc<dyn Store>,
@@ -155,7 +156,7 @@ impl EntityLog {
     /// Returns the entities at the start, except deleted ones. Pending revocations have revision 0.
     /// Returns them once, because they may be many.
     pub fn loaded(&self) -> Vec<Entity> {
-        std::mem::take(&mut *lock(&self.shared.loaded))
+        std::mem::take(&mut *self.shared.loaded.lock())
     }
 
     /// Returns true if this entity had existed and was deleted when the node started.
@@ -173,7 +174,7 @@ impl EntityLog {
         writes: &[EntityWrite],
         change: &Change,
     ) -> Result<Vec<Entity>, WriteError> {
-        let mut seen = lock(&self.shared.seen);
+        let mut seen = self.shared.seen.lock();
         self.resync_if_rolled_back(&mut seen)?;
         let written = self.commit(writes, change)?;
         let before = seen.revision;
@@ -200,9 +201,9 @@ impl EntityLog {
     /// tombstones: each once, and never a part of one. Call it until it returns nothing. Changes
     /// from peers come first and need no store; the store decides if there are more.
     pub fn poll(&self) -> Result<Vec<Entity>, StoreError> {
-        let mut seen = lock(&self.shared.seen);
+        let mut seen = self.shared.seen.lock();
         loop {
-            let offered = lock(&self.shared.peer_changes).take(seen.revision);
+            let offered = self.shared.peer_changes.lock().take(seen.revision);
             let is_offered = offered.is_some();
             let mut page = match offered {
                 Some(page) => page,
@@ -210,7 +211,7 @@ impl EntityLog {
                     self.resync_if_rolled_back(&mut seen)?;
                     if !seen.news.is_empty() {
                         let mut news = std::mem::take(&mut seen.news);
-                        lock(&self.shared.revocations).strip_own(&mut news);
+                        self.shared.revocations.lock().strip_own(&mut news);
                         return Ok(news);
                     }
                     self.read_to_end(seen.revision)?
@@ -241,7 +242,7 @@ impl EntityLog {
             // The changes of this node are in the file already.
             let revision = seen.revision;
             self.note(&mut seen, &page, Some(revision));
-            lock(&self.shared.revocations).strip_own(&mut page);
+            self.shared.revocations.lock().strip_own(&mut page);
             if !page.is_empty() {
                 return Ok(page);
             }
@@ -268,7 +269,10 @@ impl EntityLog {
     /// complete revisions, in order. The next poll uses them if it has seen everything up to
     /// `after`. Returns true if a poll is worthwhile. Does not block.
     pub fn offer(&self, after: u64, entities: Vec<Entity>) -> bool {
-        lock(&self.shared.peer_changes).put(self.revision(), after, entities)
+        self.shared
+            .peer_changes
+            .lock()
+            .put(self.revision(), after, entities)
     }
 
     /// Records that a peer has applied a revision that this node lacks. Does not block.
@@ -348,7 +352,7 @@ impl EntityLog {
 
     /// Sets the key for new audit rows, after a change of the configuration.
     pub fn use_audit_key(&self, key: AuditKey) {
-        *lock(&self.shared.key) = key;
+        *self.shared.key.lock() = key;
     }
 
     fn commit(
@@ -377,7 +381,7 @@ impl EntityLog {
     }
 
     fn key(&self) -> AuditKey {
-        lock(&self.shared.key).clone()
+        self.shared.key.lock().clone()
     }
 }
 
@@ -423,11 +427,6 @@ pub(crate) fn log_audit_row(row: &AuditRow) {
 fn unreadable(data_dir: &Path) -> impl FnOnce(io::Error) -> StartError {
     let path = LastGoodFile::file(data_dir);
     move |source| file_error("read", &path)(source)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change is one assignment, insertion or removal, so values are valid after a panic.
-    mutex.lock()
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use cluster_store::UsageRecord;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use policy::Timestamp;
 
 use super::pacer::{ENOUGH_RECORDS, Pacer};
@@ -30,6 +30,7 @@ pub(super) type FlushReply = SyncSender<Result<(), FlushError>>;
 /// The segments with their progress, and the records that only memory has.
 #[derive(Debug)]
 pub(super) struct Backlog {
+    /// Each change is a few assignments; a panic between them leaves valid positions.
     state: Mutex<BacklogState>,
     changed: Condvar,
     status: Arc<NodeStatus>,
@@ -168,7 +169,7 @@ impl Backlog {
     /// commit interval for one would fall behind at any rate of requests.
     pub(super) fn source(&self, id: SegmentId, bytes: &Range<u64>) -> RecordSource {
         let mut passed = Vec::new();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             let Some(first) = state.handed.front() else {
                 return RecordSource::File { to: bytes.end };
@@ -231,7 +232,7 @@ impl Backlog {
 
     /// Removes and returns up to `most` of the records that only memory has.
     pub(super) fn take_held(&self, most: usize) -> Vec<UsageRecord> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let count = state.held.len().min(most);
         let taken = state.held.drain(..count).collect();
         self.publish(&state);
@@ -244,14 +245,14 @@ impl Backlog {
         most: usize,
         is_wanted: impl Fn(&UsageRecord) -> bool,
     ) -> Vec<UsageRecord> {
-        let state = self.lock();
+        let state = self.state.lock();
         let handed = state.handed.iter().flat_map(|batch| &batch.records);
         let wanted = handed.chain(&state.held).filter(|record| is_wanted(record));
         wanted.take(most).cloned().collect()
     }
 
     pub(super) fn count_in_memory(&self) -> usize {
-        let state = self.lock();
+        let state = self.state.lock();
         state.handed_records + state.held.len()
     }
 
@@ -260,12 +261,12 @@ impl Backlog {
     }
 
     pub(super) fn is_paced(&self) -> bool {
-        self.lock().pacer.is_some()
+        self.state.lock().pacer.is_some()
     }
 
     /// Returns true if records wait in memory for the disk.
     pub(super) fn has_held_records(&self) -> bool {
-        !self.lock().held.is_empty()
+        !self.state.lock().held.is_empty()
     }
 
     /// Sends a result to `reply` after the next round. Drops `reply` if the store thread has ended.
@@ -284,12 +285,12 @@ impl Backlog {
 
     /// The segments with work, and their bytes to read.
     pub(super) fn waiting(&self) -> Vec<(SegmentId, Range<u64>)> {
-        self.lock().waiting()
+        self.state.lock().waiting()
     }
 
     /// Returns how far each remaining segment is in the store.
     pub(super) fn offsets(&self) -> Vec<SegmentOffset> {
-        let state = self.lock();
+        let state = self.state.lock();
         let begun = state.segments.iter().filter(|(_, one)| one.stored > 0);
         begun
             .map(|(id, progress)| SegmentOffset {
@@ -302,14 +303,14 @@ impl Backlog {
 
     /// Returns true if all records are in the store.
     pub(super) fn is_drained(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let waits = |progress: &Progress| progress.stored < progress.durable;
         state.held.is_empty() && !state.segments.values().any(waits)
     }
 
     /// Returns true if there is a segment of this boot.
     pub(super) fn knows(&self, boot: u64) -> bool {
-        self.lock().segments.keys().any(|id| id.boot == boot)
+        self.state.lock().segments.keys().any(|id| id.boot == boot)
     }
 
     /// Requests the last round.
@@ -327,7 +328,7 @@ impl Backlog {
 
     /// Waits for work. Before `not_before`, only a flush or the last round ends the wait.
     pub(super) fn wait_for_work(&self, not_before: Option<Instant>) -> PendingWork {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             let now = Instant::now();
             let pause = not_before
@@ -354,12 +355,12 @@ impl Backlog {
 
     /// Returns all present work, without waiting.
     pub(super) fn pending_work(&self) -> PendingWork {
-        self.lock().pending_work()
+        self.state.lock().pending_work()
     }
 
     /// Marks the segment as stored up to `next`.
     pub(super) fn stored(&self, id: SegmentId, next: u64, damaged: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(progress) = state.segments.get_mut(&id) {
             progress.stored = next;
             progress.damaged |= damaged > 0;
@@ -369,7 +370,7 @@ impl Backlog {
 
     /// Removes the segment from the list if it is complete and stored.
     pub(super) fn finish(&self, id: SegmentId) -> Option<SegmentDisposal> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let progress = state.segments.get(&id)?;
         if !progress.sealed || progress.stored < progress.durable {
             return None;
@@ -385,13 +386,13 @@ impl Backlog {
 
     /// Removes a segment whose file is gone.
     pub(super) fn forget(&self, id: SegmentId) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.segments.remove(&id);
         self.publish(&state);
     }
 
     fn change(&self, change: impl FnOnce(&mut BacklogState)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state);
         self.publish(&state);
         drop(state);
@@ -414,11 +415,6 @@ impl Backlog {
             .waiting_segments
             .store(segments as u64, Ordering::Relaxed);
         status.waiting_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BacklogState> {
-        // Each change is a few assignments; a panic between them leaves valid positions.
-        self.state.lock()
     }
 }
 

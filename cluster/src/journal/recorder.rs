@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
 use cluster_store::UsageRecord;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::backlog::{Backlog, FlushReply, StoreTasks};
 use super::line;
@@ -55,9 +55,11 @@ pub(super) struct JournalShared {
     pub(super) waker: ThreadWaker,
     /// Number of queued records that wakes the journal thread early.
     crowd: u64,
+    /// Each change is one assignment or push.
     requests: Mutex<JournalRequests>,
     /// Segments written by callers that found the queue full. Locked for one write of one line.
     /// Only the last one grows; there are more after a failed write.
+    /// After a panic the length of the segment still counts complete lines only.
     overflow: Mutex<Vec<Overflow>>,
     /// True once the journal thread has begun its last pass over the queue.
     pub(super) stopped: AtomicBool,
@@ -127,7 +129,7 @@ impl Recorder {
     pub fn flush(&self) -> Result<(), FlushError> {
         let (reply, answer) = sync_channel(1);
         {
-            let mut requests = self.shared.requests();
+            let mut requests = self.shared.requests.lock();
             if requests.refused {
                 return Err(FlushError::Stopped);
             }
@@ -191,7 +193,7 @@ impl Recorder {
 
     /// Requests that the journal thread ends after it has written the queue.
     pub(super) fn end(&self) {
-        self.shared.requests().stop = true;
+        self.shared.requests.lock().stop = true;
         self.shared.waker.wake();
     }
 
@@ -232,25 +234,25 @@ impl JournalShared {
     }
 
     pub(super) fn has_requests(&self) -> bool {
-        let requests = self.requests();
+        let requests = self.requests.lock();
         requests.stop || !requests.flushes.is_empty()
     }
 
     /// Removes and returns all requests.
     pub(super) fn take_requests(&self) -> JournalRequests {
-        std::mem::take(&mut *self.requests())
+        std::mem::take(&mut *self.requests.lock())
     }
 
     /// Rejects all further requests and fails the waiting ones.
     pub(super) fn reject_requests(&self) {
-        let mut requests = self.requests();
+        let mut requests = self.requests.lock();
         requests.refused = true;
         requests.flushes.clear();
     }
 
     /// Removes and returns the segments that callers have written.
     pub(super) fn take_overflow(&self) -> Vec<Overflow> {
-        std::mem::take(&mut *self.overflow())
+        std::mem::take(&mut *self.overflow.lock())
     }
 
     /// Appends the record's line on the caller's thread. `last` syncs at once, for when the journal
@@ -258,7 +260,7 @@ impl JournalShared {
     fn write_overflow(&self, record: Box<UsageRecord>, last: bool) {
         let mut lines = Vec::with_capacity(1_024);
         line::encode(&record, &mut lines);
-        let mut overflow = self.overflow();
+        let mut overflow = self.overflow.lock();
         if let Err(error) = self.append(&mut overflow, &lines, last) {
             drop(overflow);
             self.status.note_journal(Some(&error));
@@ -285,16 +287,6 @@ impl JournalShared {
             self.segment_dir.sync()?;
         }
         Ok(())
-    }
-
-    fn requests(&self) -> MutexGuard<'_, JournalRequests> {
-        // Each change is one assignment or push.
-        self.requests.lock()
-    }
-
-    fn overflow(&self) -> MutexGuard<'_, Vec<Overflow>> {
-        // After a panic the length of the segment still counts complete lines only.
-        self.overflow.lock()
     }
 }
 

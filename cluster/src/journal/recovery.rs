@@ -6,13 +6,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Cell;
 
 /// The state of the recovery, and its result.
 #[derive(Debug, Default)]
 pub(crate) struct StoreRecovery {
     pending: AtomicBool,
+    /// Each change is one assignment.
     cells: Mutex<Option<Vec<Cell>>>,
 }
 
@@ -34,17 +35,12 @@ impl StoreRecovery {
 
     /// Completes the recovery with the cells of the store.
     pub(super) fn fulfil(&self, cells: Vec<Cell>) {
-        *self.slot() = Some(cells);
+        *self.cells.lock() = Some(cells);
         self.pending.store(false, Ordering::Release);
     }
 
     /// Removes and returns the cells of the store.
     pub(crate) fn take(&self) -> Option<Vec<Cell>> {
-        self.slot().take()
-    }
-
-    fn slot(&self) -> MutexGuard<'_, Option<Vec<Cell>>> {
-        // Each change is one assignment.
-        self.cells.lock()
+        self.cells.lock().take()
     }
 }

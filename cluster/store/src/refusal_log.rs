@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use cluster_core::origin::NodeKey;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::{Clock, Timestamp};
 
 use crate::error::StoreError;
@@ -150,7 +150,7 @@ impl RefusalLog {
         let of_key = &self.by_key[(self.hasher.hash_one((key, cause)) % BUCKETS as u64) as usize];
         if of_key.fetch_add(1, Relaxed) < PER_KEY && self.total.fetch_add(1, Relaxed) < PER_NODE {
             let record = record().bounded();
-            let mut pending = self.lock();
+            let mut pending = self.pending.lock();
             pending.truncate(PENDING_MAX - 1);
             pending.push_front(record);
         }
@@ -158,7 +158,7 @@ impl RefusalLog {
 
     /// Returns the refusals that the store does not have yet, the newest first.
     pub fn pending(&self) -> Vec<UsageRecord> {
-        self.lock().clone().into()
+        self.pending.lock().clone().into()
     }
 
     fn flush(&self, usage: &UsageLog, node: &str) -> Result<(), StoreError> {
@@ -172,7 +172,7 @@ impl RefusalLog {
         }
         if let Some(newest) = batch.first() {
             refusals::insert(usage.sql()?, &batch)?;
-            let mut pending = self.lock();
+            let mut pending = self.pending.lock();
             let newer = pending
                 .iter()
                 .take_while(|it| it.request_id != newest.request_id)
@@ -201,10 +201,6 @@ impl RefusalLog {
             self.stored_until_ms.store(now.0, Relaxed);
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<UsageRecord>> {
-        self.pending.lock()
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::broker as wire;
 use proto::broker::broker_server::Broker;
 use proto::broker::chunk::Body as ChunkBody;
@@ -72,12 +72,8 @@ struct Offer<'a> {
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
         // It is gone already if the other node has taken it.
-        locked(&self.relay.offered).remove(&self.connection);
+        self.relay.offered.lock().remove(&self.connection);
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl Relay {
@@ -112,7 +108,7 @@ impl Relay {
     ) -> Result<Attachment, Status> {
         let address = address_of(&registration.address)?;
         let (cluster, boot, number) = (registration.cluster, registration.boot, self.next_number());
-        let mut clusters = locked(&self.clusters);
+        let mut clusters = self.clusters.lock();
         let known = clusters.get(&cluster);
         if known.is_none() && clusters.len() >= CLUSTERS {
             return Err(Status::resource_exhausted(
@@ -151,7 +147,7 @@ impl Relay {
 
     /// Passes a message to an attached node. Drops it if its queue is full.
     fn send(&self, cluster: &str, to: &Address, body: ToNodeBody) -> Result<(), Status> {
-        let clusters = locked(&self.clusters);
+        let clusters = self.clusters.lock();
         let node = clusters.get(cluster).and_then(|nodes| nodes.get(to));
         let node = node.ok_or_else(|| Status::not_found("the node is not attached"))?;
         let sent = node.queue.try_send(wire::ToNode { body: Some(body) });
@@ -159,7 +155,7 @@ impl Relay {
     }
 
     pub(super) fn send_rosters(&self) {
-        locked(&self.clusters).values().for_each(send_roster);
+        self.clusters.lock().values().for_each(send_roster);
     }
 }
 
@@ -184,7 +180,7 @@ fn address_of(bytes: &[u8]) -> Result<Address, Status> {
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        let mut clusters = locked(&self.relay.clusters);
+        let mut clusters = self.relay.clusters.lock();
         let Some(nodes) = clusters.get_mut(&self.cluster) else {
             return;
         };
@@ -260,7 +256,7 @@ impl Broker for BrokerService {
         let connection = rand::random();
         let (accepted, taken) = oneshot::channel();
         let offered = OfferedConnection { theirs, accepted };
-        locked(&self.relay.offered).insert(connection, offered);
+        self.relay.offered.lock().insert(connection, offered);
         let _offer = Offer {
             relay: &self.relay,
             connection,
@@ -288,7 +284,7 @@ impl Broker for BrokerService {
             ));
         };
         let gone = || Status::not_found("the other node has given up");
-        let offer = locked(&self.relay.offered).remove(&connection);
+        let offer = self.relay.offered.lock().remove(&connection);
         let OfferedConnection { theirs, accepted } = offer.ok_or_else(gone)?;
         accepted.send(own).map_err(|_| gone())?;
         Ok(Response::new(theirs))

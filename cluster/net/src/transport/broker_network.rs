@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_core::config::BrokerAccess;
 use cluster_core::origin::{NodeKey, Origin};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::broker as wire;
 use proto::broker::broker_client::BrokerClient;
 use proto::broker::chunk::Body as ChunkBody;
@@ -253,13 +253,9 @@ impl BrokerNetwork {
         request
     }
 
-    fn brokers_now(&self) -> MutexGuard<'_, Vec<Option<AttachedBroker>>> {
-        self.shared.brokers.lock()
-    }
-
     /// Changes the state of one broker, and publishes the nodes of all.
     fn update(&self, index: usize, change: impl FnOnce(&mut Option<AttachedBroker>)) {
-        let mut brokers = self.brokers_now();
+        let mut brokers = self.shared.brokers.lock();
         change(&mut brokers[index]);
         let nodes: BTreeSet<Ipv6Addr> = brokers
             .iter()
@@ -283,7 +279,7 @@ impl BrokerNetwork {
 
     /// The brokers that `node` is attached to. Pairs of nodes begin with different ones.
     fn towards(&self, node: Ipv6Addr) -> Vec<AttachedBroker> {
-        let brokers = self.brokers_now();
+        let brokers = self.shared.brokers.lock();
         let own = broker_address(self.shared.me.node);
         let pair = u128::from(own) ^ u128::from(node);
         let first = (pair % brokers.len().max(1) as u128) as usize;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Timestamp;
 
 use crate::cell_log::CellLog;
@@ -14,6 +14,7 @@ use crate::cell_log::CellLog;
 /// The cell log, shared with the tasks that use it.
 #[derive(Debug)]
 pub(super) struct CellLogWriter {
+    /// After a panic the next write replaces the file.
     log: Mutex<CellLog>,
     is_failing: AtomicBool,
 }
@@ -26,7 +27,7 @@ impl CellLogWriter {
             is_failing: AtomicBool::new(false),
         });
         let reader = Arc::clone(&writer);
-        let loaded = tokio::task::spawn_blocking(move || reader.lock().load()).await;
+        let loaded = tokio::task::spawn_blocking(move || reader.log.lock().load()).await;
         let cells = loaded.unwrap_or_else(|error| Err(error.into()));
         let cells = cells.unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read the local copy of the cluster's counters");
@@ -37,7 +38,7 @@ impl CellLogWriter {
 
     /// Returns true once the cells are on disk. Blocks.
     pub(super) fn append(&self, cells: &[(Origin, WireCell)], now: Timestamp) -> bool {
-        let written = self.lock().append(cells, now);
+        let written = self.log.lock().append(cells, now);
         let was_failing = self.is_failing.swap(written.is_err(), Ordering::Relaxed);
         match (&written, was_failing) {
             (Err(error), false) => {
@@ -49,10 +50,5 @@ impl CellLogWriter {
             _ => {}
         }
         written.is_ok()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CellLog> {
-        // After a panic the next write replaces the file.
-        self.log.lock()
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use deadpool_postgres::{
     Manager, ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, TimeoutType,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 use tokio_postgres::error::SqlState;
@@ -52,6 +52,7 @@ pub(super) struct PostgresPool {
     returned: Notify,
     migrate: bool,
     /// The reason why the database is unreachable; `None` if it is reachable as far as known.
+    /// Each change is one assignment.
     outage: Mutex<Option<String>>,
     lost: Notify,
 }
@@ -117,10 +118,10 @@ impl PostgresPool {
                 ticks.tick().await;
                 match self.probe().await {
                     Ok(()) => {
-                        *self.slot() = None;
+                        *self.outage.lock() = None;
                         tracing::info!("the store is reachable again");
                     }
-                    Err(error) => *self.slot() = Some(reason_of(error)),
+                    Err(error) => *self.outage.lock() = Some(reason_of(error)),
                 }
             }
         }
@@ -128,7 +129,7 @@ impl PostgresPool {
 
     /// Returns the reason why the database is unreachable, if it is.
     pub(super) fn outage(&self) -> Option<String> {
-        self.slot().clone()
+        self.outage.lock().clone()
     }
 
     /// Reserves one connection of the pool for notifications. Returns `None` if there is only one.
@@ -253,7 +254,7 @@ impl PostgresPool {
     }
 
     fn lose(&self, reason: &str) {
-        let mut slot = self.slot();
+        let mut slot = self.outage.lock();
         if slot.is_none() {
             tracing::warn!(reason, "the store is unreachable");
         }
@@ -268,11 +269,6 @@ impl PostgresPool {
             PoolError::Timeout(_) => self.connector.timed_out(),
             other => other.to_string(),
         }
-    }
-
-    fn slot(&self) -> MutexGuard<'_, Option<String>> {
-        // Each change is one assignment.
-        self.outage.lock()
     }
 }
 
