@@ -99,7 +99,10 @@ pub async fn serve_broker(
     let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
     ready(listener.local_addr().map_err(bind)?);
     let relay = Arc::new(Relay::new(&config.token));
-    let service = BrokerServer::new(BrokerService::new(Arc::clone(&relay)))
+    let service = BrokerService {
+        relay: Arc::clone(&relay),
+    };
+    let service = BrokerServer::new(service)
         .max_decoding_message_size(MESSAGE_BYTES)
         .max_encoding_message_size(MESSAGE_BYTES);
     let (health, health_service) = tonic_health::server::health_reporter();

@@ -198,13 +198,7 @@ impl Drop for Attachment {
 
 /// The gRPC service.
 pub(super) struct BrokerService {
-    relay: Arc<Relay>,
-}
-
-impl BrokerService {
-    pub(super) fn new(relay: Arc<Relay>) -> Self {
-        Self { relay }
-    }
+    pub(super) relay: Arc<Relay>,
 }
 
 /// Reads the first message of a stream.

@@ -61,6 +61,7 @@ pub struct ServedConnection<I> {
 }
 
 /// Hands out an established connection once, so that tonic cannot reconnect by itself.
+#[derive(Debug)]
 pub struct SingleUseConnector(Option<TokioIo<Box<dyn Connection>>>);
 
 impl Network {
@@ -123,12 +124,6 @@ fn as_seen_by(socket: &UdpSocket, to: SocketAddr) -> SocketAddr {
             SocketAddr::new(ip.to_ipv6_mapped().into(), to.port())
         }
         _ => to,
-    }
-}
-
-impl std::fmt::Debug for SingleUseConnector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SingleUseConnector")
     }
 }
 

@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
-use super::{TlsError, TlsMaterial, node_uri};
+use super::{TlsError, TlsMaterial, made, node_uri};
 use crate::transport::keys::{ClusterKeys, DerivedKeys};
 
 /// The PKCS #8 header of an Ed25519 key (RFC 8410). The 32 bytes of the seed follow it.
@@ -32,9 +32,7 @@ pub(super) fn material(
     for derived in ring.all() {
         let (params, key) = authority(derived)?;
         let certificate = params.self_signed(&key).map_err(made)?;
-        roots
-            .add(certificate.der().clone())
-            .map_err(|error| TlsError::Made(error.to_string()))?;
+        roots.add(certificate.der().clone()).map_err(made)?;
     }
     let (params, key) = authority(ring.first())?;
     let own = leaf(
@@ -81,18 +79,13 @@ fn leaf(
     ];
     let certificate = params.signed_by(&key, issuer).map_err(made)?;
     let der = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-    CertifiedKey::from_der(vec![certificate.der().clone()], der, provider)
-        .map_err(|error| TlsError::Made(error.to_string()))
+    CertifiedKey::from_der(vec![certificate.der().clone()], der, provider).map_err(made)
 }
 
 fn called(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names
-}
-
-fn made(error: rcgen::Error) -> TlsError {
-    TlsError::Made(error.to_string())
 }
 
 #[cfg(test)]

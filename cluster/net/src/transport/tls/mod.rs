@@ -175,17 +175,17 @@ impl TlsCredentials {
         let provider = Arc::clone(&self.shared.provider);
         WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider)
             .build()
-            .map_err(|error| TlsError::Made(error.to_string()))
+            .map_err(made)
     }
 
     /// The client configuration to dial the node with the name `node`. Other nodes are rejected.
     pub fn client(&self, node: &str) -> Result<Arc<ClientConfig>, TlsError> {
         let (shared, material) = (&self.shared, self.shared.material.load());
-        let called = ClusterServerVerifier::new(
-            Arc::clone(&material.roots),
-            node_uri(shared.keys.cluster(), node),
-            shared.provider.signature_verification_algorithms,
-        );
+        let called = ClusterServerVerifier {
+            roots: Arc::clone(&material.roots),
+            uri: node_uri(shared.keys.cluster(), node),
+            algorithms: shared.provider.signature_verification_algorithms,
+        };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&shared.provider))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(made)?
@@ -215,7 +215,7 @@ impl TlsCredentials {
     }
 }
 
-fn made(error: rustls::Error) -> TlsError {
+fn made(error: impl fmt::Display) -> TlsError {
     TlsError::Made(error.to_string())
 }
 

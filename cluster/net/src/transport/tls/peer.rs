@@ -105,23 +105,9 @@ fn not_this_node() -> Error {
 /// Verifies that the peer is the dialled node.
 #[derive(Debug)]
 pub(super) struct ClusterServerVerifier {
-    roots: Arc<RootCertStore>,
-    uri: String,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ClusterServerVerifier {
-    pub(super) fn new(
-        roots: Arc<RootCertStore>,
-        uri: String,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Self {
-        Self {
-            roots,
-            uri,
-            algorithms,
-        }
-    }
+    pub(super) roots: Arc<RootCertStore>,
+    pub(super) uri: String,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for ClusterServerVerifier {
