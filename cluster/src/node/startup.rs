@@ -130,26 +130,18 @@ pub(super) struct InitialCells {
 }
 
 impl InitialCells {
-    /// Loads the local copy and its usage files, or the cells of the store. The store is read after
-    /// the replay, so that the usage of the last run is included.
+    /// Loads the local copy and its usage files, or else reads the cells of the store and writes them
+    /// to the local copy. The store is read after the replay, so that the usage of the last run is
+    /// included.
     pub(super) fn load(
         own: Option<CounterLogContents>,
         store: &dyn Store,
         counter_log: Option<&CounterLog>,
         loading: CellLoadOptions,
     ) -> Result<Self, StartError> {
-        match own {
-            Some(contents) => Ok(Self::from_local_copy(contents, loading.now)),
-            None => Self::of_store(store, counter_log, loading),
+        if let Some(contents) = own {
+            return Ok(Self::from_local_copy(contents, loading.now));
         }
-    }
-
-    /// Reads the cells of the store and writes them to the local copy.
-    fn of_store(
-        store: &dyn Store,
-        counter_log: Option<&CounterLog>,
-        loading: CellLoadOptions,
-    ) -> Result<Self, StartError> {
         let loaded = store.load(loading).map_err(StartError::Store)?;
         if let Some(counter_log) = counter_log {
             counter_log.replace(&loaded.by_origin, &[]);

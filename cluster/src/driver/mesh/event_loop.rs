@@ -29,7 +29,7 @@ use super::endpoints::Endpoints;
 use super::handover::{HandoverReader, HandoverWriter, finish_leases};
 use super::links::OpenLinks;
 use super::seeds::{OwnAddresses, Seeds};
-use super::sources::{BackgroundResult, DriverEvent, DriverInputs, EventSources};
+use super::sources::{BackgroundResult, DriverEvent, EventSources};
 use super::{DriverOutputs, Mesh};
 use crate::cell_log::CellLog;
 use crate::driver::DriverRequest;
@@ -114,11 +114,8 @@ pub(super) async fn begin(
         traffic: traffic.clone(),
         numbers: Arc::default(),
     };
-    let inputs = DriverInputs {
-        replies: parts.replies,
-        requests: mesh.requests,
-    };
-    let sources = EventSources::open(endpoints, &sealer, parts.me, &link_context, inputs);
+    let (me, replies, requests) = (parts.me, parts.replies, mesh.requests);
+    let sources = EventSources::open(endpoints, &sealer, me, &link_context, replies, requests);
     tracing::info!(%advertised, grpc_port, node = config.node_id, "joining the cluster");
     let bound = config.gossip_bind;
     let seeds = Seeds::new(config, OwnAddresses { advertised, bound });

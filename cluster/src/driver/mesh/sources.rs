@@ -43,12 +43,6 @@ pub(super) struct EventSources {
     _serving: oneshot::Sender<()>,
 }
 
-/// The inputs from the rest of this node.
-pub(super) struct DriverInputs {
-    pub(super) replies: mpsc::Receiver<StoreReply>,
-    pub(super) requests: mpsc::Receiver<DriverRequest>,
-}
-
 /// One event that is not of a link.
 pub(super) enum DriverEvent {
     Tick,
@@ -94,7 +88,8 @@ impl EventSources {
         sealer: &Sealer,
         me: Origin,
         links: &LinkContext,
-        inputs: DriverInputs,
+        replies: mpsc::Receiver<StoreReply>,
+        requests: mpsc::Receiver<DriverRequest>,
     ) -> Self {
         let traffic = links.traffic.clone();
         let (asked, questions) = mpsc::channel(QUESTIONS);
@@ -115,8 +110,8 @@ impl EventSources {
         Self {
             datagrams: GossipSocket::new(endpoints.datagrams, sealer.clone(), me, traffic),
             questions,
-            replies: inputs.replies,
-            requests: inputs.requests,
+            replies,
+            requests,
             discovered: endpoints.discovered,
             ticks: every(TICK),
             refresh_ticks: every(REFRESH_EVERY),
