@@ -170,15 +170,15 @@ pub(crate) fn refusal_totals(
         .push_number(since.0)
         .push(" GROUP BY began_ms, virtual_key, cause ORDER BY began_ms DESC LIMIT ")
         .push_number(REFUSAL_ROWS_MAX);
-    let totals =
-        json_rows(store, &select, ACTION)?
-            .into_iter()
-            .map(|(began_ms, key, cause, requests)| RefusalTotal {
-                began_ms,
-                key,
-                cause,
-                requests,
-            });
+    let rows = json_rows(store, &select, ACTION)?;
+    let totals = rows
+        .into_iter()
+        .map(|(began_ms, key, cause, requests)| RefusalTotal {
+            began_ms,
+            key,
+            cause,
+            requests,
+        });
     Ok(totals.collect())
 }
 
