@@ -143,7 +143,7 @@ fn one_that_lacks_something_is_not_trusted() {
     let log = CounterLog::new(dir.path());
     log.replace(&[cell("a", 5)], &[]);
     // As on a full disk.
-    log.lock().file = Some(File::open(dir.path().join(FILE)).unwrap());
+    log.state.lock().file = Some(File::open(dir.path().join(FILE)).unwrap());
     log.append(ME, offset(1, 10), [&[charge("a", 1, 2)][..]]);
     assert!(log.is_broken() && !log.exists());
     log.append(ME, offset(1, 20), [&[charge("a", 1, 2)][..]]);
@@ -174,7 +174,10 @@ fn the_log_of_a_successor_is_left_alone() {
     let old = CounterLog::new(dir.path());
     old.reopen();
     new.replace(&[cell("a", 20)], &[]);
-    old.abandon_on_error(&mut old.lock(), Err(io::ErrorKind::StorageFull.into()));
+    old.abandon_on_error(
+        &mut old.state.lock(),
+        Err(io::ErrorKind::StorageFull.into()),
+    );
     assert!(!old.is_broken());
     assert_eq!(amount(&cells(taken_up(dir.path()), NOW), "a"), 20);
 }

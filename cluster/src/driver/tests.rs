@@ -1,3 +1,5 @@
+use std::thread;
+
 use super::mesh::tests::{config, parts};
 use super::*;
 use crate::driver::handle::STALL_TIMEOUT;

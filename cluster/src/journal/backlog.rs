@@ -546,7 +546,7 @@ mod tests {
             (0..full, CHUNK_RECORDS)
         );
         assert_eq!(source(&backlog, FIRST, full..full + 20), (full + 20, true));
-        assert_eq!(backlog.lock().handed_records, 2);
+        assert_eq!(backlog.state.lock().handed_records, 2);
     }
 
     #[test]
@@ -560,6 +560,6 @@ mod tests {
         assert_eq!(source(&backlog, FIRST, 0..20), (10, false));
         assert_eq!(source(&backlog, FIRST, 15..20), (20, false));
         assert_eq!(source(&backlog, SECOND, 0..10), (10, true));
-        assert_eq!(backlog.lock().handed_records, 0);
+        assert_eq!(backlog.state.lock().handed_records, 0);
     }
 }

@@ -1,6 +1,7 @@
 //! Requests and replies, with a store that fails, hangs and loses replies.
 
 use std::sync::atomic::Ordering;
+use std::thread;
 
 use cluster_core::entity::Expect;
 use cluster_core::message::Outcome;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::thread;
 
 use cluster_store::testing::{assert_exactly, record};
 use policy::Timestamp;
