@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use gateway_net::upstream::{ClientPool, Secret};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, ClientRequest, CompleteRequestParams, CompleteResult,
     GetPromptRequestParams, GetPromptResponse, ReadResourceRequestParams, ReadResourceResponse,
@@ -161,7 +161,7 @@ impl McpServerPool {
         let servers = self.servers.swap(Arc::default());
         servers.values().for_each(|running| running.task.abort());
         self.sessions.clear();
-        let runtime = self.lock_runtime().take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.block_on(async {
                 let until = Instant::now() + STOP_TIME;
@@ -346,7 +346,8 @@ impl McpServerPool {
         call: impl Future<Output = Result<T, McpError>> + Send + 'static,
     ) -> Result<T, McpError> {
         let runtime = self
-            .lock_runtime()
+            .runtime
+            .lock()
             .as_ref()
             .map(|runtime| runtime.handle().clone());
         let runtime = runtime.ok_or(McpError::Closed)?;
@@ -363,7 +364,7 @@ impl McpServerPool {
 
     /// Returns the runtime, which begins with the first call.
     fn start_runtime(&self) -> Option<Handle> {
-        let mut runtime = self.lock_runtime();
+        let mut runtime = self.runtime.lock();
         if let Some(runtime) = runtime.as_ref() {
             return Some(runtime.handle().clone());
         }
@@ -387,15 +388,11 @@ impl McpServerPool {
             }
         }
     }
-
-    fn lock_runtime(&self) -> MutexGuard<'_, Option<Runtime>> {
-        self.runtime.lock()
-    }
 }
 
 impl Drop for McpServerPool {
     fn drop(&mut self) {
-        if let Some(runtime) = self.lock_runtime().take() {
+        if let Some(runtime) = self.runtime.lock().take() {
             runtime.shutdown_background();
         }
     }

@@ -24,7 +24,7 @@ use pingora_core::{Error, ErrorType, OkOrErr, OrErr};
 use super::client::Address;
 use super::endpoint::Endpoint;
 use super::probe::is_refusal;
-use super::{ResponseBody, SendError, SendProgress, Upstream, locked};
+use super::{ResponseBody, SendError, SendProgress, Upstream};
 
 /// Failures in a row after which an endpoint gets no requests.
 const FAILURE_THRESHOLD: usize = 2;
@@ -85,7 +85,7 @@ impl HealthChecks {
 
     /// Returns true if it is time for checks. The caller then calls `run`.
     pub(super) fn take_due(&self, now: Duration) -> bool {
-        let mut next = locked(&self.next);
+        let mut next = self.next.lock();
         next.take_if(|next| *next <= now).is_some()
     }
 
@@ -93,7 +93,7 @@ impl HealthChecks {
     pub async fn run(&self, began: Duration) {
         let all = self.endpoints.iter();
         join_all(all.map(|(endpoint, backends)| self.check(endpoint, backends))).await;
-        *locked(&self.next) = Some(began + self.config.every);
+        *self.next.lock() = Some(began + self.config.every);
     }
 
     async fn check(&self, endpoint: &Endpoint, backends: &Backends) {

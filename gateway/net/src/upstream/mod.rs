@@ -47,7 +47,6 @@ pub use health::{
 pub use health_check::{HealthCheckConfig, HealthChecks};
 use http::HeaderName;
 pub use oauth::{oauth_error_code, oauth_token_request};
-use parking_lot::{Mutex, MutexGuard};
 use policy::RetryPolicy;
 pub use pool::ClientPool;
 pub use renewal::{Renewal, token_seconds};
@@ -304,9 +303,4 @@ impl Upstream {
         let checks = self.checks.as_ref()?;
         checks.take_due(now).then(|| Arc::clone(checks))
     }
-}
-
-/// Ignores poisoning: no change under these locks can be left half done.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

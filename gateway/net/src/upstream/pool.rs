@@ -22,7 +22,7 @@ use super::endpoint::{Endpoint, EndpointConfig, EndpointState};
 use super::error::UpstreamError;
 use super::health::TargetHealth;
 use super::health_check::HealthChecks;
-use super::{RetryBudget, Upstream, UpstreamConfig, locked};
+use super::{RetryBudget, Upstream, UpstreamConfig};
 use crate::clock;
 
 /// The states of endpoints, by the provider's name and the base URL.
@@ -58,7 +58,7 @@ impl ClientPool {
         let endpoints = endpoints.map(|endpoint| self.provider_endpoint(&config, endpoint.clone()));
         let endpoints = endpoints.map(|endpoint| Ok(endpoint?.with_cloud(cloud.clone())));
         let endpoints: Vec<Endpoint> = endpoints.collect::<Result<_, UpstreamError>>()?;
-        let mut known = locked(&self.credentials);
+        let mut known = self.credentials.lock();
         let credentials = config.credentials.iter().map(|secret| {
             let of = (config.name.clone(), secret.id());
             Arc::clone(known.entry(of).or_default())
@@ -66,7 +66,8 @@ impl ClientPool {
         let credentials = credentials.collect();
         drop(known);
         let retry_budget = Arc::clone(
-            locked(&self.retry_budgets)
+            self.retry_budgets
+                .lock()
                 .entry(config.name.clone())
                 .or_default(),
         );
@@ -81,7 +82,7 @@ impl ClientPool {
     /// its settings are the same.
     fn cloud_credential(&self, config: &UpstreamConfig) -> Option<Arc<CloudCredential>> {
         let auth = config.auth.as_ref()?;
-        let mut known = locked(&self.cloud_credentials);
+        let mut known = self.cloud_credentials.lock();
         let of = (config.name.clone(), auth.placeholder().id());
         if let Some(same) = known.get(&of) {
             return Some(Arc::clone(same));
@@ -117,7 +118,7 @@ impl ClientPool {
         }
         let client = self.client(key)?;
         let of = (config.name.clone(), url.clone());
-        let state = locked(&self.endpoints).entry(of).or_default().clone();
+        let state = self.endpoints.lock().entry(of).or_default().clone();
         Ok(Endpoint::new(endpoint, config.dialect, client, state))
     }
 
@@ -180,10 +181,18 @@ impl ClientPool {
             let mut endpoints = live.iter().flat_map(|upstream| upstream.endpoints.iter());
             endpoints.any(|endpoint| endpoint.client.key() == key)
         });
-        locked(&self.endpoints).retain(|_, state| Arc::strong_count(state) > 1);
-        locked(&self.credentials).retain(|_, state| Arc::strong_count(state) > 1);
-        locked(&self.retry_budgets).retain(|_, budget| Arc::strong_count(budget) > 1);
-        locked(&self.cloud_credentials).retain(|_, credential| Arc::strong_count(credential) > 1);
+        self.endpoints
+            .lock()
+            .retain(|_, state| Arc::strong_count(state) > 1);
+        self.credentials
+            .lock()
+            .retain(|_, state| Arc::strong_count(state) > 1);
+        self.retry_budgets
+            .lock()
+            .retain(|_, budget| Arc::strong_count(budget) > 1);
+        self.cloud_credentials
+            .lock()
+            .retain(|_, credential| Arc::strong_count(credential) > 1);
     }
 
     /// Number of clients in the pool.
@@ -197,6 +206,6 @@ impl ClientPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ClientKey, Arc<Client>>> {
-        locked(&self.clients)
+        self.clients.lock()
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::client::Address;
-use super::locked;
 
 /// Outlives the future of an attempt, so it can be read after a timeout. Attempts that share one
 /// take different addresses.
@@ -39,28 +38,29 @@ impl SendProgress {
 
     /// Returns true if the provider may have received the current attempt.
     pub fn started(&self) -> bool {
-        locked(&self.current).is_some()
+        self.current.lock().is_some()
     }
 
     /// Counts the current attempt as a failure of its model at its address. The client does so itself
     /// for a lost connection or a status from 500.
     pub fn note_failure(&self) {
-        if let Some(address) = &*locked(&self.current) {
+        if let Some(address) = &*self.current.lock() {
             address.record_failure(self);
-            locked(&self.failed).push(address.socket);
+            self.failed.lock().push(address.socket);
         }
     }
 
     pub(super) fn begin_attempt(&self) {
-        *locked(&self.current) = None;
+        *self.current.lock() = None;
     }
 
     pub(super) fn note_started(&self, address: &Arc<Address>) {
-        *locked(&self.current) = Some(Arc::clone(address));
+        *self.current.lock() = Some(Arc::clone(address));
     }
 
     pub(super) fn failures_at(&self, address: SocketAddr) -> usize {
-        locked(&self.failed)
+        self.failed
+            .lock()
             .iter()
             .filter(|it| **it == address)
             .count()

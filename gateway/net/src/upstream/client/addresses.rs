@@ -23,8 +23,8 @@ use pingora_core::{ErrorType, OrErr};
 use tokio::time::Instant;
 
 use super::failure_streaks::FailureStreaks;
+use crate::upstream::SendProgress;
 use crate::upstream::error::{ConnectError, find};
-use crate::upstream::{SendProgress, locked};
 
 /// Most addresses of a name that are used.
 const ADDRESSES_MAX: usize = 256;
@@ -168,7 +168,7 @@ impl ServiceDiscovery for Discovery {
         let found = self.resolver.resolve().await;
         let mut found = found.or_err(ErrorType::ConnectNoRoute, "name lookup")?;
         found.truncate(ADDRESSES_MAX);
-        let mut known = locked(&self.known);
+        let mut known = self.known.lock();
         for (_, address) in known.extract_if(|socket, _| !found.contains(socket)) {
             address.is_removed.store(true, Relaxed);
         }

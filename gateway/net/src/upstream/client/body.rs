@@ -12,7 +12,6 @@ use super::connection_pool::{Pooled, SharedPool};
 use super::http1::Http1Connection;
 use super::http2::Http2Stream;
 use crate::upstream::error::BoxError;
-use crate::upstream::locked;
 
 /// Chunks that have arrived together are joined up to about this size.
 const JOINED_MAX: usize = 64 * 1024;
@@ -84,7 +83,7 @@ impl WireBody {
 
     fn complete(&mut self) {
         match self.source.take() {
-            Some(Source::Http1(_, connection, pool)) => locked(&pool).release_http1(connection),
+            Some(Source::Http1(_, connection, pool)) => pool.lock().release_http1(connection),
             Some(Source::Http2(_, ref mut stream)) => stream.is_complete = true,
             None => {}
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::upstream::{SendProgress, locked};
+use crate::upstream::SendProgress;
 
 /// Consecutive failures that eject an address, and for how long: the defaults of Envoy's outlier
 /// detection.
@@ -41,14 +41,14 @@ struct Streak {
 impl FailureStreaks {
     pub(super) fn record_success(&self, request: &SendProgress) {
         if self.has_streaks.load(Relaxed) {
-            let mut streaks = locked(&self.streaks);
+            let mut streaks = self.streaks.lock();
             streaks.retain(|streak| streak.model != request.model);
             self.has_streaks.store(!streaks.is_empty(), Relaxed);
         }
     }
 
     pub(super) fn record_failure(&self, request: &SendProgress) {
-        let mut streaks = locked(&self.streaks);
+        let mut streaks = self.streaks.lock();
         if let Some(streak) = streak_of(&mut streaks, request) {
             streak.failures = streak.failures.saturating_add(1);
             streak.last_failure = Instant::now();
@@ -67,7 +67,7 @@ impl FailureStreaks {
     /// Returns true if requests for this model should prefer another address.
     pub(super) fn is_ejected(&self, request: &SendProgress) -> bool {
         self.has_streaks.load(Relaxed)
-            && streak_of(&mut locked(&self.streaks), request).is_some_and(|streak| {
+            && streak_of(&mut self.streaks.lock(), request).is_some_and(|streak| {
                 streak.failures >= FAILURES_MAX && streak.last_failure.elapsed() < EJECTION_TIME
             })
     }
@@ -75,7 +75,7 @@ impl FailureStreaks {
     /// Returns true once per streak. If the model still fails after a drain, stale connections were
     /// not the cause.
     pub(super) fn claim_drain(&self, request: &SendProgress) -> bool {
-        streak_of(&mut locked(&self.streaks), request)
+        streak_of(&mut self.streaks.lock(), request)
             .is_none_or(|streak| !std::mem::replace(&mut streak.has_drained, true))
     }
 }

@@ -34,7 +34,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::connector::Io;
 use super::frame_filter::{FrameFilter, ReadSignals, SMALL_FRAME_BUDGET};
 use super::socket::Cork;
-use crate::upstream::locked;
 
 /// Most concurrent requests on a connection, unless the server allows fewer.
 pub(super) const STREAMS_MAX: usize = 64;
@@ -133,7 +132,7 @@ impl Http2Connection {
 
     /// When the head of its last response arrived, or else when it was opened.
     pub(super) fn responded_at(&self) -> Instant {
-        *locked(&self.activity.responded_at)
+        *self.activity.responded_at.lock()
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -168,7 +167,7 @@ impl Http2Stream {
     }
 
     pub(super) fn note_response(&self) {
-        *locked(&self.activity.responded_at) = Instant::now();
+        *self.activity.responded_at.lock() = Instant::now();
     }
 
     pub(super) fn send(

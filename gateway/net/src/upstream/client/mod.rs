@@ -45,7 +45,7 @@ use tokio::runtime;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::ConnectError;
-use super::{SendError, SendProgress, UpstreamError, locked};
+use super::{SendError, SendProgress, UpstreamError};
 
 /// Least time between two drains, so that a provider that fails often does not cause a handshake for
 /// each request.
@@ -163,7 +163,8 @@ impl Client {
 
     fn reuse(&self, pool: &SharedPool, purpose: Purpose, request: &SendProgress) -> Option<Slot> {
         let addresses = &self.connector.addresses;
-        locked(pool).take(|it| purpose == Purpose::Requests && addresses.is_preferred(it, request))
+        pool.lock()
+            .take(|it| purpose == Purpose::Requests && addresses.is_preferred(it, request))
     }
 
     /// The future is boxed, because most requests find a connection. That also keeps the crates of the
@@ -192,10 +193,12 @@ impl Client {
             return self.connect(pool, purpose, request).await;
         }
         loop {
-            let handshake = locked(pool).join_handshake(match self.capacity.load(Relaxed) {
-                0 => STREAMS_MAX,
-                known => known,
-            });
+            let handshake = pool
+                .lock()
+                .join_handshake(match self.capacity.load(Relaxed) {
+                    0 => STREAMS_MAX,
+                    known => known,
+                });
             match handshake {
                 Handshake::Lead(followers) => {
                     let slot = self.connect(pool, purpose, request).await;
@@ -237,7 +240,8 @@ impl Client {
                 let connection = connection.await.map_err(failed)?;
                 let stream = connection.open_stream();
                 self.capacity.store(stream.limit(), Relaxed);
-                locked(pool).add_http2(Pooled::new(connection, Arc::clone(&address)));
+                pool.lock()
+                    .add_http2(Pooled::new(connection, Arc::clone(&address)));
                 return Ok(Slot::Http2(stream, address));
             }
         };
@@ -270,17 +274,17 @@ impl Client {
     /// Drains only the connections that have delivered no response since `since`.
     pub(super) fn drain_silent(&self, since: Instant) {
         for pool in self.pools.pin().values() {
-            locked(pool).drain_silent(since);
+            pool.lock().drain_silent(since);
         }
     }
 
     /// Calls `is_wanted` only if a drain is allowed now.
     fn drain_if(&self, is_wanted: impl FnOnce() -> bool) {
-        let mut last = locked(&self.drained_at);
+        let mut last = self.drained_at.lock();
         if last.is_none_or(|last| last.elapsed() >= DRAIN_INTERVAL) && is_wanted() {
             *last = Some(Instant::now());
             for pool in self.pools.pin().values() {
-                *locked(pool) = ConnectionPool::default();
+                *pool.lock() = ConnectionPool::default();
             }
         }
     }
@@ -293,7 +297,7 @@ async fn maintain(client: Weak<Client>, pool: Weak<Mutex<ConnectionPool>>) {
         let Some((client, pool)) = client.upgrade().zip(pool.upgrade()) else {
             return;
         };
-        let is_in_use = locked(&pool).expire();
+        let is_in_use = pool.lock().expire();
         if is_in_use {
             client.connector.check_addresses().await;
         }

@@ -15,8 +15,6 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
-use crate::upstream::locked;
-
 /// Most bytes that are read ahead, and about the most that are held back.
 const BUFFER: usize = 64 * 1024;
 
@@ -73,7 +71,7 @@ impl WeakSocket {
     /// Returns `None` if the socket has been dropped.
     pub(super) fn with<T>(&self, work: impl FnOnce(&TcpStream) -> T) -> Option<T> {
         let writer = self.0.upgrade()?;
-        Some(work(locked(&writer).half.as_ref()))
+        Some(work(writer.lock().half.as_ref()))
     }
 }
 
@@ -84,9 +82,9 @@ impl Cork {
         cx: &mut Context<'_>,
         work: impl FnOnce(&mut Context<'_>) -> T,
     ) -> T {
-        locked(&self.0).batch = Some(0);
+        self.0.lock().batch = Some(0);
         let result = work(cx);
-        let mut writer = locked(&self.0);
+        let mut writer = self.0.lock();
         if writer.batch.take() >= Some(BATCH_MAX) {
             // Wakes the task after the runtime has polled its sockets.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
@@ -156,7 +154,7 @@ impl AsyncWrite for BufferedSocket {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut writer = locked(&self.writer);
+        let mut writer = self.writer.lock();
         let length: usize = parts.iter().map(|part| part.len()).sum();
         // Such a write is worth a call of its own, and is not copied.
         let is_large = (BUFFER / 2..=BATCH_MAX).contains(&length);
@@ -195,7 +193,7 @@ impl AsyncWrite for BufferedSocket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut writer = locked(&self.writer);
+        let mut writer = self.writer.lock();
         match writer.batch.is_some() {
             true => Poll::Ready(Ok(())),
             false => writer.poll_send(cx),
@@ -203,7 +201,7 @@ impl AsyncWrite for BufferedSocket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut writer = locked(&self.writer);
+        let mut writer = self.writer.lock();
         ready!(writer.poll_send(cx))?;
         Pin::new(&mut writer.half).poll_shutdown(cx)
     }

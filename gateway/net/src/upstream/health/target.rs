@@ -13,7 +13,6 @@ use policy::{FULL_LOAD, HealthState};
 use super::report::{HealthCause, HealthReport};
 use super::{MIN_WEIGHT, permille};
 use crate::clock;
-use crate::upstream::locked;
 
 /// With less than this left of its rate limit, a credential gets fewer requests.
 const LOW_QUOTA_PERMILLE: u16 = 100;
@@ -145,19 +144,19 @@ impl TargetHealth {
 
     /// Records whether active health checks succeed.
     pub(crate) fn set_passes_checks(&self, passes: bool) {
-        let mut state = locked(&self.background);
+        let mut state = self.background.lock();
         state.checks_fail_since =
             (!passes).then(|| state.checks_fail_since.unwrap_or_else(clock::monotonic));
         self.publish_weight(&state);
     }
 
     pub(super) fn checks_fail_since(&self) -> Option<Instant> {
-        locked(&self.background).checks_fail_since
+        self.background.lock().checks_fail_since
     }
 
     /// Takes in what requests have shown in the time `elapsed` since the last call.
     pub(super) fn update_weight(&self, elapsed: Duration) {
-        let mut state = locked(&self.background);
+        let mut state = self.background.lock();
         let count = f64::from(self.latency_count.swap(0, Ordering::Relaxed));
         if count > 0.0 {
             let mean = self.latency_sum.swap(0, Ordering::Relaxed) as f64 / 1_000.0 / count;
@@ -198,7 +197,7 @@ impl TargetHealth {
 
     /// The health of the target if no request had failed.
     pub(super) fn report(&self) -> HealthReport {
-        let background = locked(&self.background);
+        let background = self.background.lock();
         let quota = self.quota_permille.load(Ordering::Relaxed);
         let (state, cause) = if background.checks_fail_since.is_some() {
             (HealthState::Failed, Some(HealthCause::Check))

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::AtomicU16;
 
+use parking_lot::Mutex;
+
 use super::*;
 use crate::upstream::client::{Client, ClientKey, Resolve};
 use crate::upstream::error::ConnectError;
@@ -12,7 +14,7 @@ struct Dns(Mutex<Vec<SocketAddr>>);
 #[async_trait::async_trait]
 impl Resolve for Dns {
     async fn resolve(&self) -> Result<Vec<SocketAddr>, ConnectError> {
-        let found = Some(locked(&self.0).clone());
+        let found = Some(self.0.lock().clone());
         found
             .filter(|it| !it.is_empty())
             .ok_or(ConnectError::NoAddress)
@@ -88,11 +90,11 @@ async fn requests_follow_the_name_and_outlast_a_failed_lookup() {
     let (old, new) = (server(201).await, server(202).await);
     let (endpoint, dns) = plain(&[old.address]);
     assert_eq!(status(&endpoint).await, 201);
-    *locked(&dns.0) = vec![new.address];
+    *dns.0.lock() = vec![new.address];
     skip_seconds(6).await;
     assert_eq!(status(&endpoint).await, 202);
 
-    locked(&dns.0).clear();
+    dns.0.lock().clear();
     skip_seconds(60).await;
     assert_eq!(status(&endpoint).await, 202);
     assert_eq!(new.connections.load(Ordering::SeqCst), 2);
