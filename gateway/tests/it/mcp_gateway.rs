@@ -647,3 +647,30 @@ fn progress_reaches_the_client_in_order_and_before_the_result() {
         json!([])
     );
 }
+
+#[test]
+fn progress_has_no_text_under_a_guardrail_on_responses() {
+    let server = mcp::server(&["read_file"], |exchange, _, _| {
+        let sent = exchange.seen.json();
+        let token = &sent["params"]["_meta"]["progressToken"];
+        let params = json!({"progressToken": token, "progress": 1, "message": "ann@example.com"});
+        exchange.stream();
+        for message in [
+            json!({"jsonrpc": "2.0", "method": "notifications/progress", "params": params}),
+            json!({"jsonrpc": "2.0", "id": sent["id"], "result": {"content": []}}),
+        ] {
+            exchange.event(&message.to_string());
+        }
+        exchange.end();
+        None
+    });
+    let guardrail = "guardrails: [{name: mail, type: builtin, detect: [email], check: [response], action: mask}]\n";
+    let mut conf = conf(&server, "", "mcp: {tools: ['*']}\nguardrails: [mail]");
+    conf.more += guardrail;
+    let node = Node::start(&conf);
+    let params = json!({"name": "files__read_file", "_meta": {"progressToken": "mine"}});
+    let call = request("2025-11-25", "tools/call", params);
+    let stream = node.ask(&call).text();
+    assert!(stream.contains(r#""progressToken":"mine""#), "{stream}");
+    assert!(!stream.contains("example.com"), "{stream}");
+}
