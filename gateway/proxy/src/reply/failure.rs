@@ -97,7 +97,7 @@ async fn refuse(
         session.set_keepalive(None);
     }
     // The head shows the reservation, which must be gone before the client can retry.
-    let (head, error) = response::error_parts(&request.ctx, request.account.as_ref(), reply);
+    let (head, error) = response::error_parts(&request.ctx, request.account.as_deref(), reply);
     request.settle();
     let sent = match request
         .ctx

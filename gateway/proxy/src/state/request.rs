@@ -25,7 +25,7 @@ pub struct ProxyRequest {
     pub(crate) target: RequestTarget,
     pub(crate) model: ModelRequest,
     /// Open from the admission of a request to a model.
-    pub(crate) account: Option<RequestAccount>,
+    pub(crate) account: Option<Box<RequestAccount>>,
     /// The guard of any other request that is reported.
     pub(crate) guard: Option<Box<RequestGuard>>,
 }

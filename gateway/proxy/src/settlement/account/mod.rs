@@ -151,12 +151,13 @@ pub(crate) struct RequestAccount {
 
 impl RequestAccount {
     /// Opens the account. `chosen` is the index of the candidate that the reservation is for.
+    /// It is boxed, because each move would copy several kilobytes.
     pub(crate) fn open(
         call: CallContext,
         request: AdmittedRequest,
         reservation: Reservation,
         chosen: usize,
-    ) -> Self {
+    ) -> Box<Self> {
         let mut guard = RequestGuard::new(call);
         guard.admit(reservation);
         guard.outcome.model = Some(request.model_requested.clone());
@@ -167,7 +168,7 @@ impl RequestAccount {
         } else {
             FirstOutput::NotStreamed
         };
-        let mut account = RequestAccount {
+        let mut account = Box::new(RequestAccount {
             guard,
             request,
             served: None,
@@ -196,7 +197,7 @@ impl RequestAccount {
             active: None,
             is_client_gone: false,
             completion: OnceLock::new(),
-        };
+        });
         account.estimate_prompt();
         account
     }

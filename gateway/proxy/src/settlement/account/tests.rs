@@ -182,7 +182,7 @@ impl World {
             endpoint: request.profile.endpoint,
             protocol: ClientProtocol::OpenAi,
         };
-        RequestAccount::open(call, request, admitted.reservation, admitted.chosen)
+        *RequestAccount::open(call, request, admitted.reservation, admitted.chosen)
     }
 
     /// Used and reserved requests of the key.

@@ -59,7 +59,7 @@ impl RequestedResponses {
 
 struct RunningResponse {
     id: String,
-    account: RequestAccount,
+    account: Box<RequestAccount>,
     is_cancelled: bool,
     /// It has reserved nothing yet.
     lacks_lease: bool,
@@ -278,7 +278,7 @@ impl Responses {
     }
 
     /// Opens the account of a response, even if it is refused: the provider has begun, and bills it.
-    fn open_account(&mut self, profile: RequestProfile) -> (RequestAccount, Verdict) {
+    fn open_account(&mut self, profile: RequestProfile) -> (Box<RequestAccount>, Verdict) {
         let mut refusal = self.refresh().err();
         if self.running.len() >= RUNNING_MAX {
             let message = "too many responses run at the same time";
