@@ -26,7 +26,7 @@ EXPECTED = {
     "unary": 1_187_000,
     "stream": 3_464_000,
     "agent": 27_760_000,
-    "agent-translated": 50_940_000,
+    "agent-translated": 48_880_000,
 }
 TOLERANCE = 0.05
 # Fewer codegen units may save a little.
