@@ -60,9 +60,11 @@ def test_machines_with_systemd(tmp_path: Path) -> None:
 
 def test_defaults_leave_time_to_drain() -> None:
     schema = json.loads((ROOT / "conf/tyr.schema.json").read_text())
-    server = schema["properties"]["server"]["default"]
-    times = {name: server[name] for name in ("shutdown_delay", "drain_grace")}
-    assert times == {"shutdown_delay": "10s", "drain_grace": "60s"}
+    times = {"shutdown_delay": "10s", "drain_grace": "60s"}
+    # These defaults depend on the platform, so only the descriptions state them.
+    for name, default in times.items():
+        description = schema["$defs"]["Server"]["properties"][name]["description"]
+        assert f"default: `{default}`" in description.lower()
 
     unit = (ROOT / "conf/tyr.service").read_text()
     assert "\nTimeoutStopSec=90\n" in unit
