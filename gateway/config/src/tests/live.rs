@@ -248,6 +248,9 @@ fn server_and_admin() {
     let path = PathBuf::from("data/tyr.db");
     assert_eq!(resolved.startup.store, StoreSettings::Sqlite { path });
     assert_eq!(resolved.startup.header_timeout, Duration::from_secs(10));
+    // The grace periods of the systemd unit and the Helm chart depend on these defaults.
+    assert_eq!(resolved.startup.shutdown_delay, Duration::from_secs(10));
+    assert_eq!(resolved.startup.drain_grace, Duration::from_secs(60));
     let warned = lines(&resolved.warnings);
     assert_eq!(
         warned,
