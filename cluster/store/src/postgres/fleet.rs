@@ -94,12 +94,12 @@ impl ClusterStore for PostgresStore {
         Ok(self.load(loading)?.by_origin)
     }
 
-    fn flush_cells(&self, told: &[(Origin, WireCell)]) -> Result<(), StoreError> {
-        if told.is_empty() {
+    fn flush_cells(&self, reported: &[(Origin, WireCell)]) -> Result<(), StoreError> {
+        if reported.is_empty() {
             return Ok(());
         }
         self.call("store counters", async |client| {
-            cells::raise(client, told).await
+            cells::raise(client, reported).await
         })
     }
 
