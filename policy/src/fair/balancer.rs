@@ -220,7 +220,7 @@ impl LimitBalance {
             let sample = state.take_sample(elapsed);
             match window {
                 Some(length) => rates::measure(state, &sample, elapsed / length),
-                None => slots::measure(state, &sample, elapsed),
+                None => slots::measure(state, elapsed),
             }
             // The gate and the state have one reference each. Others belong to running requests.
             if state.idle_for > retention && Arc::strong_count(account) == 2 {

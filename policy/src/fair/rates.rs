@@ -75,14 +75,16 @@ pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
     let average =
         |before: f64, amount: f64| (before * decay + amount / elapsed * (1.0 - decay)).max(0.0);
     tenant.credit -= sample.taken;
-    let has_room = tenant.credit < bucket_depth(tenant);
+    // A tenant that the headroom refuses keeps a full bucket. Its part of the refill must stay free,
+    // or clients that send all the time take it before those that back off return.
+    let wants_more = has_room(tenant) || tenant.backlogged_for > 0.0;
     let local = &mut tenant.local;
     local.demand = average(local.demand, sample.taken + sample.refused);
     local.used = average(local.used, sample.taken);
     local.largest_request = sample
         .largest_request
         .max(local.largest_request * (-elapsed / SIZE_MEMORY).exp());
-    local.is_backlogged = tenant.is_paced && has_room;
+    local.is_backlogged = tenant.is_paced && wants_more;
 }
 
 /// Decides which tenants are paced, and gives each its credit until the next round.
@@ -120,7 +122,7 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
                 (pacing_threshold(tenant, MAX_TOLERANCE) - tenant.fleet.demand) * DEMAND_MEMORY;
             tenant.credit = burst.max(tenant.share * MIN_CREDIT)
                 * tenant.local_fraction().max(1.0 / round.nodes);
-        } else if tenant.local.is_backlogged {
+        } else if tenant.local.is_backlogged && has_room(tenant) {
             tenant.credit += refill
                 * fraction(refill_weight(tenant), backlogged_weight)
                 * fraction(tenant.local.demand, tenant.backlogged_demand);
@@ -176,6 +178,10 @@ fn pacing_threshold(tenant: &TenantState, max_tolerance: f64) -> f64 {
 fn refill_weight(tenant: &TenantState) -> f64 {
     let deficit = 1.0 - fraction(tenant.fleet.used, tenant.share);
     f64::from(tenant.fleet.weight) * (1.0 + DEFICIT_GAIN * deficit).clamp(0.5, 2.0)
+}
+
+fn has_room(tenant: &TenantState) -> bool {
+    tenant.credit < bucket_depth(tenant)
 }
 
 fn bucket_depth(tenant: &TenantState) -> f64 {

@@ -11,6 +11,9 @@ use super::gate::Account;
 pub(super) const MIN_HEADROOM: f64 = 0.01;
 pub(super) const MAX_HEADROOM: f64 = 0.08;
 
+/// For how many seconds a refusal counts. Most clients are asked to retry after one.
+const BACKLOG_MEMORY: f64 = 2.0;
+
 /// The limit at the time of a round. Times are in seconds.
 pub(super) struct Round {
     /// What there is to divide.
@@ -49,7 +52,7 @@ pub(super) struct TenantState {
     pub(super) taken: i64,
     /// Seconds since its last request on this node.
     pub(super) idle_for: f64,
-    /// For slots: the seconds for which its last refusal still counts.
+    /// The seconds for which its last refusal still counts.
     pub(super) backlogged_for: f64,
 }
 
@@ -75,9 +78,15 @@ impl TenantState {
         } else {
             self.idle_for + elapsed
         };
+        let refused = account.refused.swap(0, Relaxed);
+        self.backlogged_for = if refused > 0 {
+            BACKLOG_MEMORY
+        } else {
+            self.backlogged_for - elapsed
+        };
         Sample {
             taken: self.taken.wrapping_sub(taken_before) as f64,
-            refused: account.refused.swap(0, Relaxed) as f64,
+            refused: refused as f64,
             largest_request: largest_request as f64,
         }
     }

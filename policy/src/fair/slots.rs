@@ -7,10 +7,7 @@
 //! While several tenants are refused, each paced one is also capped at its share. A node's part of
 //! that share is rarely a whole number, so the cap alternates between the two nearest ones.
 
-use super::round::{Floors, MAX_HEADROOM, MIN_HEADROOM, Round, Sample, TenantState, assign_shares};
-
-/// For how many seconds a refusal counts. Clients are asked to retry after one.
-const BACKLOG_MEMORY: f64 = 2.0;
+use super::round::{Floors, MAX_HEADROOM, MIN_HEADROOM, Round, TenantState, assign_shares};
 
 /// The time constant of demand, in seconds.
 const DEMAND_MEMORY: f64 = 0.5;
@@ -19,12 +16,7 @@ const DEMAND_MEMORY: f64 = 0.5;
 const MAX_CREDIT: f64 = 2.0;
 
 /// Updates a tenant's demand on this node. `elapsed` is in seconds.
-pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
-    tenant.backlogged_for = if sample.refused > 0.0 {
-        BACKLOG_MEMORY
-    } else {
-        tenant.backlogged_for - elapsed
-    };
+pub(super) fn measure(tenant: &mut TenantState, elapsed: f64) {
     let local = &mut tenant.local;
     local.used = tenant.taken as f64;
     local.is_backlogged = tenant.backlogged_for > 0.0;

@@ -33,6 +33,9 @@ pub(super) enum Rival {
     Elsewhere,
     /// Has weight 3, and a fixed number of workers that wait for responses and obey `retry-after`.
     BacksOff,
+    /// The same with a few workers on a node of their own. They start together and get their
+    /// responses at once, so they all retry at the same point of each second.
+    InStep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,19 +90,10 @@ impl FairTrial {
         let mut rng = SimRng::new(self.seed);
         let mut clients = EventQueue::new();
         clients.at(START, ClientEvent::Arrival(BATCH));
-        if self.rival == Rival::BacksOff {
-            let workers = if self.unit == Unit::Concurrent {
-                300
-            } else {
-                32
-            };
-            for _ in 0..workers {
-                clients.at(
-                    rival_starts + rng.time(STEP, length / 5),
-                    ClientEvent::FollowUp(RIVAL),
-                );
-            }
-        } else {
+        for delay in self.worker_delays(&mut rng) {
+            clients.at(rival_starts + delay, ClientEvent::FollowUp(RIVAL));
+        }
+        if matches!(self.rival, Rival::Modest | Rival::Elsewhere) {
             clients.at(rival_starts, ClientEvent::Arrival(RIVAL));
         }
         let mut outcome = FairOutcome::default();
@@ -132,6 +126,17 @@ impl FairTrial {
         }
         assert_eq!(world.violation, None, "{self:?}");
         outcome
+    }
+
+    /// Returns when each of the rival's workers sends its first request.
+    fn worker_delays(&self, rng: &mut SimRng) -> Vec<Duration> {
+        let mut delay = || rng.time(STEP, self.window_length() / 5);
+        match (self.rival, self.unit) {
+            (Rival::Modest | Rival::Elsewhere, _) => Vec::new(),
+            (Rival::BacksOff, Unit::Concurrent) => (0..300).map(|_| delay()).collect(),
+            (Rival::BacksOff, _) => (0..32).map(|_| delay()).collect(),
+            (Rival::InStep, _) => vec![delay(); 8],
+        }
     }
 
     fn window_length(&self) -> Duration {
@@ -208,7 +213,7 @@ impl FairTrial {
     }
 
     fn choose_node(&self, world: &World, team: usize, rng: &mut SimRng) -> Option<usize> {
-        let is_apart = self.rival == Rival::Elsewhere && self.nodes > 1;
+        let is_apart = matches!(self.rival, Rival::Elsewhere | Rival::InStep) && self.nodes > 1;
         let serves = |node: &usize| {
             let process = world.nodes[*node].process.as_ref();
             process.is_some_and(|process| process.ready_at.is_some() && !process.draining)
@@ -221,7 +226,11 @@ impl FairTrial {
     }
 
     fn mean_duration(&self) -> Duration {
-        self.window_length() / if self.unit == Unit::Concurrent { 5 } else { 30 }
+        match (self.rival, self.unit) {
+            (Rival::InStep, _) => STEP,
+            (_, Unit::Concurrent) => self.window_length() / 5,
+            _ => self.window_length() / 30,
+        }
     }
 
     fn mean_gap(&self, team: usize) -> Duration {
@@ -271,7 +280,8 @@ impl FairTrial {
         if request.key == BATCH {
             return back_off.filter(|_| rng.gen_bool(0.25));
         }
-        (self.rival == Rival::BacksOff).then(|| back_off.unwrap_or(request.open_for))
+        matches!(self.rival, Rival::BacksOff | Rival::InStep)
+            .then(|| back_off.unwrap_or(request.open_for))
     }
 }
 

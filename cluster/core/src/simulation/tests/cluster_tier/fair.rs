@@ -52,6 +52,9 @@ fn simulation_of_two_overloading_teams_follows_their_weights() {
         (3, PARTITION, Tokens, Strict, Rival::Elsewhere),
         (3, Faults::None, Concurrent, Strict, Rival::Elsewhere),
         (3, Faults::Churn, Requests, Eventual, Rival::BacksOff),
+        (1, Faults::None, Requests, Eventual, Rival::InStep),
+        (3, Faults::None, Requests, Eventual, Rival::InStep),
+        (3, Faults::None, Requests, Strict, Rival::InStep),
         (10, PARTITION, Requests, Eventual, Rival::Elsewhere),
     ] {
         let trial = trial(nodes, faults, unit, enforcement, rival);
