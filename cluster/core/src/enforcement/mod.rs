@@ -139,13 +139,23 @@ pub(crate) fn unreported(rate: f64, silence: Duration, rest: u64, nodes: u64) ->
     ceil(rate * silence.as_secs_f64()).min(rest / nodes.max(1))
 }
 
-/// Returns the maximum overshoot of all nodes together: `min(R (S + D), εL + R D') + R θ + H`.
+/// Returns the maximum overshoot of all nodes together:
+/// `max(min(R (S + D), εL + R D'), B) + R θ + H`.
 ///
 /// `R (S + D)` is at least one for each other node, because each may use the last unit at the same
 /// moment, however low its rate. `D'` includes the time until a node notices that it must send at
 /// once. `ε L` is at least one per node. `H` is what requests used beyond their reservations. For a
 /// single node only `H` remains.
-pub(crate) fn overshoot_bound(limit: u64, rate: f64, overrun: u64, timing: &ClusterTiming) -> u64 {
+///
+/// `R` is an average, but usage comes in pieces: a long prompt can be more than a second's worth.
+/// So the bound is at least `B`, the sum of the nodes' largest recent messages.
+pub(crate) fn overshoot_bound(
+    limit: u64,
+    rate: f64,
+    burst: f64,
+    overrun: u64,
+    timing: &ClusterTiming,
+) -> u64 {
     if timing.nodes <= 1 {
         return overrun;
     }
@@ -154,7 +164,7 @@ pub(crate) fn overshoot_bound(limit: u64, rate: f64, overrun: u64, timing: &Clus
     let unsent = (limit / TRIGGER_PARTS).max(timing.nodes) as f64;
     let by_trigger = unsent + rate * (timing.delay + timing.tick).as_secs_f64();
     let skewed = rate * timing.skew.as_secs_f64();
-    ceil(by_interval.min(by_trigger) + skewed).saturating_add(overrun)
+    ceil(by_interval.min(by_trigger).max(burst) + skewed).saturating_add(overrun)
 }
 
 /// Rounds a non-negative number up.

@@ -23,12 +23,13 @@ pub(crate) struct Rate {
     began: Duration,
     at: Option<Duration>,
     pending: f64,
+    largest_growth: Peak,
 }
 
-/// The highest rate of the last seconds.
+/// The highest value of the last seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peak {
-    per_second: f64,
+    value: f64,
     at: Duration,
 }
 
@@ -40,6 +41,7 @@ impl Rate {
             self.began
         });
         self.pending += amount as f64;
+        self.largest_growth.add(amount as f64, now);
         if now.saturating_sub(at) >= MIN_SAMPLE_INTERVAL {
             self.per_second = self.at_time(now);
             self.pending = 0.0;
@@ -71,6 +73,11 @@ impl Rate {
         self.per_second + weight * (sample - self.per_second)
     }
 
+    /// Returns the largest single growth of the last seconds.
+    pub(crate) fn burst(&self, now: Duration) -> f64 {
+        self.largest_growth.at_time(now)
+    }
+
     /// When it last grew; `None`: never.
     pub(crate) fn grew_at(&self) -> Option<Duration> {
         self.at
@@ -78,13 +85,13 @@ impl Rate {
 }
 
 impl Peak {
-    pub(crate) fn add(&mut self, per_second: f64, now: Duration) {
-        self.per_second = per_second.max(self.at_time(now));
+    pub(crate) fn add(&mut self, value: f64, now: Duration) {
+        self.value = value.max(self.at_time(now));
         self.at = now;
     }
 
     pub(crate) fn at_time(&self, now: Duration) -> f64 {
         let seconds = now.saturating_sub(self.at).as_secs_f64();
-        self.per_second * (-seconds / PEAK_DECAY_SECONDS).exp()
+        self.value * (-seconds / PEAK_DECAY_SECONDS).exp()
     }
 }

@@ -102,13 +102,20 @@ fn a_silent_peer_takes_no_more_than_its_part() {
 #[test]
 fn the_bound_takes_the_better_of_time_and_trigger() {
     // 100/s: 15 by time, or 1 % of 600 = 6 and 6 by trigger; 0.5 by skew.
-    assert_eq!(overshoot_bound(600, 100.0, 0, &timing(3)), 13);
+    assert_eq!(overshoot_bound(600, 100.0, 0.0, 0, &timing(3)), 13);
     // Of a large limit the time is better.
-    assert_eq!(overshoot_bound(1_000_000, 100.0, 0, &timing(3)), 16);
+    assert_eq!(overshoot_bound(1_000_000, 100.0, 0.0, 0, &timing(3)), 16);
     // No node sends before its first unit, and all others may take theirs at once.
-    assert_eq!(overshoot_bound(10, 0.0, 0, &timing(3)), 2);
-    assert_eq!(overshoot_bound(10, 1.0, 7, &timing(3)), 2 + 1 + 7);
-    assert_eq!(overshoot_bound(600, 100.0, 7, &timing(1)), 7);
+    assert_eq!(overshoot_bound(10, 0.0, 0.0, 0, &timing(3)), 2);
+    assert_eq!(overshoot_bound(10, 1.0, 0.0, 7, &timing(3)), 2 + 1 + 7);
+    assert_eq!(overshoot_bound(600, 100.0, 0.0, 7, &timing(1)), 7);
+}
+
+#[test]
+fn the_bound_covers_bursts_that_the_rate_does_not() {
+    assert_eq!(overshoot_bound(600, 100.0, 10.0, 0, &timing(3)), 13);
+    assert_eq!(overshoot_bound(600, 100.0, 200.0, 7, &timing(3)), 208);
+    assert_eq!(overshoot_bound(600, 100.0, 200.0, 7, &timing(1)), 7);
 }
 
 #[test]
@@ -193,9 +200,9 @@ proptest! {
     fn a_bound_grows_with_the_rate_and_the_delay(
         limit in 1_u64..1_000_000, rate in 0.0_f64..1e6, more in 0.0_f64..1e4, ms in 0_u64..5_000,
     ) {
-        let bound = overshoot_bound(limit, rate, 0, &timing(5));
-        prop_assert!(overshoot_bound(limit, rate + more, 0, &timing(5)) >= bound);
+        let bound = overshoot_bound(limit, rate, 0.0, 0, &timing(5));
+        prop_assert!(overshoot_bound(limit, rate + more, 0.0, 0, &timing(5)) >= bound);
         let slower = ClusterTiming { delay: timing(5).delay + Duration::from_millis(ms), ..timing(5) };
-        prop_assert!(overshoot_bound(limit, rate, 0, &slower) >= bound);
+        prop_assert!(overshoot_bound(limit, rate, 0.0, 0, &slower) >= bound);
     }
 }

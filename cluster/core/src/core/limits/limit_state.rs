@@ -96,6 +96,12 @@ impl LimitState {
         self.own.at_time(now) + others
     }
 
+    /// Returns the sum of the most that each node has recently reported in one message.
+    pub(super) fn burst(&self, now: Duration) -> f64 {
+        let others: f64 = self.others.values().map(|rate| rate.burst(now)).sum();
+        self.own.burst(now) + others
+    }
+
     /// Updates what unreachable nodes have used.
     pub(crate) fn update_unreachable_usage(&mut self, partition_changes: u64, sum: u64) {
         if self.unreachable_usage.update(partition_changes, sum) {

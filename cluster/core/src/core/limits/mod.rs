@@ -185,8 +185,8 @@ impl Core {
         limited
             .others
             .retain(|node, _| peers.live.binary_search(node).is_ok());
-        let mut bound =
-            enforcement::overshoot_bound(limit, peak, limited.largest_overrun(), timing);
+        let (burst, overrun) = (limited.burst(now.mono), limited.largest_overrun());
+        let mut bound = enforcement::overshoot_bound(limit, peak, burst, overrun, timing);
         let id = counter.id();
         let until = id.expires_at(id.epoch(now.wall));
         let overshoot = quota.map(|quota| quota.overshoot(peak, detection_delay));

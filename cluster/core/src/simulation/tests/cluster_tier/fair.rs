@@ -67,6 +67,21 @@ fn simulation_of_two_overloading_teams_follows_their_weights() {
     }
 }
 
+/// Each trial checks the reported bound. These workers send several large requests within
+/// milliseconds, which an average rate does not show.
+#[test]
+fn simulation_of_bursts_of_tokens_stays_within_the_reported_bound() {
+    for seed in 1..=10 {
+        let trial = FairTrial {
+            seed,
+            windows: 4,
+            ..trial(3, Faults::None, Tokens, Eventual, Rival::InStep)
+        };
+        let outcome = trial.run();
+        assert!(outcome.utilization() >= 0.88, "{trial:?}: {outcome:?}");
+    }
+}
+
 /// These 72 trials take minutes.
 mod system_tier {
     use super::*;
