@@ -105,6 +105,9 @@ fn charges_of_unknown_budgets(
     policy: &Snapshot,
     now: Timestamp,
 ) -> Vec<Charge> {
+    if record.is_of_earlier_attempt() {
+        return Vec::new();
+    }
     let key = policy.seen_key(&record.key);
     let Some(key) = key.filter(|key| key.team.as_deref() == record.team.as_deref()) else {
         return Vec::new();
@@ -124,27 +127,21 @@ fn charges_of_unknown_budgets(
         .as_deref()
         .zip(record.model_served.as_deref());
     let model = served.and_then(|(provider, model)| policy.model_of(provider, model));
-    let attempts = record.details.iter().flat_map(|details| &details.attempts);
-    let at_served_model = attempts.fold(record.cost.0, |left, it| left.saturating_sub(it.cost.0));
-    let budgets = policy::budgets_of_request(policy, &key, user.as_ref(), model);
-    let charges = budgets.filter(|limit| !is_charged(&limit.id)).map(|limit| {
-        let is_of_choice = limit.models.is_some()
-            || matches!(
-                limit.id.scope,
-                ScopeKind::Provider | ScopeKind::VirtualKeyProvider | ScopeKind::Model
-            );
-        Charge {
+    let charges = |model, cost: NanoUsd| {
+        let budgets = policy::budgets_of_request(policy, &key, user.as_ref(), model);
+        let unknown = budgets.filter(move |limit| cost.0 > 0 && !is_charged(&limit.id));
+        unknown.map(move |limit| Charge {
             counter: limit.id.to_string().into(),
             epoch: limit.id.epoch(record.started_at),
-            amount: if is_of_choice {
-                at_served_model
-            } else {
-                record.cost.0
-            },
+            amount: cost.0,
             expires_at: Timestamp::NEVER,
-        }
-    });
-    charges.filter(|charge| charge.amount > 0).collect()
+        })
+    };
+    // The details of an attempt have only the provider's name for its model, which can be ambiguous.
+    let of_earlier_attempts = charges(None, record.cost_of_earlier_attempts());
+    charges(model, record.cost)
+        .chain(of_earlier_attempts)
+        .collect()
 }
 
 /// Returns the distinct counts that are about keys of the site, or about no key.

@@ -86,7 +86,8 @@ pub struct AttemptDetails {
     pub began_ms: Option<u64>,
     /// Until the response was accepted for the client, or until the failure.
     pub duration_ms: u64,
-    /// What the provider may bill for it beside the response. Also included in the total.
+    /// What the provider may bill for it beside the response. The total includes only that of the last
+    /// attempt, because earlier ones have records of their own.
     #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
 }

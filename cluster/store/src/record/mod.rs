@@ -124,6 +124,20 @@ impl UsageRecord {
     /// rest is the id of the request, which has a record of its own without usage.
     pub const RESULT: &str = ".result";
 
+    /// Returns true for the record of an attempt that another one followed. Its id ends with the number
+    /// of the attempt, and its charges are in the record of the request.
+    pub fn is_of_earlier_attempt(&self) -> bool {
+        let suffix = self.request_id.split_once('.');
+        suffix.is_some_and(|(_, number)| number.parse::<u32>().is_ok())
+    }
+
+    /// Returns the cost in the records of this request's earlier attempts.
+    pub fn cost_of_earlier_attempts(&self) -> NanoUsd {
+        let attempts = self.details.iter().flat_map(|details| &details.attempts);
+        let earlier = attempts.take(self.attempts.saturating_sub(1) as usize);
+        earlier.fold(NanoUsd::ZERO, |sum, it| sum.saturating_add(it.cost))
+    }
+
     pub fn refusing_limit(&self) -> Option<&RefusingLimit> {
         self.details.as_ref()?.limit.as_ref()
     }

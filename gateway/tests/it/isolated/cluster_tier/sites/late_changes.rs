@@ -80,6 +80,46 @@ fn a_write_warns_of_an_offline_site_and_its_spend_counts_when_it_arrives() {
 }
 
 #[test]
+fn a_broken_attempt_at_a_site_counts_once_in_known_and_new_budgets() {
+    let hub = Hub::start(1);
+    let node = hub.node();
+    for model in [
+        json!({"name": "first", "provider": "openai", "price": {"input": 1000, "output": 0}, "max_output_tokens": 10}),
+        json!({"name": "second", "provider": "openai", "price": {"input": 1000, "output": 0}, "max_output_tokens": 10}),
+        json!({"name": "either", "choices": ["openai/first", "openai/second"]}),
+    ] {
+        let made = node.call("POST", "/api/models", &model);
+        assert_eq!(made.status(), 201, "{}", made.text());
+    }
+    let value = node.made_key(&key("till", "factory", &json!([])));
+    let site = hub.site(50, "");
+    hub.cable.set(State::Cut);
+    let budgets = json!([{"limit_usd": 5, "every": "never"}]);
+    let with_budget = key("till", "factory", &budgets);
+    let changed = node.call("PUT", "/api/virtual-keys/till", &with_budget);
+    assert_eq!(changed.status(), 200, "{}", changed.text());
+
+    let mut body = chat("either", 1);
+    body["stream"] = json!(true);
+    let broken_once = Ask::post("/v1/chat/completions", &body)
+        .bearer(&value)
+        .header("x-mock", "half_event_after=1 times=1 id=site");
+    assert_eq!(site.ask(&broken_once).status(), 200);
+    hub.cable.set(State::Up);
+
+    let cost = eventually("the hub has the records of both attempts", || {
+        let total = "SELECT sum(cost_nano_usd) FROM usage_record WHERE cost_nano_usd > 0 HAVING count(*) = 2";
+        Some(hub.rows(total)).filter(|cost| !cost.is_empty())
+    });
+    for budget in ["global/all", "team/factory", "virtual_key/till"] {
+        let charged = hub.rows(&format!(
+            "SELECT sum(amount) FROM counter_cells WHERE counter LIKE '{budget}%/usd/%'"
+        ));
+        assert_eq!(charged, cost, "{budget}");
+    }
+}
+
+#[test]
 fn a_write_warns_of_a_site_that_is_too_old_for_one_of_its_fields() {
     let hub = Hub::start(1);
     report(&hub, &hub.create("--offline-allowance 10"), 1, None).unwrap();
