@@ -112,6 +112,13 @@ fn what_merging_tells_adds_up() {
         after: amounts(6, 0),
     };
     assert_eq!(merge(state(0, 6, 0)), stored);
+    // A larger total does not show which requests have ended, so the reservations stay.
+    merge(state(5, 6, 1));
+    let beside = Merged::Changed {
+        before: amounts(6, 1),
+        after: amounts(7, 1),
+    };
+    assert_eq!(merge(state(0, 7, 0)), beside);
 }
 
 #[test]

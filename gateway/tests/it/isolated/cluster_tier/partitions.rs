@@ -143,7 +143,12 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     for round in 0..BEFORE as usize {
         assert_eq!(fleet.nodes[round % 3].ask(&chat(1)).status(), 200);
     }
-    fleet.agree(SOON);
+    // A reservation that a node still sees at the cut counts there beside its stored usage.
+    for node in &fleet.nodes {
+        eventually("it knows that all requests have ended", || {
+            (node.standing_of("demo", "requests")["used"] == BEFORE).then_some(())
+        });
+    }
     fleet.network.cut(&[2]);
     for node in &fleet.nodes {
         let parted = || readiness(node).1.iter().any(|part| part == "partition");
