@@ -114,12 +114,7 @@ fn charges_of_unknown_budgets(
     };
     let charged = record.charges.iter().map(|charge| charge.counter.parse());
     let charged: Vec<CounterId> = charged.flatten().collect();
-    // Whatever its owner and generation: a reset or a move of the key must not count a request again.
-    let is_charged = |id: &CounterId| {
-        let budget = (id.scope, id.unit, id.period, &id.name);
-        let mut charged = charged.iter();
-        charged.any(|it| (it.scope, it.unit, it.period, &it.name) == budget)
-    };
+    let is_charged = |id: &CounterId| charged.iter().any(|it| is_same_budget(it, id));
     let user = record.user.as_deref();
     let user = user.and_then(|user| policy.scope(ScopeKind::User, user, now));
     let served = record
@@ -137,11 +132,25 @@ fn charges_of_unknown_budgets(
             expires_at: Timestamp::NEVER,
         })
     };
-    // The details of an attempt have only the provider's name for its model, which can be ambiguous.
-    let of_earlier_attempts = charges(None, record.cost_of_earlier_attempts());
+    let of_earlier_attempts = record.earlier_attempts().flat_map(|attempt| {
+        let name = attempt.model_served.as_ref().unwrap_or(&attempt.model);
+        charges(policy.model_of(&attempt.provider, name), attempt.cost)
+    });
     charges(model, record.cost)
         .chain(of_earlier_attempts)
         .collect()
+}
+
+/// Ignores the generation and the key's owners: a reset or a move of the key must not count a request
+/// again. Providers and models are told apart, because a request that fails over is charged to several.
+fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
+    let is_of_choice = matches!(
+        one.scope,
+        ScopeKind::Provider | ScopeKind::VirtualKeyProvider | ScopeKind::Model
+    );
+    (one.scope, one.unit, one.period, &one.name)
+        == (other.scope, other.unit, other.period, &other.name)
+        && (!is_of_choice || one.entity == other.entity)
 }
 
 /// Returns the distinct counts that are about keys of the site, or about no key.

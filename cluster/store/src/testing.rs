@@ -125,6 +125,7 @@ pub fn details(tier: &str) -> UsageDetails {
         error: None,
         provider: "openai".to_owned(),
         model: "gpt".to_owned(),
+        model_served: None,
         credential: "main".to_owned(),
         outcome: "first_byte_timeout".to_owned(),
         duration_ms: 6,

@@ -71,6 +71,9 @@ pub struct AttemptDetails {
     pub provider: String,
     /// The provider's name for the model.
     pub model: String,
+    /// Tyr's name for the model, if it is another one. Several models can share the provider's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model_served: Option<String>,
     /// The name of the credential.
     pub credential: String,
     /// `answered`, or the failure, as in the metric `tyr_upstream_attempts_total`.

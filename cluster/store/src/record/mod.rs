@@ -131,11 +131,10 @@ impl UsageRecord {
         suffix.is_some_and(|(_, number)| number.parse::<u32>().is_ok())
     }
 
-    /// Returns the cost in the records of this request's earlier attempts.
-    pub fn cost_of_earlier_attempts(&self) -> NanoUsd {
+    /// Returns the attempts before the last one. Their cost is in records of their own.
+    pub fn earlier_attempts(&self) -> impl Iterator<Item = &AttemptDetails> {
         let attempts = self.details.iter().flat_map(|details| &details.attempts);
-        let earlier = attempts.take(self.attempts.saturating_sub(1) as usize);
-        earlier.fold(NanoUsd::ZERO, |sum, it| sum.saturating_add(it.cost))
+        attempts.take(self.attempts.saturating_sub(1) as usize)
     }
 
     pub fn refusing_limit(&self) -> Option<&RefusingLimit> {

@@ -81,9 +81,11 @@ impl AttemptTrail {
         let mut details = details.unwrap_or_default();
         for note in self.earlier.into_iter().chain(self.last) {
             let (outcome, duration) = note.outcome();
+            let model = note.target.model();
             details.add_attempt(AttemptDetails {
                 provider: note.target.provider.to_string(),
-                model: note.target.model().upstream_name.to_string(),
+                model: model.upstream_name.to_string(),
+                model_served: (model.name != model.upstream_name).then(|| model.name.to_string()),
                 credential: note.target.credential.to_string(),
                 outcome: outcome.to_owned(),
                 duration_ms: millis(duration),

@@ -81,11 +81,27 @@ fn a_write_warns_of_an_offline_site_and_its_spend_counts_when_it_arrives() {
 
 #[test]
 fn a_broken_attempt_at_a_site_counts_once_in_known_and_new_budgets() {
-    let hub = Hub::start(1);
+    let hub = Hub::start_planned(1, |plan| Plan {
+        conf: Box::new(move |mock| {
+            let mut conf = (plan.conf)(mock);
+            let without_retries = "kind: openai\n    retries: {max: 0}";
+            conf.providers = conf.providers.replace("kind: openai", without_retries);
+            conf
+        }),
+        ..plan
+    });
     let node = hub.node();
+    // The provider has one name for both models, and the site knows a budget of the first.
+    let model = |name: &str, price: u64, budgets: Value| {
+        json!({
+            "name": name, "provider": "openai", "upstream_name": "shared", "budgets": budgets,
+            "price": {"input": price, "output": 0}, "max_output_tokens": 10,
+        })
+    };
+    let budget = json!({"limit_usd": 5, "every": "never"});
     for model in [
-        json!({"name": "first", "provider": "openai", "price": {"input": 1000, "output": 0}, "max_output_tokens": 10}),
-        json!({"name": "second", "provider": "openai", "price": {"input": 1000, "output": 0}, "max_output_tokens": 10}),
+        model("first", 1000, json!([budget])),
+        model("second", 3000, json!([])),
         json!({"name": "either", "choices": ["openai/first", "openai/second"]}),
     ] {
         let made = node.call("POST", "/api/models", &model);
@@ -94,10 +110,23 @@ fn a_broken_attempt_at_a_site_counts_once_in_known_and_new_budgets() {
     let value = node.made_key(&key("till", "factory", &json!([])));
     let site = hub.site(50, "");
     hub.cable.set(State::Cut);
-    let budgets = json!([{"limit_usd": 5, "every": "never"}]);
-    let with_budget = key("till", "factory", &budgets);
-    let changed = node.call("PUT", "/api/virtual-keys/till", &with_budget);
-    assert_eq!(changed.status(), 200, "{}", changed.text());
+    let late = json!({"name": "late", "limit_usd": 5, "every": "never"});
+    let mut till = key("till", "factory", &json!([budget]));
+    till["providers"][0]["budgets"] = json!([budget]);
+    for (path, entity) in [
+        ("virtual-keys/till", till),
+        (
+            "models/openai/first",
+            model("first", 1000, json!([budget, late])),
+        ),
+        (
+            "models/openai/second",
+            model("second", 3000, json!([budget])),
+        ),
+    ] {
+        let changed = node.call("PUT", &format!("/api/{path}"), &entity);
+        assert_eq!(changed.status(), 200, "{}", changed.text());
+    }
 
     let mut body = chat("either", 1);
     body["stream"] = json!(true);
@@ -111,11 +140,24 @@ fn a_broken_attempt_at_a_site_counts_once_in_known_and_new_budgets() {
         let total = "SELECT sum(cost_nano_usd) FROM usage_record WHERE cost_nano_usd > 0 HAVING count(*) = 2";
         Some(hub.rows(total)).filter(|cost| !cost.is_empty())
     });
-    for budget in ["global/all", "team/factory", "virtual_key/till"] {
+    let cost_at = |model: &str| {
+        hub.rows(&format!(
+            "SELECT cost_nano_usd FROM usage_record WHERE model_served = '{model}'"
+        ))
+    };
+    for (budget, expected) in [
+        ("global/all/usd/%", &cost),
+        ("team/factory/usd/%", &cost),
+        ("virtual_key/till/usd/%", &cost),
+        ("virtual_key_provider/till%/usd/%", &cost),
+        ("model/%first/usd/never/fixed", &cost_at("first")),
+        ("model/%first/usd/%late", &cost_at("first")),
+        ("model/%second/usd/%", &cost_at("second")),
+    ] {
         let charged = hub.rows(&format!(
-            "SELECT sum(amount) FROM counter_cells WHERE counter LIKE '{budget}%/usd/%'"
+            "SELECT sum(amount) FROM counter_cells WHERE counter LIKE '{budget}'"
         ));
-        assert_eq!(charged, cost, "{budget}");
+        assert_eq!(&charged, expected, "{budget}");
     }
 }
 
