@@ -143,7 +143,9 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     for round in 0..BEFORE as usize {
         assert_eq!(fleet.nodes[round % 3].ask(&chat(1)).status(), 200);
     }
-    // A reservation that a node still sees at the cut counts there beside its stored usage.
+    fleet.agree(SOON);
+    // That covers only the team. A node that missed the end of a request would count it twice for the
+    // key: as a reservation, and as usage from Postgres.
     for node in &fleet.nodes {
         eventually("it knows that all requests have ended", || {
             (node.standing_of("demo", "requests")["used"] == BEFORE).then_some(())
