@@ -141,8 +141,9 @@ fn charges_of_unknown_budgets(
         .collect()
 }
 
-/// Ignores the generation and the key's owners: a reset or a move of the key must not count a request
-/// again. Providers and models are told apart, because a request that fails over is charged to several.
+/// Ignores the generation, the team and the customer, so that the hub does not charge a request again
+/// after a reset or a move of its key. Compares providers and models by name, because a failover
+/// charges more than one.
 fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
     let is_of_choice = matches!(
         one.scope,
