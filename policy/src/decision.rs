@@ -101,6 +101,8 @@ pub struct Rejection {
     pub local: u64,
     /// What this request needs.
     pub requested: u64,
+    /// What it needs while no other request has a reservation.
+    pub least: u64,
     /// Time until this request fits, if no other request arrives.
     pub retry_after: Duration,
     /// When the whole limit is available again, if no other request arrives.
@@ -173,7 +175,7 @@ impl Rejection {
         self.unit.is_estimated()
             && self.share.is_none()
             && self.reserved > 0
-            && self.needed().max(1) <= room
+            && self.least.max(1) <= room
     }
 
     /// Returns true if the request may be admitted after a wait of at most `time`.

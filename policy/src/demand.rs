@@ -15,14 +15,21 @@ pub struct Demand {
     /// It belongs to a request that is in flight already, so that limits of requests in flight do
     /// not apply to it.
     pub is_part: bool,
-    /// Likely tokens: prompt and predicted answer.
+    /// Likely tokens without cache reads: prompt and predicted answer.
     pub tokens: CountedTokens,
     /// The tokens of the prompt that are expected to be read from the provider's cache.
     pub cached: Tokens,
-    /// True if the provider has reported them for the last turn of this conversation.
-    pub is_cache_confirmed: bool,
-    /// Likely cost.
+    /// What a token costs less if it is read from the cache.
+    pub cache_saving: PerMillion,
+    /// Likely cost without cache reads.
     pub cost: NanoUsd,
+    /// The worst case on eventual limits. It is `strict_tokens`, except that a request without an
+    /// output bound is assumed to write a long response, and not the longest that its model can.
+    pub worst_tokens: CountedTokens,
+    /// The cost of that worst case.
+    pub worst_cost: NanoUsd,
+    /// The output tokens of that worst case, all choices.
+    pub worst_output: u64,
     /// The most tokens it can use: prompt and largest answer, all choices.
     pub strict_tokens: CountedTokens,
     /// The most it can cost.
@@ -58,8 +65,11 @@ impl Default for Demand {
             is_part: false,
             tokens: CountedTokens::ZERO,
             cached: Tokens::ZERO,
-            is_cache_confirmed: false,
+            cache_saving: PerMillion(0),
             cost: NanoUsd::ZERO,
+            worst_tokens: CountedTokens::ZERO,
+            worst_cost: NanoUsd::ZERO,
+            worst_output: 0,
             strict_tokens: CountedTokens::ZERO,
             strict_cost: NanoUsd::ZERO,
             prompt_tokens: Tokens::ZERO,
@@ -72,14 +82,12 @@ impl Default for Demand {
 }
 
 impl Demand {
-    /// The same with `discount` fewer likely tokens.
-    pub(crate) fn discounted(&self, discount: u64) -> Self {
-        Self {
-            tokens: self
-                .tokens
-                .with(Tokens(discount).into(), u64::saturating_sub),
-            ..*self
-        }
+    /// Adds something else that the request may cause, to its worst cases.
+    pub fn add_worst_case(&mut self, other: &Self) {
+        self.worst_tokens = self.worst_tokens.saturating_add(other.worst_tokens);
+        self.worst_cost = self.worst_cost.saturating_add(other.worst_cost);
+        self.strict_tokens = self.strict_tokens.saturating_add(other.strict_tokens);
+        self.strict_cost = self.strict_cost.saturating_add(other.strict_cost);
     }
 
     /// The maximum of both, field by field.
@@ -90,8 +98,11 @@ impl Demand {
             tokens: self.tokens.with(other.tokens, u64::max),
             // A fallback is rarely used, so nothing is known of its cache.
             cached: self.cached,
-            is_cache_confirmed: self.is_cache_confirmed,
+            cache_saving: self.cache_saving,
             cost: self.cost.max(other.cost),
+            worst_tokens: self.worst_tokens.with(other.worst_tokens, u64::max),
+            worst_cost: self.worst_cost.max(other.worst_cost),
+            worst_output: self.worst_output.max(other.worst_output),
             strict_tokens: self.strict_tokens.with(other.strict_tokens, u64::max),
             strict_cost: self.strict_cost.max(other.strict_cost),
             prompt_tokens: self.prompt_tokens.max(other.prompt_tokens),

@@ -78,7 +78,7 @@ pub use model_selector::ModelSelector;
 pub use money::{MoneyError, NanoUsd, Tokens};
 pub use name_pattern::{name_matches, undated};
 pub use node_refusal::NodeRefusal;
-pub use predictor::{OutputLengthPredictor, UsagePredictor};
+pub use predictor::{OutputLengthPredictor, OutputPrediction, UsagePredictor};
 pub use price::{
     BillingUnit, Buckets, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price,
     PriceMultiplier, PriceTermsRef, Quote, RateTable, Rates, Usage, is_completion_window,

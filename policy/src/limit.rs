@@ -6,9 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::counter::{Bound, Counter, CounterId, CounterTable, Level};
-use crate::demand::Demand;
 use crate::model_selector::ModelSelector;
-use crate::scope::Unit;
 use crate::standing::Standing;
 use crate::time::Timestamp;
 use crate::token_count::TokenCount;
@@ -16,8 +14,8 @@ use crate::token_count::TokenCount;
 /// How much a limit reserves for a request before its real usage is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Enforcement {
-    /// The likely amount. A request larger than the limit is admitted when it
-    /// runs alone.
+    /// Its worst case, less a bounded discount. A request whose likely use fits
+    /// is admitted when it runs alone.
     Eventual,
     /// The largest amount that the request can use.
     Strict,
@@ -178,17 +176,5 @@ impl Limit {
         counter
             .own_ceiling(self.bound(now), now)
             .saturating_sub(level.own)
-    }
-
-    /// What `demand` needs of this limit; 0 = the limit does not apply.
-    pub(crate) fn requested(&self, demand: &Demand) -> u64 {
-        match (self.id.unit, self.enforcement) {
-            (Unit::Concurrent, _) if demand.is_part => 0,
-            (Unit::Requests | Unit::Concurrent, _) => demand.requests,
-            (Unit::Tokens, Enforcement::Eventual) => demand.tokens[self.count],
-            (Unit::Tokens, Enforcement::Strict) => demand.strict_tokens[self.count],
-            (Unit::Usd, Enforcement::Eventual) => demand.cost.0,
-            (Unit::Usd, Enforcement::Strict) => demand.strict_cost.0,
-        }
     }
 }

@@ -26,8 +26,6 @@ const HALF_LIFE: u64 = 256;
 /// What one answer adds to its bucket: large enough that halving loses
 /// nothing that matters, small enough that twice the half-life fits 16 bits.
 const WEIGHT: u16 = 64;
-/// The minimum number of answers for a prediction.
-const LEAST_SEEN: u64 = 20;
 /// The tag of a free histogram.
 const FREE: u64 = 0;
 /// The tag of a histogram that is being cleared for its next owner.
@@ -40,6 +38,15 @@ pub struct UsagePredictor {
     pub output: OutputLengthPredictor,
     /// How much of a prompt is cached.
     pub cache: CachePredictor,
+}
+
+/// What recent answers say about the next one, in tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutputPrediction {
+    /// Nine of ten were no longer than this.
+    pub likely: u64,
+    /// None was longer than this.
+    pub longest: u64,
 }
 
 /// Lengths of answers by key and model.
@@ -124,10 +131,9 @@ impl OutputLengthPredictor {
         }
     }
 
-    /// The tokens that nine of ten answers of `model` for `key` do not exceed;
-    /// `None` until 20 were seen.
+    /// Predicts the next answer of `model` for `key`; `None` until one was seen.
     #[must_use]
-    pub fn predict(&self, key: &str, model: &str) -> Option<u64> {
+    pub fn predict(&self, key: &str, model: &str) -> Option<OutputPrediction> {
         let tag = tag(key, model);
         self.set(tag).find(tag)?.predict()
     }
@@ -199,10 +205,7 @@ impl LengthHistogram {
         }
     }
 
-    fn predict(&self) -> Option<u64> {
-        if self.seen.load(Ordering::Relaxed) < LEAST_SEEN {
-            return None;
-        }
+    fn predict(&self) -> Option<OutputPrediction> {
         let weights: [u64; BUCKETS] =
             std::array::from_fn(|index| self.weights[index].load(Ordering::Relaxed).into());
         let total: u64 = weights.iter().sum();
@@ -212,6 +215,9 @@ impl LengthHistogram {
             // All weights can be 0 if another thread has just cleared them.
             *weight > 0 && below * 10 >= total * 9
         });
-        bucket.map(longest)
+        Some(OutputPrediction {
+            likely: longest(bucket?),
+            longest: longest(weights.iter().rposition(|weight| *weight > 0)?),
+        })
     }
 }

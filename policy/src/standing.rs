@@ -59,7 +59,7 @@ impl Standing {
         let counter = limit.seen_counter();
         let level = counter.level(now);
         let (mode, of_cluster) = counter.mode(limit.bound(now));
-        let of_discounts = counter.discount_bound(limit.amount_at(now));
+        let of_discounts = counter.discount_bound(limit.amount_at(now), limit.table().nodes());
         let overshoot_bound = match mode {
             LimitMode::Single if of_discounts > 0 => Some(of_discounts),
             _ => of_cluster.map(|bound| bound.saturating_add(of_discounts)),

@@ -112,6 +112,17 @@ impl Quota {
         }
     }
 
+    /// What one token of output counts.
+    pub(crate) fn output_weight(self, count: TokenCount) -> u64 {
+        match (count, self.max_tokens) {
+            (TokenCount::Input, _) => 0,
+            (TokenCount::Provider, MaxTokensRule::Ignored | MaxTokensRule::Reserved) => {
+                self.output_factor
+            }
+            _ => 1,
+        }
+    }
+
     /// The largest output with which a request without cache reads counts at most `amount`; `None`
     /// if no output bound makes it fit.
     pub(crate) fn output_within(self, count: TokenCount, prompt: u64, amount: u64) -> Option<u64> {
@@ -136,6 +147,12 @@ impl CountedTokens {
     #[must_use]
     pub fn saturating_add(self, other: Self) -> Self {
         self.with(other, u64::saturating_add)
+    }
+
+    /// The difference, for each way to count.
+    #[must_use]
+    pub fn saturating_sub(self, other: Self) -> Self {
+        self.with(other, u64::saturating_sub)
     }
 
     pub(crate) fn with(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {

@@ -65,7 +65,7 @@ impl LeaseShortfall {
     ) {
         for limit in scopes.flat_map(ApplicableScope::limits) {
             let (counter, bound) = (limit.counter(), limit.bound(now));
-            let amount = limit.requested(demand);
+            let amount = limit.worst_case(demand);
             if amount > 0 && counter.is_leased(bound) {
                 counter.record_bound(bound);
                 let counter = limit.id.clone();

@@ -195,7 +195,7 @@ pub fn check_limits(
         .flat_map(ApplicableScope::limits)
         .map(|limit| LimitCheck {
             standing: limit.standing(now),
-            requested: limit.requested(&limit.preview_discount(&candidate.demand, now)),
+            requested: limit.preview_hold(&candidate.demand, now),
             fits: preview_rejection(limit, key, &candidate.demand, now).is_none(),
             shadow: limit.shadow,
         })
@@ -218,7 +218,7 @@ pub fn is_near_strict_limit(
             limit.id.unit.is_estimated()
                 && limit.enforcement == Enforcement::Strict
                 && !limit.shadow
-                && limit.standing(now).remaining < limit.requested(demand).saturating_mul(2)
+                && limit.standing(now).remaining < limit.worst_case(demand).saturating_mul(2)
         })
     };
     let largest = largest(candidates);

@@ -80,7 +80,7 @@ fn check_scopes<'a>(
         let rejection = preview_rejection(limit, key, demand, now);
         all.push(LimitCheck {
             standing: limit.standing(now),
-            requested: limit.requested(&limit.preview_discount(demand, now)),
+            requested: limit.preview_hold(demand, now),
             fits: rejection.is_none(),
             shadow: limit.shadow,
         });

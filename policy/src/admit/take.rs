@@ -14,6 +14,7 @@ use crate::counter::CounterReservation;
 use crate::decision::{Rejection, RejectionKind};
 use crate::demand::Demand;
 use crate::fair::{Caller, ShareClaim};
+use crate::limit::discount::Hold;
 use crate::limit::{Enforcement, Limit};
 use crate::node_refusal::NodeRefusal;
 use crate::reservation::ReservationSet;
@@ -59,25 +60,22 @@ pub(crate) fn reserve_selected_limits<'a>(
                 return Err(rejection);
             }
             let claim = ShareClaim::new(limit, caller, demand, now);
-            let discount = limit.take_discount(demand, now);
-            let discounted = discount.as_ref().map(|it| demand.discounted(it.amount));
-            let demand = discounted.as_ref().unwrap_or(demand);
+            let mut hold = limit.hold(demand, now);
             let mut rejection = match &claim {
                 Some(claim) if claim.exceeds_share(now) => {
-                    share_rejection(limit, claim, demand, now)
+                    share_rejection(limit, claim, demand, hold.amount, now)
                 }
-                _ => match reserve_limit(limit, demand, now) {
+                _ => match reserve_limit(limit, demand, &mut hold, now) {
                     Ok(reservation) => {
                         let share = claim.map(ShareClaim::reserve);
-                        reservations.push(scope, index, reservation, share, discount);
+                        reservations.push(scope, index, reservation, share, hold);
                         continue;
                     }
-                    Err(kind) => reject(limit, demand, kind, now),
+                    Err(amount) => reject(limit, demand, amount, now),
                 },
             };
-            let amount = limit.requested(demand);
             if !limit.shadow && rejection.share.is_none() {
-                ask_for_lease(&mut rejection, limit, amount, Some(*demand), now);
+                ask_for_lease(&mut rejection, limit, hold.amount, Some(*demand), now);
             }
             if let Some(claim) = claim {
                 claim.record_refusal(&mut rejection);
@@ -87,8 +85,8 @@ pub(crate) fn reserve_selected_limits<'a>(
                 return Err(rejection);
             }
             shadowed.push(rejection);
-            let reservation = limit.counter().force_reserve(amount, now);
-            reservations.push(scope, index, reservation, None, discount);
+            let reservation = limit.counter().force_reserve(hold.amount, now);
+            reservations.push(scope, index, reservation, None, hold);
         }
     }
     Ok(reservations)
@@ -105,23 +103,32 @@ pub(super) fn force_limits<'a>(
         let scope = applicable.scope;
         for (index, limit) in applicable.indexed_limits() {
             limit.counter().record_bound(limit.bound(now));
-            let reservation = limit.counter().force_reserve(limit.requested(demand), now);
-            reservations.push(scope, index, reservation, None, None);
+            let hold = limit.hold(demand, now);
+            let reservation = limit.counter().force_reserve(hold.amount, now);
+            reservations.push(scope, index, reservation, None, hold);
         }
     }
     reservations
 }
 
+/// Reserves `hold`, with a larger discount if the request runs alone. Otherwise returns what it needs.
 fn reserve_limit(
     limit: &Limit,
     demand: &Demand,
+    hold: &mut Hold,
     now: Timestamp,
-) -> Result<CounterReservation, RejectionKind> {
-    let amount = hold_amount(limit, demand, now)?;
-    limit
-        .counter()
-        .reserve(amount, limit.bound(now), now)
-        .ok_or_else(|| no_room(limit))
+) -> Result<CounterReservation, u64> {
+    let (counter, bound) = (limit.counter(), limit.bound(now));
+    if let Some(reservation) = counter.reserve(hold.amount, bound, now) {
+        return Ok(reservation);
+    }
+    let amount = limit.amount_if_alone(demand, hold.amount, now);
+    if amount == hold.amount {
+        return Err(amount);
+    }
+    let reservation = counter.reserve(amount, bound, now).ok_or(amount)?;
+    hold.lower_to(amount, counter);
+    Ok(reservation)
 }
 
 /// The refusal that a request of `key` would get from `limit`. Records nothing.
@@ -132,18 +139,14 @@ pub(super) fn preview_rejection(
     now: Timestamp,
 ) -> Option<Rejection> {
     let claim = ShareClaim::preview(limit, key, demand, now);
-    let demand = &limit.preview_discount(demand, now);
+    let amount = limit.preview_hold(demand, now);
     match claim {
         Some(claim) if claim.exceeds_share(now) => {
-            Some(share_rejection(limit, &claim, demand, now))
+            Some(share_rejection(limit, &claim, demand, amount, now))
         }
         _ => disk_rejection(limit, demand, now).or_else(|| {
-            Some(reject(
-                limit,
-                demand,
-                refusal_kind(limit, demand, now)?,
-                now,
-            ))
+            let fits = limit.counter().fits(amount, limit.bound(now), now);
+            (!fits).then(|| reject(limit, demand, amount, now))
         }),
     }
 }
@@ -154,11 +157,11 @@ fn disk_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Reje
     if !is_strict_budget || limit.shadow || !limit.table().is_disk_full() {
         return None;
     }
-    let requested = limit.requested(demand);
+    let requested = limit.worst_case(demand);
     (requested > 0).then(|| Rejection {
         node_refusal: Some(NodeRefusal::DiskFull),
         retry_after: TEMPORARY_RETRY,
-        ..refusal(limit, requested, RejectionKind::Budget, now)
+        ..refusal(limit, requested, requested, RejectionKind::Budget, now)
     })
 }
 
@@ -167,9 +170,10 @@ fn share_rejection(
     limit: &Limit,
     claim: &ShareClaim<'_>,
     demand: &Demand,
+    amount: u64,
     now: Timestamp,
 ) -> Rejection {
-    let of_limit = refusal(limit, limit.requested(demand), no_room(limit), now);
+    let of_limit = refusal(limit, amount, limit.least(demand, now), no_room(limit), now);
     Rejection {
         share: Some(Box::new(claim.share(now))),
         node_refusal: None,
@@ -177,34 +181,6 @@ fn share_rejection(
         retry_after: claim.retry_after(now).max(of_limit.retry_after),
         ..of_limit
     }
-}
-
-/// How `limit` would refuse `demand`; `None` when it would not.
-fn refusal_kind(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<RejectionKind> {
-    match hold_amount(limit, demand, now) {
-        Err(kind) => Some(kind),
-        Ok(amount) => {
-            let fits = limit.counter().fits(amount, limit.bound(now), now);
-            (!fits).then(|| no_room(limit))
-        }
-    }
-}
-
-/// The amount to reserve on `limit`. On eventual limits it is capped to the
-/// limit, so that a large request is admitted when it runs alone. A limit of 0
-/// still refuses.
-fn hold_amount(limit: &Limit, demand: &Demand, now: Timestamp) -> Result<u64, RejectionKind> {
-    let requested = limit.requested(demand);
-    let ceiling = limit.ceiling(now);
-    if requested <= ceiling {
-        return Ok(requested);
-    }
-    if limit.enforcement == Enforcement::Strict && limit.id.unit.is_estimated() {
-        return Err(RejectionKind::TooLargeForLimit {
-            max_tokens_that_fits: demand.answer_within(limit.id.unit, limit.count, ceiling),
-        });
-    }
-    Ok(ceiling.max(1))
 }
 
 /// The kind of a refusal for want of room.
@@ -215,10 +191,19 @@ fn no_room(limit: &Limit) -> RejectionKind {
     }
 }
 
-/// The refusal of `demand` by `limit`, as it stands.
-fn reject(limit: &Limit, demand: &Demand, kind: RejectionKind, now: Timestamp) -> Rejection {
-    let mut rejection = refusal(limit, limit.requested(demand), kind, now);
-    if limit.enforcement == Enforcement::Strict {
+/// The refusal of `demand`, which needs `amount` of `limit`.
+fn reject(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Rejection {
+    let (least, ceiling) = (limit.least(demand, now), limit.ceiling(now));
+    let is_strict = limit.enforcement == Enforcement::Strict;
+    let kind = if is_strict && limit.id.unit.is_estimated() && least > ceiling {
+        RejectionKind::TooLargeForLimit {
+            max_tokens_that_fits: demand.answer_within(limit.id.unit, limit.count, ceiling),
+        }
+    } else {
+        no_room(limit)
+    };
+    let mut rejection = refusal(limit, amount, least, kind, now);
+    if is_strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
         rejection.max_tokens_left = demand.answer_within(limit.id.unit, limit.count, left);
     }
@@ -233,7 +218,7 @@ pub(crate) fn top_up_rejection(
     total: u64,
     now: Timestamp,
 ) -> Rejection {
-    let mut rejection = refusal(limit, total, no_room(limit), now);
+    let mut rejection = refusal(limit, total, total, no_room(limit), now);
     if !limit.counter().has_ended(reservation, now) {
         let more = total.saturating_sub(limit.counter().current_amount(reservation, now));
         ask_for_lease(&mut rejection, limit, more, None, now);
@@ -266,7 +251,14 @@ fn ask_for_lease(
     }
 }
 
-fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -> Rejection {
+/// `requested` is what the request needs now, and `least` what it needs if it runs alone.
+fn refusal(
+    limit: &Limit,
+    requested: u64,
+    least: u64,
+    kind: RejectionKind,
+    now: Timestamp,
+) -> Rejection {
     let level = limit.counter().level(now);
     let amount = limit.amount_at(now);
     let taken = match kind {
@@ -283,9 +275,14 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
     let retry_after = match node_refusal.is_some() {
         true => TEMPORARY_RETRY,
         false => {
-            let wanted = requested.min(limit.ceiling(now)).max(1);
+            let wanted = least.min(limit.ceiling(now)).max(1);
             limit.counter().retry_after(wanted, limit.bound(now), now)
         }
+    };
+    // The likely use may fit already, while the request still has to wait for others to end.
+    let retry_after = match requested > least && level.reserved > 0 {
+        true => retry_after.max(TEMPORARY_RETRY),
+        false => retry_after,
     };
     Rejection {
         kind,
@@ -310,6 +307,7 @@ fn refusal(limit: &Limit, requested: u64, kind: RejectionKind, now: Timestamp) -
         reserved: level.reserved,
         local: level.own,
         requested,
+        least,
         retry_after,
         resets_at: level.resets_at,
     }

@@ -57,7 +57,7 @@ pub struct Counter {
     cluster: OnceLock<Box<ClusterState>>,
     /// The accounts of the tenants, if the limit is fair.
     pub(crate) fair_gate: OnceLock<Box<FairGate>>,
-    /// What requests in flight have not reserved, because their prompts are probably cached.
+    /// The part of their worst cases that requests in flight have not reserved.
     pub(crate) discounts: Discounts,
     /// The last limit that admission compared with.
     last_bound: LastBound,

@@ -120,7 +120,9 @@ impl CounterTable {
         self.nodes.store(nodes, Ordering::Relaxed);
     }
 
-    pub(crate) fn nodes(&self) -> u64 {
+    /// The number of nodes that share the limits, at least 1.
+    #[must_use]
+    pub fn nodes(&self) -> u64 {
         self.nodes.load(Ordering::Relaxed).max(1)
     }
 

@@ -200,7 +200,7 @@ impl<'a> ShareClaim<'a> {
             .store(tenant.weight(caller.snapshot), Relaxed);
         let size = match limit.enforcement {
             Enforcement::Eventual => limit.likely(demand),
-            Enforcement::Strict => limit.requested(demand),
+            Enforcement::Strict => limit.worst_case(demand),
         };
         account.largest_request.fetch_max(size, Relaxed);
         Some(Self {
@@ -328,7 +328,7 @@ fn cost(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<u64> {
     if !limit.fair {
         return None;
     }
-    let requested = limit.requested(demand);
+    let requested = limit.worst_case(demand);
     let amount = limit.amount_at(now);
     if requested == 0 || (requested > amount && limit.enforcement == Enforcement::Strict) {
         return None;

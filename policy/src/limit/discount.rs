@@ -1,9 +1,16 @@
-//! Discounts for cached prompts on eventual limits of tokens.
+//! What a request reserves on a limit: its worst case, less a bounded discount.
 //!
-//! Cache reads do not count in most limits, but only the provider knows whether it has a prompt cached.
-//! So a request reserves its prompt less the part that is expected to be cached, until the provider
-//! reports the real amount. If the caches are lost, all these discounts turn into overshoot. They are
-//! therefore bounded: each node has an equal part of a quarter of the limit.
+//! The *worst case* is the uncached prompt and the whole output bound. The *likely* use has the expected
+//! cache reads and the predicted output. Reserving the worst case would refuse coding agents, which use
+//! a twentieth of it, and reserving the likely use would let a burst of long responses exceed any limit.
+//! So a request gets the difference as a *discount*, but the discounts of all running requests total at
+//! most the *slack* of the limit. The slack is therefore the most by which the limit can be exceeded.
+//!
+//! For example, a budget of $20 has a slack of $2. Of requests that may cost $2 and probably cost $0.50,
+//! the first reserves $0.50, the second $1.50 and all others $2, so at most 11 run at once.
+//!
+//! The worst case of the last requests does not fit into what a limit has left. So that the limit is
+//! usable to its end, a request that runs alone gets whatever discount it needs, down to its likely use.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -15,186 +22,201 @@ use crate::limit::{Enforcement, Limit};
 use crate::scope::Unit;
 use crate::time::Timestamp;
 
-/// The unconfirmed discounts of all nodes total at most one part in this many of a limit.
-const LIMIT_PARTS: u64 = 4;
+/// The slack of an eventual budget is one part in this many.
+const BUDGET_PARTS: u64 = 10;
 
-/// This node's unconfirmed discounts on one counter.
+/// The same for a limit on tokens, on which an excess leaves with the window.
+const TOKEN_LIMIT_PARTS: u64 = 4;
+
+/// The assumed speed of a model. Output that it cannot write within one window counts in later ones.
+const OUTPUT_TOKENS_PER_SECOND: u64 = 100;
+
+/// The discounts of this node's running requests on one counter.
 #[derive(Debug, Default)]
 pub(crate) struct Discounts {
     total: AtomicU64,
     peak: AtomicU64,
 }
 
-/// The discount of one request. Dropping it makes room for others.
-#[derive(Debug)]
-pub(crate) struct Discount {
-    counter: Arc<Counter>,
+/// What one request reserves on one limit. Dropping it leaves its discount to other requests.
+#[derive(Debug, Default)]
+pub(crate) struct Hold {
+    /// The worst case less the discount.
     pub(crate) amount: u64,
+    pub(crate) discount: u64,
+    /// What the expected cache reads save.
+    cache_saving: u64,
+    /// Set once there is a discount to return.
+    counter: Option<Arc<Counter>>,
 }
 
 impl Limit {
-    /// What `demand` is expected to use of this limit, with all expected cache reads deducted.
+    /// The most that `demand` can use of this limit; 0 = the limit does not apply.
+    pub(crate) fn worst_case(&self, demand: &Demand) -> u64 {
+        match (self.id.unit, self.enforcement) {
+            (Unit::Concurrent, _) if demand.is_part => 0,
+            (Unit::Requests | Unit::Concurrent, _) => demand.requests,
+            (Unit::Tokens, Enforcement::Strict) => demand.strict_tokens[self.count],
+            (Unit::Usd, Enforcement::Strict) => demand.strict_cost.0,
+            (Unit::Tokens, Enforcement::Eventual) => demand.worst_tokens[self.count]
+                .saturating_sub(self.output_of_later_windows(demand))
+                .max(demand.tokens[self.count]),
+            (Unit::Usd, Enforcement::Eventual) => demand.worst_cost.max(demand.cost).0,
+        }
+    }
+
+    fn output_of_later_windows(&self, demand: &Demand) -> u64 {
+        let seconds = self.id.period.map_or(0, |it| it.longest().as_secs());
+        let in_window = seconds
+            .max(1)
+            .saturating_mul(OUTPUT_TOKENS_PER_SECOND)
+            .saturating_mul(demand.choices);
+        let later = demand.worst_output.saturating_sub(in_window);
+        later.saturating_mul(demand.quota.output_weight(self.count))
+    }
+
+    /// What `demand` is expected to use of this limit.
     pub(crate) fn likely(&self, demand: &Demand) -> u64 {
-        match self.id.unit {
-            Unit::Tokens => demand.tokens[self.count] - self.expected_cache_reads(demand),
-            _ => self.requested(demand),
-        }
-    }
-
-    /// Takes the discount that `demand` gets now; `None` if it gets none.
-    pub(crate) fn take_discount(&self, demand: &Demand, now: Timestamp) -> Option<Discount> {
-        let (wanted, allowed) = self.discount_terms(demand, now)?;
-        let granted = |total: u64| wanted.min(allowed.saturating_sub(total));
-        let counter = self.counter();
-        let add = |total| (granted(total) > 0).then(|| total + granted(total));
-        let before = counter
-            .discounts
-            .total
-            .fetch_update(Relaxed, Relaxed, add)
-            .ok()?;
-        let amount = granted(before);
-        counter.discounts.peak.fetch_max(before + amount, Relaxed);
-        Some(Discount {
-            counter: Arc::clone(counter),
-            amount,
-        })
-    }
-
-    /// Returns `demand` with the discount that it would get now. Takes nothing.
-    pub(crate) fn preview_discount(&self, demand: &Demand, now: Timestamp) -> Demand {
-        let Some((wanted, allowed)) = self.discount_terms(demand, now) else {
-            return *demand;
+        let uncached = match self.id.unit {
+            Unit::Tokens => demand.tokens[self.count],
+            Unit::Usd => demand.cost.0,
+            Unit::Requests | Unit::Concurrent => return self.worst_case(demand),
         };
-        let total = self.seen_counter().discounts.total.load(Relaxed);
-        demand.discounted(wanted.min(allowed.saturating_sub(total)))
-    }
-
-    /// The discount that a request wants, and the total that this node may give.
-    fn discount_terms(&self, demand: &Demand, now: Timestamp) -> Option<(u64, u64)> {
-        let wanted = self.expected_cache_reads(demand);
-        if wanted == 0 {
-            return None;
-        }
-        let amount = self.amount_at(now);
-        let allowed = amount / LIMIT_PARTS / self.table().nodes();
-        // Otherwise one long conversation could not go on under a limit of less than twice its length.
-        let runs_alone = demand.is_cache_confirmed && self.seen_counter().level(now).reserved == 0;
-        Some((
-            wanted,
-            if runs_alone {
-                allowed.max(wanted)
-            } else {
-                allowed
-            },
-        ))
-    }
-
-    fn expected_cache_reads(&self, demand: &Demand) -> u64 {
-        let applies = demand.cached.0 > 0
-            && self.id.unit == Unit::Tokens
-            && self.enforcement == Enforcement::Eventual
-            && demand.quota.exempts_cache_reads(self.count);
-        if !applies {
-            return 0;
-        }
         // A reservation of 0 would pass even a limit that is used up.
-        let most = demand.tokens[self.count].saturating_sub(1);
-        demand.cached.0.min(most)
+        uncached - self.cache_saving(demand).min(uncached.saturating_sub(1))
+    }
+
+    fn cache_saving(&self, demand: &Demand) -> u64 {
+        match self.id.unit {
+            _ if demand.cached.0 == 0 => 0,
+            Unit::Tokens if demand.quota.exempts_cache_reads(self.count) => demand.cached.0,
+            Unit::Usd => demand.cached.0.saturating_mul(demand.cache_saving.0) / 1_000_000,
+            _ => 0,
+        }
+    }
+
+    /// The smallest reservation with which `demand` is admitted. A request that is larger than a
+    /// whole eventual limit is admitted while that limit is unused.
+    pub(crate) fn least(&self, demand: &Demand, now: Timestamp) -> u64 {
+        let worst = self.worst_case(demand);
+        match self.enforcement {
+            Enforcement::Strict => worst,
+            Enforcement::Eventual => self.likely(demand).min(self.ceiling(now)).max(1).min(worst),
+        }
+    }
+
+    /// Takes as much of the discount that `demand` wants as this node's part of the slack has left.
+    pub(crate) fn hold(&self, demand: &Demand, now: Timestamp) -> Hold {
+        let mut hold = Hold::whole(self.worst_case(demand));
+        let wanted = self.wanted_discount(demand, hold.amount);
+        if wanted == 0 {
+            return hold;
+        }
+        hold.cache_saving = self.cache_saving(demand);
+        let (counter, allowed) = (self.counter(), self.own_slack(now));
+        let granted = |total: u64| wanted.min(allowed.saturating_sub(total));
+        let add = |total| (granted(total) > 0).then(|| total + granted(total));
+        if let Ok(before) = counter.discounts.total.fetch_update(Relaxed, Relaxed, add) {
+            hold.note_discount(counter, before, granted(before));
+        }
+        hold
+    }
+
+    /// Returns what `demand` would reserve now, or would need if it does not fit. Takes nothing.
+    pub(crate) fn preview_hold(&self, demand: &Demand, now: Timestamp) -> u64 {
+        let worst = self.worst_case(demand);
+        let given = self.seen_counter().discounts.total.load(Relaxed);
+        let left = self.own_slack(now).saturating_sub(given);
+        let amount = worst - self.wanted_discount(demand, worst).min(left);
+        self.amount_if_alone(demand, amount, now)
+    }
+
+    /// Returns `amount`, lowered towards what the limit has left if nothing else is reserved.
+    pub(crate) fn amount_if_alone(&self, demand: &Demand, amount: u64, now: Timestamp) -> u64 {
+        let counter = self.seen_counter();
+        let level = counter.level(now);
+        if level.reserved > 0 {
+            return amount;
+        }
+        let left = self.left(&counter, &level, now);
+        amount.min(left.max(self.least(demand, now)))
+    }
+
+    fn wanted_discount(&self, demand: &Demand, worst: u64) -> u64 {
+        match self.enforcement {
+            Enforcement::Eventual => worst.saturating_sub(self.likely(demand).max(1)),
+            Enforcement::Strict => 0,
+        }
+    }
+
+    /// The nodes have equal parts of the slack, so a discount needs no message.
+    fn own_slack(&self, now: Timestamp) -> u64 {
+        slack(self.id.unit, self.amount_at(now)) / self.table().nodes()
+    }
+}
+
+fn slack(unit: Unit, amount: u64) -> u64 {
+    match unit {
+        Unit::Usd => amount / BUDGET_PARTS,
+        Unit::Tokens => amount / TOKEN_LIMIT_PARTS,
+        Unit::Requests | Unit::Concurrent => 0,
+    }
+}
+
+impl Hold {
+    /// A hold without a discount.
+    pub(crate) fn whole(amount: u64) -> Self {
+        Self {
+            amount,
+            discount: 0,
+            cache_saving: 0,
+            counter: None,
+        }
+    }
+
+    /// Lowers the amount by a further discount, even beyond the slack.
+    pub(crate) fn lower_to(&mut self, amount: u64, counter: &Arc<Counter>) {
+        let more = self.amount.saturating_sub(amount);
+        if more > 0 {
+            let before = counter.discounts.total.fetch_add(more, Relaxed);
+            self.note_discount(counter, before, more);
+        }
+    }
+
+    fn note_discount(&mut self, counter: &Arc<Counter>, total_before: u64, more: u64) {
+        let peak = &counter.discounts.peak;
+        peak.fetch_max(total_before.saturating_add(more), Relaxed);
+        self.counter.get_or_insert_with(|| Arc::clone(counter));
+        self.amount -= more;
+        self.discount += more;
+    }
+
+    /// The part of the discount that was given for cache reads.
+    pub(crate) fn cache_discount(&self) -> u64 {
+        self.cache_saving.min(self.discount)
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        if let Some(counter) = &self.counter {
+            counter.discounts.total.fetch_sub(self.discount, Relaxed);
+        }
     }
 }
 
 impl Counter {
-    /// By how much discounts may exceed a limit of `amount`; 0 until this node has given one.
+    /// By how much the discounts of all `nodes` may exceed a limit of `amount`; 0 until this node has
+    /// given one. That is the slack, and what a request that ran alone got beyond this node's part.
     #[must_use]
-    pub fn discount_bound(&self, amount: u64) -> u64 {
+    pub fn discount_bound(&self, amount: u64, nodes: u64) -> u64 {
+        let slack = slack(self.id().unit, amount);
         match self.discounts.peak.load(Relaxed) {
             0 => 0,
-            peak => peak.max(amount / LIMIT_PARTS),
+            peak => slack.saturating_add(peak.saturating_sub(slack / nodes.max(1))),
         }
-    }
-}
-
-impl Drop for Discount {
-    fn drop(&mut self) {
-        self.counter.discounts.total.fetch_sub(self.amount, Relaxed);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::money::{NanoUsd, Tokens};
-    use crate::testing::{NOW, World, admitted, rejected};
-    use crate::{ActualUsage, CounterTable, Demand, TokenCount};
-
-    use super::*;
-
-    /// A prompt of 1,000 tokens, of which 900 are expected to be cached.
-    fn cached() -> Demand {
-        Demand {
-            tokens: Tokens(1_000).into(),
-            strict_tokens: Tokens(1_000).into(),
-            cached: Tokens(900),
-            ..Demand::default()
-        }
-    }
-
-    #[test]
-    fn only_eventual_limits_without_cache_reads_give_a_discount() {
-        for (limit, count, reserved) in [
-            ("8000 tokens/1m", TokenCount::Uncached, 100),
-            ("8000 tokens/1m", TokenCount::Input, 100),
-            ("8000 tokens/1m", TokenCount::Provider, 100),
-            ("8000 tokens/1m", TokenCount::All, 1_000),
-            ("8000 tokens/1m", TokenCount::Output, 1_000),
-            ("8000 tokens/1m strict", TokenCount::Uncached, 1_000),
-        ] {
-            let world = World::changed(&[("openai", &[limit])], |it| it.count = count);
-            let _running = admitted(world.ask(&cached()));
-            assert_eq!(world.levels(NOW), [(0, reserved)], "{limit} {count:?}");
-        }
-    }
-
-    #[test]
-    fn unconfirmed_discounts_stay_within_the_nodes_part_of_the_reported_bound() {
-        let table = Arc::new(CounterTable::new());
-        table.set_nodes(2);
-        let world = World::with(&table, &[("key", &["8000 tokens/1m"])], |_| {});
-        let bound = || world.limits().next().unwrap().standing(NOW).overshoot_bound;
-        assert_eq!(bound(), None);
-        let mut running = [(); 3].map(|()| admitted(world.ask(&cached())));
-        assert_eq!(world.levels(NOW), [(0, 100 + 900 + 1_000)]);
-        assert_eq!(bound(), Some(2_000));
-        // Output raises a reservation, and leaves its discount.
-        running[0]
-            .top_up(Tokens(1_050).into(), NanoUsd(0), NOW)
-            .unwrap();
-        assert_eq!(world.levels(NOW), [(0, 150 + 900 + 1_000)]);
-        // The provider's report replaces the estimate, up or down, and frees the discount.
-        running[0].correct_tokens(Tokens(1_000).into(), NOW);
-        running[2].correct_tokens(Tokens(50).into(), NOW);
-        let next = admitted(world.ask(&cached()));
-        assert_eq!(world.levels(NOW), [(0, 1_000 + 900 + 50 + 100)]);
-        drop((running, next));
-        let _later = admitted(world.ask(&cached()));
-        assert_eq!(world.levels(NOW), [(0, 100)]);
-    }
-
-    #[test]
-    fn a_confirmed_cache_is_trusted_while_nothing_else_is_reserved() {
-        let world = World::new(&[("key", &["1600 tokens/1m"])]);
-        let first_turn = ActualUsage {
-            tokens: Tokens(1_200).into(),
-            ..ActualUsage::default()
-        };
-        drop(admitted(world.ask(&cached())).settle(&first_turn, NOW));
-        assert_eq!(rejected(world.ask(&cached())).requested, 600);
-        let confirmed = Demand {
-            is_cache_confirmed: true,
-            ..cached()
-        };
-        let _running = admitted(world.ask(&confirmed));
-        assert_eq!(rejected(world.ask(&confirmed)).requested, 1_000);
-        let standing = world.limits().next().unwrap().standing(NOW);
-        assert_eq!(standing.overshoot_bound, Some(900));
-    }
-}
+mod tests;

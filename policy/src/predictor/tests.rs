@@ -5,6 +5,12 @@ use proptest::prelude::*;
 
 use super::*;
 
+impl OutputLengthPredictor {
+    fn likely(&self, key: &str, model: &str) -> Option<u64> {
+        Some(self.predict(key, model)?.likely)
+    }
+}
+
 #[test]
 fn buckets_cover_all_lengths_without_gaps() {
     assert_eq!(bucket(0), 0);
@@ -20,15 +26,11 @@ fn buckets_cover_all_lengths_without_gaps() {
 }
 
 #[test]
-fn nothing_is_foretold_from_few_answers() {
+fn the_first_answer_gives_a_prediction_for_its_own_key_and_model() {
     let predictor = OutputLengthPredictor::new();
-    for _ in 0..19 {
-        assert_eq!(predictor.predict("key", "gpt"), None);
-        predictor.learn("key", "gpt", 300);
-    }
     assert_eq!(predictor.predict("key", "gpt"), None);
     predictor.learn("key", "gpt", 300);
-    assert_eq!(predictor.predict("key", "gpt"), Some(319));
+    assert_eq!(predictor.likely("key", "gpt"), Some(319));
     assert_eq!(predictor.predict("key", "mini"), None);
     assert_eq!(predictor.predict("keyg", "pt"), None);
 }
@@ -38,11 +40,15 @@ fn the_past_fades() {
     let predictor = OutputLengthPredictor::new();
     let learn = |count, tokens| (0..count).for_each(|_| predictor.learn("key", "gpt", tokens));
     learn(10_000, 4_000);
-    assert_eq!(predictor.predict("key", "gpt"), Some(4_095));
+    assert_eq!(predictor.likely("key", "gpt"), Some(4_095));
     learn(300, 100);
-    assert_eq!(predictor.predict("key", "gpt"), Some(4_095));
+    assert_eq!(predictor.likely("key", "gpt"), Some(4_095));
     learn(724, 100);
-    assert_eq!(predictor.predict("key", "gpt"), Some(111));
+    assert_eq!(predictor.likely("key", "gpt"), Some(111));
+    let longest = || predictor.predict("key", "gpt").unwrap().longest;
+    assert_eq!(longest(), 4_095);
+    learn(4_000, 100);
+    assert_eq!(longest(), 111);
 }
 
 #[test]
@@ -71,7 +77,7 @@ fn the_pair_longest_not_heard_of_gives_way() {
         .collect();
     assert_eq!(known, [true, false, true, true, true]);
     learn(&models[1]);
-    assert_eq!(predictor.predict("key", &models[1]), Some(55));
+    assert_eq!(predictor.likely("key", &models[1]), Some(55));
     assert_eq!(predictor.predict("key", &models[2]), None);
 }
 
@@ -88,7 +94,7 @@ fn many_threads_lose_nothing_that_matters() {
                     let tokens = (answer * 7 + thread * 131) % 1_000 + 1;
                     predictor.learn("shared", "gpt", tokens);
                     predictor.learn("crowd", &(answer % 5_000).to_string(), 1);
-                    if let Some(foretold) = predictor.predict("shared", "gpt") {
+                    if let Some(foretold) = predictor.likely("shared", "gpt") {
                         assert!(foretold <= 1_023, "{foretold}");
                     }
                 }
@@ -98,7 +104,7 @@ fn many_threads_lose_nothing_that_matters() {
     for thread in threads {
         thread.join().unwrap();
     }
-    let foretold = predictor.predict("shared", "gpt").unwrap();
+    let foretold = predictor.likely("shared", "gpt").unwrap();
     // The 90th percentile is 900, in the bucket that ends at 1,023.
     assert!([895, 1_023].contains(&foretold), "{foretold}");
     let histogram = predictor.set(tag("shared", "gpt"));
@@ -143,7 +149,7 @@ proptest! {
             let index = (answers.len() as f64 * part).ceil() as usize;
             bucket(answers[index.clamp(1, answers.len()) - 1])
         };
-        let foretold = bucket(predictor.predict("key", "gpt").unwrap());
+        let foretold = bucket(predictor.likely("key", "gpt").unwrap());
         let spread = (rank(0.9).saturating_sub(1), rank(0.9) + 1);
         // Of so few answers the percentile itself is only a step between two.
         let step = (rank(0.9 - 1.0 / answers.len() as f64), rank(0.9 + 1.0 / answers.len() as f64));
@@ -166,7 +172,7 @@ proptest! {
             predictor.learn("key", "gpt", low + (state >> 33) % width);
         }
         let truth = bucket(low + width * 9 / 10) as i64;
-        let foretold = bucket(predictor.predict("key", "gpt").unwrap()) as i64;
+        let foretold = bucket(predictor.likely("key", "gpt").unwrap()) as i64;
         prop_assert!((foretold - truth).abs() <= 1, "{} against {}", foretold, truth);
     }
 }

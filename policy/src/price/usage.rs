@@ -217,6 +217,19 @@ impl Usage {
             .saturating_add(self.video_output)
     }
 
+    /// The same without the tokens of the answer.
+    #[must_use]
+    pub fn without_answer(&self) -> Self {
+        Self {
+            output: 0,
+            reasoning: 0,
+            audio_output: 0,
+            image_output: 0,
+            video_output: 0,
+            ..*self
+        }
+    }
+
     /// All tokens.
     #[must_use]
     pub fn total(&self) -> u64 {

@@ -24,6 +24,7 @@ use crate::counter::Charge;
 use crate::decision::Rejection;
 use crate::demand::{ActualUsage, Demand};
 use crate::fair::Caller;
+use crate::limit::discount::Hold;
 use crate::limit::{Enforcement, Limit};
 use crate::money::{NanoUsd, Tokens};
 use crate::scope::{ScopeKind, Unit};
@@ -81,7 +82,7 @@ impl Amounts {
 
     fn minus(self, tokens: CountedTokens, cost: NanoUsd) -> Self {
         Self {
-            tokens: self.tokens.with(tokens, u64::saturating_sub),
+            tokens: self.tokens.saturating_sub(tokens),
             cost: NanoUsd(self.cost.0.saturating_sub(cost.0)),
         }
     }
@@ -173,17 +174,18 @@ impl Reservation {
         self.spent_here = self.spent_here.minus(tokens, cost);
     }
 
-    /// Reserves another attempt at the current choice, in addition to what earlier ones have
-    /// spent. If they have spent nothing, the reservation covers it already.
+    /// Raises the reservation to cover an attempt with this `demand` at the current choice, in
+    /// addition to what earlier ones have spent.
     ///
     /// # Errors
     /// A strict limit has no room, so the attempt must not be made.
     pub fn reserve_attempt(&mut self, demand: &Demand, now: Timestamp) -> Result<(), Rejection> {
-        if self.spent == Amounts::default() {
-            return Ok(());
-        }
         self.raise_strict(demand.strict_tokens, demand.strict_cost, now)?;
-        self.follow(demand.tokens, demand.cost, now);
+        let needs = |limit: &Limit, hold: &Hold| {
+            let worst = limit.worst_case(demand);
+            worst.saturating_sub(hold.discount)
+        };
+        self.follow(needs, now);
         Ok(())
     }
 
@@ -269,21 +271,24 @@ impl Reservation {
         cost: NanoUsd,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        self.follow(tokens, cost, now);
+        // The totals count the whole prompt until the provider reports what it had cached.
+        let needs = |limit: &Limit, hold: &Hold| {
+            let total = Amounts { tokens, cost }.of(limit).unwrap_or_default();
+            total.saturating_sub(hold.cache_discount())
+        };
+        self.follow(needs, now);
         self.raise_strict(tokens, cost, now)
     }
 
-    /// Replaces the estimate on eventual limits of tokens, after the provider has reported the prompt.
-    /// Strict limits keep their upper bound.
-    pub fn correct_tokens(&mut self, tokens: CountedTokens, now: Timestamp) {
-        let (all, here) = (self.spent.tokens, self.spent_here.tokens);
-        self.common.correct_tokens(all.saturating_add(tokens), now);
-        self.choice.correct_tokens(here.saturating_add(tokens), now);
+    /// Replaces the estimate of the current attempt, after the provider has reported its prompt.
+    pub fn correct(&mut self, demand: &Demand, now: Timestamp) {
+        self.common.correct(self.spent, demand, now);
+        self.choice.correct(self.spent_here, demand, now);
     }
 
-    fn follow(&mut self, tokens: CountedTokens, cost: NanoUsd, now: Timestamp) {
-        self.common.follow(self.spent.plus(tokens, cost), now);
-        self.choice.follow(self.spent_here.plus(tokens, cost), now);
+    fn follow(&mut self, needs: impl Fn(&Limit, &Hold) -> u64 + Copy, now: Timestamp) {
+        self.common.follow(self.spent, needs, now);
+        self.choice.follow(self.spent_here, needs, now);
     }
 
     fn raise_strict(

@@ -6,13 +6,12 @@ use super::Amounts;
 use crate::admit::top_up_rejection;
 use crate::counter::{Charge, CounterReservation};
 use crate::decision::Rejection;
-use crate::demand::ActualUsage;
+use crate::demand::{ActualUsage, Demand};
 use crate::fair::ShareReservation;
-use crate::limit::discount::Discount;
+use crate::limit::discount::Hold;
 use crate::limit::{Enforcement, Limit};
 use crate::scope::{Scope, Unit};
 use crate::time::Timestamp;
-use crate::token_count::CountedTokens;
 
 /// Reservations in the order they were made. Dropping the set releases them.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ struct LimitReservation {
     index: usize,
     reservation: CounterReservation,
     share: Option<ShareReservation>,
-    discount: Option<Discount>,
+    hold: Hold,
 }
 
 /// The previous amounts of raised reservations, by position, for `restore`.
@@ -50,14 +49,14 @@ impl ReservationSet {
         index: usize,
         reservation: CounterReservation,
         share: Option<ShareReservation>,
-        discount: Option<Discount>,
+        hold: Hold,
     ) {
         self.held.push(LimitReservation {
             scope: Arc::clone(scope),
             index,
             reservation,
             share,
-            discount,
+            hold,
         });
     }
 
@@ -81,8 +80,8 @@ impl ReservationSet {
             index,
             reservation,
             share,
-            // It ends after the settlement, so that no other request gets it too early.
-            discount: _discount,
+            // The discount ends after the settlement, so that no other request gets it too early.
+            hold: _hold,
         } in std::mem::take(&mut self.held)
         {
             let limit = &scope.limits[index];
@@ -104,31 +103,51 @@ impl ReservationSet {
         self.give_back(now);
     }
 
-    /// Raises the reservations on eventual and shadow limits, which never refuse,
-    /// to at least these totals.
-    pub(super) fn follow(&mut self, totals: Amounts, now: Timestamp) {
+    /// Raises the reservations on eventual and shadow limits, which never refuse, to at least what
+    /// was `spent` and what the current attempt `needs`.
+    pub(super) fn follow(
+        &mut self,
+        spent: Amounts,
+        needs: impl Fn(&Limit, &Hold) -> u64,
+        now: Timestamp,
+    ) {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
             let follows = limit.shadow || limit.enforcement == Enforcement::Eventual;
-            if let Some(total) = totals.of(limit).filter(|_| follows) {
-                let discount = held.discount.as_ref().map_or(0, |it| it.amount);
-                let total = total.saturating_sub(discount);
+            if let Some(spent) = spent.of(limit).filter(|_| follows) {
+                let total = spent.saturating_add(needs(limit, &held.hold));
                 limit.counter().top_up(&mut held.reservation, total, now);
             }
         }
     }
 
-    /// Sets the reservations on eventual limits of tokens to these totals, and ends their discounts.
-    pub(super) fn correct_tokens(&mut self, totals: CountedTokens, now: Timestamp) {
+    /// Reserves `demand` in place of the earlier estimate, beside what was `spent`.
+    pub(super) fn correct(&mut self, spent: Amounts, demand: &Demand, now: Timestamp) {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
-            if limit.id.unit == Unit::Tokens && limit.enforcement == Enforcement::Eventual {
-                let total = totals[limit.count];
-                limit.counter().set(&mut held.reservation, total, now);
-                held.discount = None;
-                if let Some(share) = &mut held.share {
-                    share.correct(total);
+            let Some(spent) = spent.of(limit) else {
+                continue;
+            };
+            let counter = limit.counter();
+            let current = counter.current_amount(&held.reservation, now);
+            // The earlier discount is returned first, so that it can be taken again.
+            held.hold = Hold::default();
+            held.hold = limit.hold(demand, now);
+            let needed = spent.saturating_add(held.hold.amount);
+            let to = match limit.enforcement {
+                _ if needed <= current => needed,
+                // Only `raise_strict` may raise these, because it checks the lease.
+                Enforcement::Strict => continue,
+                Enforcement::Eventual => {
+                    let left = limit.left(counter, &counter.level(now), now);
+                    let room = current.saturating_add(left).saturating_sub(spent);
+                    held.hold.lower_to(room.max(limit.likely(demand)), counter);
+                    spent.saturating_add(held.hold.amount)
                 }
+            };
+            counter.set(&mut held.reservation, to, now);
+            if let Some(share) = &mut held.share {
+                share.correct(spent.saturating_add(limit.likely(demand)));
             }
         }
     }
@@ -168,7 +187,7 @@ impl ReservationSet {
             let limit = &held.scope.limits[held.index];
             if limit.id.unit != Unit::Concurrent {
                 limit.counter().set(&mut held.reservation, 0, now);
-                held.discount = None;
+                held.hold = Hold::default();
                 if let Some(share) = &mut held.share {
                     share.release();
                 }

@@ -243,9 +243,12 @@ impl Core {
                     own: counter.own_total(now.wall),
                     mode: fleet.mode,
                     rate: limited.rate(now.mono),
-                    overshoot_bound: fleet
-                        .overshoot_bound
-                        .map(|bound| bound.saturating_add(counter.discount_bound(limited.limit()))),
+                    overshoot_bound: fleet.overshoot_bound.map(|bound| {
+                        bound.saturating_add(
+                            counter
+                                .discount_bound(limited.limit(), self.counter_sync.table().nodes()),
+                        )
+                    }),
                     overshoot_observed: counter.overshoot_observed(),
                     leases: lease_views(counter, limited, now, &self.leases, &self.local),
                 })

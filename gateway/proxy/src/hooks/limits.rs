@@ -366,9 +366,10 @@ impl<'a> Estimate<'a> {
                 .last_turn((&user, conversation), now);
             // A much shorter prompt is no continuation of that turn.
             if let Some(cached) = cached.filter(|it| it.0 / 2 <= demand.prompt_tokens.0)
-                && !demand.is_cache_confirmed
+                && cached > demand.cached
             {
-                (demand.cached, demand.is_cache_confirmed) = (cached, true);
+                self.profile
+                    .expect_cached(demand, policy.model(*model), cached);
                 has_changed = true;
             }
         }

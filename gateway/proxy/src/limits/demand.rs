@@ -1,8 +1,7 @@
 //! Estimates what a request needs of its limits, for each upstream choice.
 //!
-//! A strict limit reserves the most that the request can use, an eventual one
-//! what it is likely to use. Admission and `tyr explain` use the same estimate.
-//! Nothing is reserved here.
+//! The estimate has a likely use and a worst case, from which `policy` derives the
+//! reservation. Admission and `tyr explain` use the same estimate. Nothing is reserved here.
 
 use std::hash::Hash;
 
@@ -11,7 +10,8 @@ use gateway_protocol::request::{OutputModality, RequestFacts};
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     BillingUnit, Candidate, CountedTokens, Demand, Dialect, MaxTokensRule, Model, ModelId, NanoUsd,
-    Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage, UsagePredictor, VirtualKey,
+    OutputPrediction, PerMillion, Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage,
+    UsagePredictor, VirtualKey,
 };
 
 use crate::limits::clamp::Clamp;
@@ -19,6 +19,10 @@ use crate::limits::tokenizer::{self, PromptCount};
 
 /// Predicted output of a response, in tokens, while none has been seen.
 pub(crate) const COLD_OUTPUT: u64 = 1024;
+
+/// On eventual limits, the worst case of a response without an output bound, unless the key has had a
+/// longer one. The model's own maximum would make a budget refuse ordinary chat traffic.
+const ASSUMED_OUTPUT: u64 = 8_192;
 
 /// Longest response of a model without `max_output_tokens`, in tokens.
 pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
@@ -156,10 +160,19 @@ impl RequestProfile {
     }
 
     /// The tokens that one response is likely to have. `predicted` comes from
-    /// earlier responses, if there were enough.
-    pub(crate) fn likely_output(&self, model: &Model, predicted: Option<u64>) -> u64 {
+    /// earlier responses, if there were any.
+    pub(crate) fn likely_output(&self, model: &Model, predicted: Option<OutputPrediction>) -> u64 {
         self.most_output(model)
-            .min(predicted.unwrap_or(COLD_OUTPUT))
+            .min(predicted.map_or(COLD_OUTPUT, |it| it.likely))
+    }
+
+    /// The worst case of one response on eventual limits, in tokens.
+    pub(crate) fn worst_output(&self, model: &Model, predicted: Option<OutputPrediction>) -> u64 {
+        let most = self.most_output(model);
+        if self.max_output_tokens.is_some() {
+            return most;
+        }
+        most.min(ASSUMED_OUTPUT.max(predicted.map_or(0, |it| it.longest)))
     }
 
     /// An upper estimate of the prompt's tokens.
@@ -179,7 +192,12 @@ impl RequestProfile {
     }
 
     /// What the request may need of one model.
-    pub(crate) fn demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
+    pub(crate) fn demand(
+        &self,
+        model: &Model,
+        dialect: Dialect,
+        predicted: Option<OutputPrediction>,
+    ) -> Demand {
         let mut demand = match self.endpoint.unit() {
             BillingUnit::Token => self.token_demand(model, dialect, predicted),
             _ => self.unit_demand(model),
@@ -192,7 +210,12 @@ impl RequestProfile {
         demand
     }
 
-    fn token_demand(&self, model: &Model, dialect: Dialect, predicted: Option<u64>) -> Demand {
+    fn token_demand(
+        &self,
+        model: &Model,
+        dialect: Dialect,
+        predicted: Option<OutputPrediction>,
+    ) -> Demand {
         let responses = self.answers.max(1);
         let mut demand = Demand {
             choices: responses,
@@ -211,41 +234,106 @@ impl RequestProfile {
         };
         let likely = usage(prompt, self.likely_output(model, predicted));
         let most = usage(strict_prompt, self.most_output(model));
+        let worst = usage(strict_prompt, self.worst_output(model, predicted));
         let highest_rates = self.highest_rates(&model.price, strict_prompt);
         demand.tokens = self.reserved_tokens(model, &likely);
         demand.cost = model.price.cost(&likely, self.terms.as_terms());
         demand.strict_tokens = self.reserved_tokens(model, &most);
         demand.strict_cost = highest_rates.cost(&most);
+        demand.worst_output = worst.answer();
+        (demand.worst_tokens, demand.worst_cost) = if worst.answer() == most.answer() {
+            (demand.strict_tokens, demand.strict_cost)
+        } else {
+            (
+                self.reserved_tokens(model, &worst),
+                highest_rates.cost(&worst),
+            )
+        };
         demand.prompt_tokens = strict_prompt;
         demand.prompt_cost = highest_rates.cost(&usage(strict_prompt, 0));
         demand.output_price = highest_rates.output;
         demand
     }
 
-    /// The most tokens and cost of one response with these lengths, for strict
-    /// limits.
+    /// Records in `demand` that these tokens of its prompt are likely to be read from the cache.
+    pub(crate) fn expect_cached(&self, demand: &mut Demand, model: &Model, cached: Tokens) {
+        if cached > Tokens::ZERO {
+            let quote = model
+                .price
+                .quote(self.terms.as_terms(), demand.prompt_tokens.0);
+            let saving = quote.rates.input.0.saturating_sub(quote.rates.cache_read.0);
+            (demand.cached, demand.cache_saving) = (cached, PerMillion(saving));
+        }
+    }
+
+    /// Returns `demand` with the prompt that the provider has reported in place of the estimated one.
+    /// What the demand has besides its prompt and its output, such as the fees of tools, stays.
+    pub(crate) fn with_reported_prompt(
+        &self,
+        demand: &Demand,
+        model: &Model,
+        reported: &Usage,
+        likely_output: u64,
+    ) -> Demand {
+        let prompt = reported.without_answer();
+        let with_output = |output| prompt.plus(&self.answer.usage(0, output));
+        let tokens = |before: CountedTokens, output| {
+            let estimated = self.answer.usage(demand.prompt_tokens.0, output);
+            let rest = before.saturating_sub(self.reserved_tokens(model, &estimated));
+            rest.saturating_add(self.reserved_tokens(model, &with_output(output)))
+        };
+        let rates = self.highest_rates(&model.price, demand.prompt_tokens);
+        let estimated_cost = rates.cost(&self.answer.usage(demand.prompt_tokens.0, 0));
+        let reported_cost = self
+            .rates_without_flex(&model.price, Tokens(prompt.prompt()))
+            .cost(&prompt);
+        let cost = |before: NanoUsd| {
+            NanoUsd(before.0.saturating_sub(estimated_cost.0)).saturating_add(reported_cost)
+        };
+        let most_output = self.most_output(model).saturating_mul(demand.choices);
+        let likely = with_output(likely_output);
+        Demand {
+            tokens: self.reserved_tokens(model, &likely),
+            cached: Tokens::ZERO,
+            cost: model.price.cost(&likely, self.terms.as_terms()),
+            worst_tokens: tokens(demand.worst_tokens, demand.worst_output),
+            worst_cost: cost(demand.worst_cost),
+            strict_tokens: tokens(demand.strict_tokens, most_output),
+            strict_cost: cost(demand.strict_cost),
+            ..*demand
+        }
+    }
+
+    /// The worst cases of one response that may write `most` tokens, and `worst` on eventual limits.
     pub(crate) fn most_demand(
         &self,
         quota: Quota,
         price: &Price,
         prompt: Tokens,
-        output: u64,
+        [worst, most]: [u64; 2],
     ) -> Demand {
-        let most = self.answer.usage(prompt.0, output);
+        let rates = self.highest_rates(price, prompt);
+        let usage = |output| self.answer.usage(prompt.0, output);
         Demand {
-            strict_tokens: quota.reserved(&most, output),
-            strict_cost: self.highest_rates(price, prompt).cost(&most),
+            worst_tokens: quota.reserved(&usage(worst), worst),
+            worst_cost: rates.cost(&usage(worst)),
+            strict_tokens: quota.reserved(&usage(most), most),
+            strict_cost: rates.cost(&usage(most)),
             ..Demand::default()
         }
     }
 
-    /// The highest rates that a token can cost. A strict budget assumes that
+    /// The rates of the requested tier. A provider may ignore `flex`, and bill the standard tier.
+    fn rates_without_flex(&self, price: &Price, prompt: Tokens) -> Rates {
+        let mut terms = self.terms.as_terms();
+        terms.tier = terms.tier.filter(|tier| *tier != "flex");
+        price.quote(terms, prompt.0).rates
+    }
+
+    /// The highest rates that a token can cost. The worst case is that
     /// the prompt is written to the most expensive cache.
     fn highest_rates(&self, price: &Price, prompt: Tokens) -> Rates {
-        let mut terms = self.terms.as_terms();
-        // A provider may ignore this tier, and bill the standard one.
-        terms.tier = terms.tier.filter(|tier| *tier != "flex");
-        let rates = price.quote(terms, prompt.0).rates;
+        let rates = self.rates_without_flex(price, prompt);
         let mut input = rates.input.max(rates.cache_write).max(rates.cache_write_1h);
         if self.has_media {
             let media = [rates.audio_input, rates.image_input, rates.video_input];
@@ -290,12 +378,11 @@ pub(crate) fn candidate(
     let dialect = snapshot.provider(model.provider).dialect;
     let predicted = predictor.output.predict(&key.name, &model.name);
     let prompt = model.estimate.estimate(profile.prompt_bytes);
-    let demand = Demand {
-        cached: predictor
-            .cache
-            .predict(cache_user(snapshot, key, model), prompt),
-        ..profile.demand(model, dialect, predicted)
-    };
+    let mut demand = profile.demand(model, dialect, predicted);
+    let cached = predictor
+        .cache
+        .predict(cache_user(snapshot, key, model), prompt);
+    profile.expect_cached(&mut demand, model, cached);
     Candidate { model: id, demand }
 }
 
@@ -328,10 +415,53 @@ mod tests {
         }
     }
 
+    fn always(tokens: u64) -> OutputPrediction {
+        OutputPrediction {
+            likely: tokens,
+            longest: tokens,
+        }
+    }
+
     #[test]
-    fn an_eventual_limit_holds_the_likely_answer_and_a_strict_one_the_longest() {
-        let demand = |profile: RequestProfile, predicted| {
-            profile.demand(&model(), Dialect::OpenAi, predicted)
+    fn the_worst_output_is_the_stated_bound_or_else_a_long_response() {
+        for (stated, longest, model_max, expected) in [
+            (Some(64_000), None, 128_000, 64_000),
+            (Some(100), Some(20_000), 128_000, 100),
+            (None, None, 128_000, ASSUMED_OUTPUT),
+            (None, Some(300), 128_000, ASSUMED_OUTPUT),
+            (None, Some(20_000), 128_000, 20_000),
+            (None, Some(20_000), 5_000, 5_000),
+        ] {
+            let (mut profile, mut model) = (text(), model());
+            (profile.max_output_tokens, model.max_output_tokens) = (stated, Some(model_max));
+            let demand = profile.demand(&model, Dialect::OpenAi, longest.map(always));
+            assert_eq!(demand.worst_tokens[Uncached], 100 + 2 * expected);
+            assert_eq!(demand.worst_cost, NanoUsd(200 + 4 * 2 * expected));
+        }
+    }
+
+    #[test]
+    fn a_reported_prompt_replaces_the_estimate_and_keeps_the_rest() {
+        let mut demand = text().demand(&model(), Dialect::OpenAi, None);
+        let fee = 7;
+        demand.strict_cost.0 += fee;
+        let reported = Usage {
+            input: 10,
+            cache_read: 90,
+            output: 1,
+            ..Usage::default()
+        };
+        let demand = text().with_reported_prompt(&demand, &model(), &reported, 30);
+        assert_eq!((demand.tokens[Uncached], demand.cost.0), (40, 10 + 4 * 30));
+        assert_eq!(demand.strict_tokens[Uncached], 10 + 2 * 5_000);
+        assert_eq!(demand.worst_cost.0, 10 + 4 * 2 * 5_000);
+        assert_eq!(demand.strict_cost.0, demand.worst_cost.0 + fee);
+    }
+
+    #[test]
+    fn a_demand_has_the_likely_answer_and_the_longest() {
+        let demand = |profile: RequestProfile, predicted: Option<u64>| {
+            profile.demand(&model(), Dialect::OpenAi, predicted.map(always))
         };
         let cold = demand(text(), None);
         assert_eq!(cold.tokens[Uncached], 100 + 2 * 1024);
@@ -356,8 +486,11 @@ mod tests {
 
     #[test]
     fn what_is_asked_for_decides_the_price() {
-        let cost =
-            |profile: RequestProfile| profile.demand(&model(), Dialect::OpenAi, Some(10)).cost;
+        let cost = |profile: RequestProfile| {
+            profile
+                .demand(&model(), Dialect::OpenAi, Some(always(10)))
+                .cost
+        };
         assert_eq!(cost(text()), NanoUsd(100 + 4 * 20));
         let spoken = RequestProfile {
             answer: OutputModality::Audio,

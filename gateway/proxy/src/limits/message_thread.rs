@@ -30,7 +30,7 @@ pub(crate) fn check_room(
                 model.quota,
                 &model.price,
                 prompt,
-                profile.most_output(model),
+                [profile.most_output(model); 2],
             ),
         }
     };

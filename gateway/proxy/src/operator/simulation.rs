@@ -374,14 +374,13 @@ fn candidate(
 ) -> Candidate {
     let model = policy.model(id);
     let dialect = policy.provider(model.provider).dialect;
-    Candidate {
-        model: id,
-        demand: policy::Demand {
-            cached: policy::Tokens(record.usage.cache_read),
-            is_cache_confirmed: true,
-            ..profile.demand(model, dialect, profile.max_output_tokens)
-        },
-    }
+    let known = |likely| policy::OutputPrediction {
+        likely,
+        longest: likely,
+    };
+    let mut demand = profile.demand(model, dialect, profile.max_output_tokens.map(known));
+    profile.expect_cached(&mut demand, model, policy::Tokens(record.usage.cache_read));
+    Candidate { model: id, demand }
 }
 
 /// The profile of a request that asks for exactly what the record has used.

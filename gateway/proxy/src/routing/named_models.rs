@@ -189,6 +189,7 @@ pub(crate) fn add_demand(
         ..policy::Usage::default()
     };
     let fees = model.price.cost(&searches, profile.terms.as_terms());
+    demand.worst_cost = demand.worst_cost.saturating_add(fees);
     demand.strict_cost = demand.strict_cost.saturating_add(fees);
     // A lower `max_tokens` does not lower them.
     demand.prompt_cost = demand.prompt_cost.saturating_add(fees);
@@ -196,7 +197,11 @@ pub(crate) fn add_demand(
     if let Some(speed) = terms.speeds.iter().find_map(|(_, speed)| speed.as_ref()) {
         profile.terms.read_speed(speed);
     }
-    let output = profile.most_output(model).max(terms.max_tokens);
+    let output = [
+        profile.worst_output(model, None),
+        profile.most_output(model),
+    ];
+    let output = output.map(|tokens| tokens.max(terms.max_tokens));
     let prompt = demand.prompt_tokens;
     let most = |price: &Price| profile.most_demand(model.quota, price, prompt, output);
     let routed =
@@ -204,15 +209,9 @@ pub(crate) fn add_demand(
     let named = at_provider(live, model.provider, NamedModels { named, terms });
     let prices = named.filter_map(|name| live.price_of(model.provider, name));
     for price in prices.chain(routed.map(Cow::Borrowed)) {
-        let beside = most(&price);
-        demand.strict_tokens = demand.strict_tokens.saturating_add(beside.strict_tokens);
-        demand.strict_cost = demand.strict_cost.saturating_add(beside.strict_cost);
-        let likely = profile.most_demand(
-            model.quota,
-            &price,
-            prompt,
-            profile.likely_output(model, None),
-        );
+        demand.add_worst_case(&most(&price));
+        let likely = [profile.likely_output(model, None); 2];
+        let likely = profile.most_demand(model.quota, &price, prompt, likely);
         demand.cost = demand.cost.max(likely.strict_cost);
     }
     // A budget does not apply to a request that costs nothing.

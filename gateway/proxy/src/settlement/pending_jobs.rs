@@ -240,6 +240,9 @@ pub(crate) struct BatchEstimate {
     pub(crate) requests: u64,
     /// What it will probably cost, in nano-dollars.
     pub(crate) cost: u64,
+    /// Its worst case on eventual budgets.
+    #[serde(default)]
+    pub(crate) worst_cost: u64,
     /// The most that it can cost.
     pub(crate) strict_cost: u64,
 }
@@ -251,6 +254,7 @@ impl BatchEstimate {
         Demand {
             requests: 0,
             cost: NanoUsd(self.cost),
+            worst_cost: NanoUsd(self.worst_cost),
             strict_cost: NanoUsd(self.strict_cost),
             ..Demand::default()
         }

@@ -277,7 +277,7 @@ impl Planner {
                 .output
                 .predict(key, &policy.model(*id).name)
         };
-        let predicted: Vec<Option<u64>> = models.iter().map(predict).collect();
+        let predicted: Vec<Option<policy::OutputPrediction>> = models.iter().map(predict).collect();
         let mut costs = vec![NanoUsd::ZERO; models.len()];
         let mut endpoints = requests.groups.iter().map(BatchGroup::endpoint);
         let first = endpoints.next();
@@ -301,6 +301,12 @@ impl Planner {
             named_models::add_demand(&self.call.live, model, named, &profile, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
+            // Thousands of responses without a bound are not all long ones, and a batch keeps its
+            // reservation for hours.
+            let worst = profile
+                .max_output_tokens
+                .map_or(demand.cost, |_| demand.worst_cost);
+            estimate.worst_cost = estimate.worst_cost.saturating_add(worst.0);
             estimate.strict_cost = estimate.strict_cost.saturating_add(demand.strict_cost.0);
         }
         let terms = requests.groups.iter().map(|group| &group.facts.named_terms);

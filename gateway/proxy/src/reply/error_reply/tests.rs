@@ -117,6 +117,7 @@ pub(crate) fn rejection(
         used,
         reserved: 100 - used,
         requested: 10,
+        least: 10,
         retry_after: Duration::from_secs(resets_in),
         resets_at: Timestamp(resets_in * 1_000),
     }

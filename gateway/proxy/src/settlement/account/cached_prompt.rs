@@ -15,17 +15,21 @@ impl RequestAccount {
         let (Some(meter), Some(served)) = (meter, &self.served) else {
             return;
         };
-        let mut usage = meter.partial(Tokens::ZERO);
+        let usage = meter.partial(Tokens::ZERO);
         if usage.prompt() == 0 {
             return;
         }
         self.is_prompt_reported = true;
         let model = served.model();
         self.learn_cache(model, &usage);
-        usage.output = usage.output.max(self.likely_output(model));
-        let tokens = self.request.profile.reserved_tokens(model, &usage);
+        let Some(candidate) = self.request.candidates.get(self.choice) else {
+            return;
+        };
+        let output = usage.answer().max(self.likely_output(model));
+        let profile = &self.request.profile;
+        let demand = profile.with_reported_prompt(&candidate.demand, model, &usage, output);
         if let Some(reservation) = &mut self.guard.reservation {
-            reservation.correct_tokens(tokens, self.guard.services.clock.now());
+            reservation.correct(&demand, self.guard.services.clock.now());
         }
     }
 

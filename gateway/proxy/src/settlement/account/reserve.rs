@@ -67,7 +67,7 @@ impl RequestAccount {
         self.reserve_attempt().await
     }
 
-    /// Raises the strict reservations for a prompt that is longer at the current choice than it was at
+    /// Raises the reservations for a prompt that is longer at the current choice than it was at
     /// its admission. Returns false if a limit has no room.
     pub(crate) async fn reserve_longer_prompt(&mut self, added_bytes: u64) -> bool {
         let candidate = self.request.candidates.get_mut(self.choice);
@@ -79,15 +79,11 @@ impl RequestAccount {
         let added = self
             .request
             .profile
-            .most_demand(model.quota, &model.price, tokens, 0);
-        let demand = &mut candidate.demand;
-        demand.strict_tokens = demand.strict_tokens.saturating_add(added.strict_tokens);
-        demand.strict_cost = demand.strict_cost.saturating_add(added.strict_cost);
+            .most_demand(model.quota, &model.price, tokens, [0; 2]);
+        candidate.demand.add_worst_case(&added);
         let reserved = with_leases(&self.guard.services, || {
             let now = self.guard.services.clock.now();
-            let raised = reservation.top_up(demand.strict_tokens, demand.strict_cost, now);
-            // Eventual limits return to the likely amounts.
-            Ok(raised.and(reservation.top_up(demand.tokens, demand.cost, now))?)
+            Ok(reservation.reserve_attempt(&candidate.demand, now)?)
         });
         Box::pin(reserved).await.is_ok()
     }

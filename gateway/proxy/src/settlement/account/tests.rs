@@ -365,6 +365,7 @@ fn answers_teach_the_length_of_the_next() {
         account.settle(EndReason::Success);
     }
     let predicted = world.services.predictor.output.predict("demo", "m");
+    let predicted = predicted.map(|it| it.likely);
     assert!(
         predicted.is_some_and(|tokens| (40..60).contains(&tokens)),
         "{predicted:?}"
