@@ -80,7 +80,10 @@ pub use cluster_core::{ClusterEvent, Command, Diagnosis, view};
 pub use cluster_net::broker::{BrokerConfig, BrokerError, serve_broker};
 pub use cluster_net::transport::keys::{KeyError, MOST_SECRETS, SHORTEST_SECRET};
 pub use cluster_net::transport::tls::TlsError;
-pub use driver::{ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket, RecvError};
+pub use driver::{
+    ClaimClient, ClaimTicket, ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket,
+    RecvError,
+};
 pub use entity_log::{EntityLog, Persisted};
 pub use error::{ClusterError, FlushError, RestoreError, StartError};
 pub use journal::{COMMIT_INTERVAL, Recorder};

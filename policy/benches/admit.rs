@@ -47,7 +47,6 @@ impl Nodes {
             counter.change_remote(epoch, 0, 1_000, NOW);
         }
         counter.set_allowance(NodeAllowance {
-            ceiling: u64::MAX,
             quota: None,
             mode: LimitMode::Live,
             overshoot_bound: Some(10),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admit::LeaseShortfall;
+use crate::admit::{ClaimNeed, LeaseShortfall};
 use crate::counter::CounterId;
 use crate::fair::{TenantShare, UnmetDemand};
 use crate::limit::{Enforcement, LimitQueue, OnTight};
@@ -83,8 +83,12 @@ pub struct Rejection {
     pub max_tokens_left: Option<u64>,
     /// Why this node refuses although the limit as a whole has room.
     pub node_refusal: Option<NodeRefusal>,
-    /// The leases with which the request may still be admitted. `None`: the rejection is final.
+    /// The leases with which the request may still be admitted.
     pub shortfall: Option<Box<LeaseShortfall>>,
+    /// The claim with which it may still be admitted; empty if there is none.
+    pub claim: Vec<ClaimNeed>,
+    /// True if later choices were not tried, because the request prefers to wait for its first.
+    pub has_other_choices: bool,
     /// The caller's share of a fair limit, if that has refused the request.
     pub share: Option<Box<TenantShare>>,
     /// What it has added to the demand for a fair limit.
@@ -97,8 +101,6 @@ pub struct Rejection {
     pub used: u64,
     /// Amount reserved by requests in flight.
     pub reserved: u64,
-    /// This node's part of `used` and `reserved` together.
-    pub local: u64,
     /// What this request needs.
     pub requested: u64,
     /// What it needs while no other request has a reservation.
@@ -153,14 +155,10 @@ impl Rejection {
         .to_string()
     }
 
-    /// Returns true if an eventual `concurrent` limit is full only because of requests on other
-    /// nodes. One of them may have ended already.
+    /// Returns true if the request may still be admitted once the cluster has responded.
     #[must_use]
-    pub fn is_due_to_remote_slots(&self) -> bool {
-        self.unit == Unit::Concurrent
-            && self.enforcement == Enforcement::Eventual
-            && self.share.is_none()
-            && self.local < self.used.min(self.limit)
+    pub fn is_provisional(&self) -> bool {
+        self.shortfall.is_some() || !self.claim.is_empty()
     }
 
     /// Returns true if the request would fit without the reservations of running requests. They are
@@ -187,7 +185,7 @@ impl Rejection {
         // Running requests return what they do not use to their tenant's share.
         let may_get_credit = self.share.is_some() && self.unit.is_estimated() && self.reserved > 0;
         self.kind == RejectionKind::RateLimit
-            && matches!(self.node_refusal, None | Some(NodeRefusal::GuardBand))
+            && self.node_refusal.is_none()
             && (self.retry_after <= time || may_get_credit)
     }
 
@@ -289,13 +287,6 @@ impl Rejection {
     fn explain(&self, node_refusal: NodeRefusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = self.noun();
         match node_refusal {
-            NodeRefusal::GuardBand => {
-                write!(
-                    f,
-                    "{noun} is nearly used up, and this node has used its part of the rest; \
-                     retry in a second"
-                )?;
-            }
             NodeRefusal::Quota { since } => {
                 f.write_str("other nodes are unreachable from this node")?;
                 write_since(since, f)?;

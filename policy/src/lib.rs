@@ -55,15 +55,16 @@ mod virtual_key;
 mod window;
 
 pub use admit::{
-    AdmissionPreview, Candidate, LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck,
-    admit, admit_after, check_limits, is_near_strict_limit, preview, readmit,
+    AdmissionPreview, AdmissionState, Candidate, ClaimNeed, ClaimOutcome, ClaimState, LeaseDenial,
+    LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck, MAX_CLAIM_WAIT, admit, admit_after,
+    check_limits, is_near_strict_limit, preview, readmit,
 };
 pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
 pub use cache_predictor::CachePredictor;
 pub use capability::{Capabilities, Capability};
 pub use counter::{
-    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, Lease, LimitMode, LimitSource,
-    NodeAllowance, OwnCell,
+    Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, GrowthMark, Lease, LimitMode,
+    LimitSource, NodeAllowance, OwnCell,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};

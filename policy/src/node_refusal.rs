@@ -5,9 +5,6 @@ use crate::time::Timestamp;
 /// The node's own reason to refuse: the limit as a whole is not used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRefusal {
-    /// The limit is nearly used up, and this node has used its part of the
-    /// rest. The nodes divide the rest again within a second.
-    GuardBand,
     /// Other nodes are unreachable, and this node has used its quota.
     Quota {
         /// When they became unreachable.

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::admit::reserve_limits;
+use crate::admit::{ClaimState, reserve_limits};
 use crate::applicable_scopes::{self, ApplicableScope};
-use crate::decision::{AdmissionDecision, Admitted};
+use crate::decision::AdmissionDecision;
 use crate::demand::Demand;
 use crate::fair::Caller;
 use crate::money::NanoUsd;
@@ -167,6 +167,7 @@ impl Snapshot {
 /// Checks a call of a tool against the limits of the caller and of the server, and reserves one
 /// request and its price.
 pub fn admit_tool_call(
+    claims: &ClaimState,
     snapshot: &Snapshot,
     key: &VirtualKey,
     user: Option<&Arc<Scope>>,
@@ -183,22 +184,19 @@ pub fn admit_tool_call(
     let caller = Caller { snapshot, key };
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
-    let common = match reserve_limits(scopes, caller, &demand, now, &mut shadowed) {
+    let common = match reserve_limits(scopes, caller, claims, &demand, now, &mut shadowed) {
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(rejection),
     };
     match reserve_limits(
         server.into_iter().map(ApplicableScope::general),
         caller,
+        claims,
         &demand,
         now,
         &mut shadowed,
     ) {
-        Ok(own) => AdmissionDecision::Admit(Admitted {
-            reservation: Reservation::new(common, own, now),
-            chosen: 0,
-            shadowed,
-        }),
+        Ok(own) => Reservation::new(common, own, now).confirm(claims, 0, shadowed),
         Err(rejection) => {
             common.release(now);
             AdmissionDecision::Reject(rejection)

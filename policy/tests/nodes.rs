@@ -115,7 +115,7 @@ impl Node {
                 theirs.change_remote(cell.epoch, before, amount, NOW);
             });
             other.table.counter(counter.id()).set_remote_held(held);
-            counter.note_published();
+            counter.begin_publication();
         }
     }
 
@@ -183,17 +183,17 @@ fn the_mode_and_its_bound_are_shown() {
     assert!(node.run(1));
     let [counter] = <[_; 1]>::try_from(node.table.take_changed(9)).expect("one has changed");
     assert_eq!(counter.last_limit(), Some((10, Enforcement::Eventual)));
+    counter.begin_publication();
     counter.set_allowance(NodeAllowance {
-        ceiling: 4,
-        quota: None,
-        mode: LimitMode::GuardBand,
+        quota: Some(4),
+        mode: LimitMode::Share,
         overshoot_bound: Some(2),
         trigger: 2,
     });
     let standing = node.standings().remove(0);
     assert_eq!(
         (standing.mode, standing.overshoot_bound),
-        (LimitMode::GuardBand, Some(2))
+        (LimitMode::Share, Some(2))
     );
     assert_eq!((standing.limit, standing.remaining), (10, 3));
     assert!(node.run(1) && !node.table.take_urgent());

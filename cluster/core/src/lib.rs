@@ -41,7 +41,7 @@ pub mod view;
 mod wait_list;
 
 pub use self::core::{
-    ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now, STEP_MS, StoreReply,
-    StoreRequest, TICK, is_ahead,
+    ClaimInput, ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now, STEP_MS,
+    StoreReply, StoreRequest, TICK, is_ahead,
 };
 pub use self::own_usage::own_usage;

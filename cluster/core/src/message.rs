@@ -1,8 +1,8 @@
 //! The messages that nodes exchange over a link. The module `codec` converts them to the wire
 //! format.
 //!
-//! All frames are idempotent and commutative: they contain states, never increments. Frames that
-//! arrive twice, late or out of order lead to the same state.
+//! Frames contain states, never increments, so those that arrive twice, late or out of order lead to
+//! the same state. Only claims rely on the order of a link, and they expire within a second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +39,12 @@ pub const CAP_ENTITIES_0_4: u64 = 16;
 
 /// The node reads the entity fields that version 0.5 added.
 pub const CAP_ENTITIES_0_5: u64 = 32;
+
+/// The node confirms claims to eventual limits.
+pub const CAP_CLAIMS: u64 = 64;
+
+/// Most added claims in one frame.
+pub const BATCH_CLAIMS: usize = 128;
 
 /// Most cells in one batch.
 pub const BATCH_CELLS: usize = 2_000;
@@ -120,6 +126,28 @@ pub enum Frame {
     Lease(LeaseMessage),
     /// The sender's demand for a fair limit. Nodes before version 0.4 skip it.
     Demand(DemandReport),
+    Claims(ClaimUpdate),
+}
+
+/// Changes of the sender's claims, and its answer to those of the receiver. Its current cells of the
+/// limits concerned precede this frame.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClaimUpdate {
+    /// Ordered by stamp.
+    pub(crate) added: Vec<RequestClaim>,
+    /// The stamps of claims that were used or given up.
+    pub(crate) ended: Vec<u64>,
+    /// The largest stamp that the sender has received over this link; 0 says nothing.
+    pub(crate) answered: u64,
+}
+
+/// What one waiting request needs of eventual limits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestClaim {
+    /// A Lamport timestamp. The claim with the smaller one goes first.
+    pub(crate) stamp: u64,
+    /// By counter.
+    pub(crate) amounts: Vec<(Arc<str>, u64)>,
 }
 
 /// What a node tells the others at once. It is neither stored nor repeated.

@@ -228,6 +228,10 @@ pub struct AppliedOn {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterStats {
     pub leases: LeaseStats,
+    /// Claims that requests of this node have waited for.
+    pub claims: u64,
+    /// Claims that were decided or ignored at a bound: the longest wait, or the most claims.
+    pub claims_unconfirmed: u64,
     pub cells_sent: u64,
     pub cells_received: u64,
     /// Cells rejected because this node keeps too many.

@@ -22,7 +22,9 @@ use parking_lot::{Condvar, Mutex};
 use policy::Clock;
 use tokio::sync::mpsc;
 
-use crate::driver::{ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient};
+use crate::driver::{
+    ClaimClient, ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient,
+};
 
 /// Most queued requests. The driver takes them within milliseconds, so a full queue means that it
 /// hangs or has not started. Only revocations are kept then.
@@ -51,6 +53,7 @@ struct HandleInner {
     keys: ClusterKeys,
     credentials: TlsCredentials,
     leases: LeaseClient,
+    claims: ClaimClient,
 }
 
 /// A request to the driver.
@@ -90,6 +93,7 @@ impl ClusterHandle {
         keys: ClusterKeys,
         credentials: TlsCredentials,
         leases: LeaseClient,
+        claims: ClaimClient,
     ) -> (Self, mpsc::Receiver<DriverRequest>) {
         let (requests, taken) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let shared = Arc::new(HandleInner {
@@ -100,6 +104,7 @@ impl ClusterHandle {
             keys,
             credentials,
             leases,
+            claims,
         });
         (Self { shared }, taken)
     }
@@ -234,6 +239,12 @@ impl ClusterHandle {
     #[must_use]
     pub fn incoming(&self) -> Option<ClusterEventReceiver> {
         self.shared.event_queue.receiver()
+    }
+
+    /// The claims to eventual limits.
+    #[must_use]
+    pub fn claims(&self) -> ClaimClient {
+        self.shared.claims.clone()
     }
 
     /// The leases of strict limits.

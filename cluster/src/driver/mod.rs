@@ -9,6 +9,7 @@
 //! admits, nor would it learn what they do. A panic or the loss of the sockets therefore ends the
 //! process (`ClusterConfig::fatal`). `ClusterHandle::is_stalled` detects that the thread hangs.
 
+mod claims;
 mod clock;
 mod event_queue;
 mod handle;
@@ -29,6 +30,8 @@ use policy::Clock;
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
+pub(crate) use self::claims::ClaimDriver;
+pub use self::claims::{ClaimClient, ClaimTicket};
 pub(crate) use self::clock::ClusterClock;
 pub(crate) use self::event_queue::ClusterEventQueue;
 pub use self::event_queue::{ClusterEventReceiver, RecvError};

@@ -26,7 +26,7 @@ type Figure = fn(&ClusterStats) -> u64;
 
 /// The name, value and help text of each counter that shows one figure.
 #[rustfmt::skip] // one metric a line: this is the table of names
-const COUNTERS: [(&str, Figure, &str); 13] = [
+const COUNTERS: [(&str, Figure, &str); 15] = [
     ("tyr_cluster_leader_changes_total", |figures| figures.leader_changes, "Changes of a leader seen by this node."),
     ("tyr_cluster_packets_refused_total", |figures| figures.gossip_packets_refused, "Gossip datagrams refused because they are not of this cluster, use an unknown secret, or were repeated."),
     ("tyr_cluster_exchanges_failed_total", |figures| figures.exchanges_failed, "Exchanges of member lists over TCP that failed."),
@@ -37,6 +37,8 @@ const COUNTERS: [(&str, Figure, &str); 13] = [
     ("tyr_cluster_outcomes_refused_total", |figures| figures.outcomes_refused, "Results of leaders refused because they were damaged or sent under an unknown term."),
     ("tyr_cluster_gaps_total", |figures| figures.gaps, "Gaps in the messages of other nodes. The lost messages are requested again."),
     ("tyr_cluster_revisions_too_large_total", |figures| figures.revisions_too_large, "Changes of entities that are too large for a connection. Other nodes read them from the store."),
+    ("tyr_cluster_claims_total", |figures| figures.claims, "Times that a request has waited for other nodes to confirm its claim to an eventual limit."),
+    ("tyr_cluster_claims_unconfirmed_total", |figures| figures.claims_unconfirmed, "Claims that were not confirmed, because they had waited 500 ms or too many were open. The known usage decided."),
     ("tyr_cluster_lease_waits_total", |figures| figures.leases.waits, "Times that a request has waited for a lease."),
     ("tyr_cluster_lease_failures_total", |figures| figures.leases.failures, "Waits for a lease that ended without a response from the store or the other nodes."),
     ("tyr_cluster_lease_transactions_total", |figures| figures.leases.calls, "Transactions in the store that take, renew or return leases."),

@@ -107,7 +107,7 @@ fn each_count_has_its_own_counter_and_formula() {
 }
 
 #[test]
-fn a_reservation_follows_the_cache_unless_the_limit_is_strict() {
+fn a_reservation_expects_the_cache_and_a_strict_one_waits_for_its_report() {
     let (upstream, allow) = held(|exchange, wait| {
         let usage =
             json!({"input_tokens": 500, "cache_read_input_tokens": 9_500, "output_tokens": 1});
@@ -134,11 +134,13 @@ fn a_reservation_follows_the_cache_unless_the_limit_is_strict() {
         eventually("it runs", || (upstream.count() == turn).then_some(()));
         assert!(estimate.contains(&reserved("1h")), "{}", limit("1h"));
         assert_eq!(number(&limit("1h")["overshoot_bound"]), bound);
-        allow.send(()).unwrap();
-        eventually("it is corrected", || {
-            (reserved("1h") == 600.0).then_some(())
-        });
         assert!(reserved("2h") > 10_000.0, "{}", limit("2h"));
+        allow.send(()).unwrap();
+        // The second turn expects a response as short as the first.
+        let likely = [600.0, 501.0][turn - 1];
+        eventually("it is corrected", || {
+            ([reserved("1h"), reserved("2h")] == [likely, 600.0]).then_some(())
+        });
         allow.send(()).unwrap();
         assert_eq!(connection.answer().status(), 200);
         node.limits_at_rest();

@@ -10,7 +10,6 @@ use crate::decision::Rejection;
 use crate::demand::Demand;
 use crate::limit::Limit;
 use crate::node_refusal::NodeRefusal;
-use crate::scope::Unit;
 use crate::time::Timestamp;
 
 /// What one request needs of one strict limit.
@@ -126,12 +125,8 @@ impl LeaseDenials {
         } else {
             rejection.retry_after = TEMPORARY_RETRY;
         }
-        // The cluster knows of requests that this node has not heard of yet.
-        let taken = rejection.limit.saturating_sub(left);
-        match (cause, rejection.unit) {
-            (None, Unit::Concurrent) => rejection.used = taken,
-            (None, _) => rejection.reserved = taken.saturating_sub(rejection.used),
-            _ => {}
+        if cause.is_none() {
+            rejection.reduce_to(left);
         }
         rejection.shortfall = None;
     }

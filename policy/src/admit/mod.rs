@@ -4,6 +4,7 @@
 //! reservations. The scopes that do not depend on the upstream choice come
 //! first, then those of the first choice that has room.
 
+mod claim;
 mod lease;
 mod preview;
 mod take;
@@ -11,7 +12,7 @@ mod take;
 use std::sync::Arc;
 
 use crate::applicable_scopes::{self, ApplicableScope};
-use crate::decision::{AdmissionDecision, Admitted, Rejection};
+use crate::decision::{AdmissionDecision, Rejection};
 use crate::demand::Demand;
 use crate::fair::Caller;
 use crate::limit::{Enforcement, OnTight};
@@ -22,6 +23,7 @@ use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
+pub use claim::{ClaimNeed, ClaimOutcome, ClaimState, MAX_CLAIM_WAIT};
 pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
 pub use preview::{AdmissionPreview, preview};
 use take::{force_limits, preview_rejection};
@@ -42,6 +44,18 @@ impl Candidate {
     pub fn is_paid(&self) -> bool {
         self.demand.strict_cost.0 > 0
     }
+}
+
+/// What one admission carries from one attempt to the next.
+#[derive(Debug, Default)]
+pub struct AdmissionState {
+    /// The leases that it has waited for in vain.
+    pub leases: LeaseDenials,
+    /// The outcomes of its claims.
+    pub claims: ClaimState,
+    /// True while it would rather wait for running requests at its first choice, which has its prompt
+    /// cached, than take another.
+    pub stays_with_cache: bool,
 }
 
 /// One limit that applies to a request, before the request runs.
@@ -76,7 +90,7 @@ pub fn admit(
     now: Timestamp,
 ) -> AdmissionDecision {
     admit_after(
-        &LeaseDenials::default(),
+        &AdmissionState::default(),
         snapshot,
         key,
         user,
@@ -85,10 +99,10 @@ pub fn admit(
     )
 }
 
-/// Like [`admit`], after the cluster has denied some leases. A candidate that lacks a lease is passed
+/// Like [`admit`], after earlier attempts. A candidate that lacks a lease or a claim is passed
 /// over only if that was denied.
 pub fn admit_after(
-    denials: &LeaseDenials,
+    state: &AdmissionState,
     snapshot: &Snapshot,
     key: &VirtualKey,
     user: Option<&Arc<Scope>>,
@@ -97,7 +111,7 @@ pub fn admit_after(
 ) -> AdmissionDecision {
     let largest = largest(candidates);
     let review = |mut rejection: Rejection, candidate: Option<&Candidate>| {
-        denials.apply(&mut rejection);
+        state.leases.apply(&mut rejection);
         if let Some(shortfall) = &mut rejection.shortfall {
             let common = applicable_scopes::for_request(snapshot, key, user);
             shortfall.add_scopes(common, &largest, now);
@@ -108,10 +122,11 @@ pub fn admit_after(
         }
         rejection
     };
-    let caller = Caller { snapshot, key };
+    let (caller, claims) = (Caller { snapshot, key }, &state.claims);
     let mut shadowed = Vec::new();
     let scopes = applicable_scopes::for_request(snapshot, key, user);
-    let common = match reserve_limits(scopes.clone(), caller, &largest, now, &mut shadowed) {
+    let common = match reserve_limits(scopes.clone(), caller, claims, &largest, now, &mut shadowed)
+    {
         Ok(reservations) => reservations,
         Err(rejection) => return AdmissionDecision::Reject(review(rejection, candidates.first())),
     };
@@ -122,18 +137,26 @@ pub fn admit_after(
         let mut choice_shadowed = Vec::new();
         let scopes =
             applicable_scopes::for_model_after(scopes.clone(), snapshot, key, candidate.model);
-        match reserve_limits(scopes, caller, &candidate.demand, now, &mut choice_shadowed) {
+        match reserve_limits(
+            scopes,
+            caller,
+            claims,
+            &candidate.demand,
+            now,
+            &mut choice_shadowed,
+        ) {
             Ok(choice) => {
                 shadowed.append(&mut choice_shadowed);
-                return AdmissionDecision::Admit(Admitted {
-                    reservation: Reservation::new(common, choice, now),
-                    chosen,
-                    shadowed,
-                });
+                return Reservation::new(common, choice, now).confirm(claims, chosen, shadowed);
             }
             Err(rejection) => {
-                let rejection = review(rejection, Some(candidate));
-                if rejection.shortfall.is_some() {
+                let mut rejection = review(rejection, Some(candidate));
+                rejection.has_other_choices = state.stays_with_cache
+                    && chosen == 0
+                    && rejection.on_tight == OnTight::Refuse
+                    && rejection.is_due_to_reservations()
+                    && rejection.would_wait();
+                if rejection.shortfall.is_some() || rejection.has_other_choices {
                     first_refusal = Some(rejection);
                     break;
                 }
@@ -148,11 +171,9 @@ pub fn admit_after(
             common.release(now);
             AdmissionDecision::Reject(rejection)
         }
-        None => AdmissionDecision::Admit(Admitted {
-            reservation: Reservation::new(common, ReservationSet::empty(now), now),
-            chosen: 0,
-            shadowed,
-        }),
+        None => {
+            Reservation::new(common, ReservationSet::empty(now), now).confirm(claims, 0, shadowed)
+        }
     }
 }
 

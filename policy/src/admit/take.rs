@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::claim::ClaimState;
 use super::lease::LeaseShortfall;
 use crate::applicable_scopes::ApplicableScope;
 use crate::counter::CounterReservation;
@@ -34,11 +35,12 @@ pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
 pub(crate) fn reserve_limits<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     caller: Caller<'_>,
+    claims: &ClaimState,
     demand: &Demand,
     now: Timestamp,
     shadowed: &mut Vec<Rejection>,
 ) -> Result<ReservationSet, Rejection> {
-    reserve_selected_limits(scopes, |_| true, caller, demand, now, shadowed)
+    reserve_selected_limits(scopes, |_| true, caller, claims, demand, now, shadowed)
 }
 
 /// The same for those limits of `scopes` that `is_selected` accepts.
@@ -46,6 +48,7 @@ pub(crate) fn reserve_selected_limits<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     is_selected: impl Fn(&Limit) -> bool,
     caller: Caller<'_>,
+    claims: &ClaimState,
     demand: &Demand,
     now: Timestamp,
     shadowed: &mut Vec<Rejection>,
@@ -67,15 +70,22 @@ pub(crate) fn reserve_selected_limits<'a>(
                 }
                 _ => match reserve_limit(limit, demand, &mut hold, now) {
                     Ok(reservation) => {
-                        let share = claim.map(ShareClaim::reserve);
-                        reservations.push(scope, index, reservation, share, hold);
-                        continue;
+                        let Some(left) = claims.denial(limit, hold.amount) else {
+                            let share = claim.map(ShareClaim::reserve);
+                            reservations.push(scope, index, reservation, share, hold);
+                            continue;
+                        };
+                        limit.counter().release(reservation, now);
+                        let mut rejection = reject(limit, demand, hold.amount, now);
+                        rejection.reduce_to(left);
+                        rejection
                     }
                     Err(amount) => reject(limit, demand, amount, now),
                 },
             };
             if !limit.shadow && rejection.share.is_none() {
                 ask_for_lease(&mut rejection, limit, hold.amount, Some(*demand), now);
+                claims.ask_peers(&mut rejection, limit, &hold, now);
             }
             if let Some(claim) = claim {
                 claim.record_refusal(&mut rejection);
@@ -210,6 +220,11 @@ fn reject(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Reject
     rejection
 }
 
+/// The rejection of a request that fits, but needs a claim.
+pub(super) fn unconfirmed_rejection(limit: &Limit, amount: u64, now: Timestamp) -> Rejection {
+    refusal(limit, amount, amount, no_room(limit), now)
+}
+
 /// The refusal to raise a reservation on `limit` to `total`, with the current
 /// usage.
 pub(crate) fn top_up_rejection(
@@ -239,7 +254,7 @@ fn ask_for_lease(
         return;
     }
     let left = counter
-        .leasable(bound, now)
+        .attainable(bound, now)
         .saturating_sub(counter.own_total(now));
     if amount <= left {
         rejection.node_refusal = Some(NodeRefusal::NoLease);
@@ -298,6 +313,8 @@ fn refusal(
         queue: limit.queue,
         max_tokens_left: None,
         shortfall: None,
+        claim: Vec::new(),
+        has_other_choices: false,
         share: None,
         unmet_demand: None,
         node_refusal,
@@ -305,7 +322,6 @@ fn refusal(
         remaining: limit.left(limit.counter(), &level, now),
         used: level.used,
         reserved: level.reserved,
-        local: level.own,
         requested,
         least,
         retry_after,

@@ -40,6 +40,8 @@ pub(super) struct ChangeTracker {
     /// True if strict rate limits need no lease.
     leases_only_budgets: bool,
     pub(super) quota_part: QuotaPart,
+    /// The nodes that have an own part of each limit; 0 while no peer can confirm a claim.
+    claiming_nodes: Word,
     /// Since when other nodes are unreachable, in milliseconds since 1970; 0 =
     /// they are not.
     unreachable_since: Word,
@@ -132,6 +134,14 @@ impl ChangeTracker {
     pub(super) fn unreachable_since(&self) -> Option<Timestamp> {
         let since = self.unreachable_since.load(Ordering::Relaxed);
         (since != 0).then_some(Timestamp(since))
+    }
+
+    pub(super) fn set_claiming_nodes(&self, nodes: u64) {
+        self.claiming_nodes.store(nodes, Ordering::Relaxed);
+    }
+
+    pub(super) fn claiming_nodes(&self) -> u64 {
+        self.claiming_nodes.load(Ordering::Relaxed)
     }
 
     pub(super) fn suspend_leases(&self, suspended: bool) {

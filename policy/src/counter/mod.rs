@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-pub use cluster::{Lease, LimitMode, NodeAllowance, OwnCell};
+pub use cluster::{GrowthMark, Lease, LimitMode, NodeAllowance, OwnCell};
 pub use id::{CounterId, CounterIdError};
 pub use limit_source::LimitSource;
 pub use table::CounterTable;
@@ -270,11 +270,11 @@ impl Counter {
             }
         };
         if amount > 0 {
+            self.changed(0, amount);
             if self.exceeds_lease(bound, now) {
                 self.release(reservation, now);
                 return None;
             }
-            self.changed(amount);
         }
         Some(reservation)
     }
@@ -295,7 +295,7 @@ impl Counter {
             }
         };
         if amount > 0 {
-            self.changed(amount);
+            self.changed(0, reservation.amount());
         }
         reservation
     }
@@ -374,7 +374,7 @@ impl Counter {
         ceiling: u64,
         now: Timestamp,
     ) -> bool {
-        let before = reservation.amount();
+        let before = self.shared_amount(reservation, now);
         let fits = match (&self.count, &mut *reservation) {
             (Count::Sliding(sliding), CounterReservation::Sliding(booked)) => {
                 sliding.resize(booked, to, ceiling, now)
@@ -384,12 +384,13 @@ impl Counter {
             _ => unreachable!("the reservation belongs to another counter"),
         };
         // Even a refused change may have moved the reservation.
-        self.changed(reservation.amount().saturating_sub(before));
+        self.changed(before, self.shared_amount(reservation, now));
         fits
     }
 
     /// Releases a reservation.
     pub(crate) fn release(&self, reservation: CounterReservation, now: Timestamp) {
+        let held = self.shared_amount(&reservation, now);
         match (&self.count, reservation) {
             (Count::Sliding(sliding), CounterReservation::Sliding(booked)) => {
                 sliding.release(booked, now)
@@ -398,7 +399,7 @@ impl Counter {
             (Count::Gauge(gauge), CounterReservation::Gauge(amount)) => gauge.release(amount),
             _ => unreachable!("the reservation belongs to another counter"),
         }
-        self.changed(0);
+        self.changed(held, 0);
     }
 
     /// Replaces a reservation by the real usage, and returns the charge to store.
@@ -412,7 +413,7 @@ impl Counter {
             self.release(reservation, now);
             return None;
         }
-        let held = reservation.amount();
+        let held = self.shared_amount(&reservation, now);
         let booked = match (&self.count, reservation) {
             (Count::Sliding(sliding), CounterReservation::Sliding(booked)) => {
                 let booked = if self.is_booked_at_admission() {
@@ -432,7 +433,7 @@ impl Counter {
             }
             _ => unreachable!("the reservation belongs to another counter"),
         };
-        self.changed(booked.map_or(0, |(_, amount, _)| amount.saturating_sub(held)));
+        self.changed(held, booked.map_or(0, |(_, amount, _)| amount));
         booked.map(|(epoch, amount, expires_at)| Charge {
             counter: Arc::clone(&self.text),
             epoch,
@@ -513,7 +514,7 @@ impl Counter {
             Count::Period(periodic) => periodic.restore(epoch, amount),
             Count::Gauge(_) => {}
         }
-        self.changed(0);
+        self.changed(0, 0);
     }
 
     /// Makes the settled amount of an epoch at least `amount`.
@@ -523,7 +524,7 @@ impl Counter {
             Count::Period(periodic) => periodic.raise_settled(epoch, amount),
             Count::Gauge(_) => {}
         }
-        self.changed(0);
+        self.changed(0, 0);
     }
 
     /// Adds the settled amounts that still count at `now` to `cells`.

@@ -105,7 +105,14 @@ impl CounterTable {
         }
     }
 
-    /// Sets the quota of limits whose counter has neither a quota nor a ceiling
+    /// While this is true, a request beyond this node's own part of an eventual limit needs a claim.
+    pub fn require_claims(&self, is_required: bool) {
+        if let Some(tracker) = &self.tracker {
+            tracker.set_claiming_nodes(if is_required { self.nodes().max(2) } else { 0 });
+        }
+    }
+
+    /// Sets the quota of limits whose counter has no allowance
     /// of its own, as the fraction `parts / of` of the amount. If `parts` equals
     /// `of`, the default, there are no quotas. Has no effect on a table that does
     /// not track changes.

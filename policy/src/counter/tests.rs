@@ -166,14 +166,14 @@ fn other_nodes_lower_what_is_left() {
         let reservation = counter.reserve(4, 10, Timestamp(0)).unwrap();
         counter.release(reservation, Timestamp(0));
         counter.change_remote(0, 6, 0, Timestamp(0));
-        let ceiling = |ceiling| NodeAllowance {
-            ceiling,
+        let quota = |quota| NodeAllowance {
+            quota,
             ..NodeAllowance::default()
         };
-        counter.set_allowance(ceiling(3));
+        counter.set_allowance(quota(Some(3)));
         assert_eq!(counter.ceiling(10.into()), 3);
         assert!(counter.reserve(4, 10, Timestamp(0)).is_none(), "{kind}");
-        counter.set_allowance(ceiling(u64::MAX));
+        counter.set_allowance(quota(None));
         assert!(counter.reserve(10, 10, Timestamp(0)).is_some(), "{kind}");
     }
 }

@@ -74,7 +74,6 @@ struct LimitBalance {
     /// The last report of each peer.
     reports: BTreeMap<u128, PeerReport>,
     last_round: Option<Duration>,
-    is_pacing: bool,
 }
 
 #[derive(Debug)]
@@ -159,14 +158,6 @@ impl FairBalancer {
         reports
     }
 
-    /// Returns true if the last round has paced a tenant of this counter.
-    #[must_use]
-    pub fn is_pacing(&self, counter: &str) -> bool {
-        self.limits
-            .get(counter)
-            .is_some_and(|balance| balance.is_pacing)
-    }
-
     fn adopt_new_counters(&mut self) {
         while let Some(counter) = self.table.fair.new_counters.pop() {
             if let Some(live) = counter.upgrade() {
@@ -203,7 +194,6 @@ impl LimitBalance {
             return None;
         }
         self.last_round = Some(monotonic);
-        self.is_pacing = false;
         self.reports
             .retain(|_, report| monotonic < report.expires_at);
         Some(elapsed.as_secs_f64())
@@ -301,7 +291,6 @@ impl LimitBalance {
         } else {
             slots::divide(&round, limit.queue.is_some(), &mut tenants)
         };
-        self.is_pacing = tenants.iter().any(|tenant| tenant.is_paced);
         let gate = limit.fair_gate();
         gate.headroom
             .store(blocked.saturating_add(floors.headroom as u64), Relaxed);

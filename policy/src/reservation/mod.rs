@@ -18,10 +18,10 @@ use std::sync::Arc;
 
 pub(crate) use reservation_set::ReservationSet;
 
-use crate::admit::{Candidate, reserve_limits, reserve_selected_limits};
+use crate::admit::{Candidate, ClaimState, reserve_limits, reserve_selected_limits};
 use crate::applicable_scopes;
 use crate::counter::Charge;
-use crate::decision::Rejection;
+use crate::decision::{AdmissionDecision, Admitted, Rejection};
 use crate::demand::{ActualUsage, Demand};
 use crate::fair::Caller;
 use crate::limit::discount::Hold;
@@ -121,6 +121,24 @@ impl Reservation {
         }
     }
 
+    /// Completes an admission, unless it needs a claim.
+    pub(crate) fn confirm(
+        self,
+        claims: &ClaimState,
+        chosen: usize,
+        shadowed: Vec<Rejection>,
+    ) -> AdmissionDecision {
+        let holds = self.common.holds().chain(self.choice.holds());
+        match claims.check(holds, self.admitted_at) {
+            Ok(()) => AdmissionDecision::Admit(Admitted {
+                reservation: self,
+                chosen,
+                shadowed,
+            }),
+            Err(rejection) => AdmissionDecision::Reject(rejection),
+        }
+    }
+
     /// A reservation to which no limit applies.
     pub fn of_nothing(now: Timestamp) -> Self {
         Self::new(ReservationSet::empty(now), ReservationSet::empty(now), now)
@@ -150,13 +168,16 @@ impl Reservation {
         key: &VirtualKey,
         to: &Candidate,
         reached: bool,
+        claims: &ClaimState,
         now: Timestamp,
     ) -> Result<(), Rejection> {
         self.leave_choice(reached, now);
         let scopes = applicable_scopes::for_model(snapshot, key, to.model);
         let mut shadowed = Vec::new();
         let caller = Caller { snapshot, key };
-        self.choice = reserve_limits(scopes, caller, &to.demand, now, &mut shadowed)?;
+        let choice = reserve_limits(scopes, caller, claims, &to.demand, now, &mut shadowed)?;
+        claims.check(choice.holds(), now)?;
+        self.choice = choice;
         self.shadowed.append(&mut shadowed);
         Ok(())
     }
@@ -200,6 +221,7 @@ impl Reservation {
         snapshot: &Snapshot,
         key: &VirtualKey,
         choice: &Candidate,
+        claims: &ClaimState,
         now: Timestamp,
     ) -> Result<(), Rejection> {
         self.charge_retry(now);
@@ -212,10 +234,12 @@ impl Reservation {
             scopes,
             counts_attempts,
             Caller { snapshot, key },
+            claims,
             &choice.demand,
             now,
             &mut self.shadowed,
         )?;
+        claims.check(retry.holds(), now)?;
         self.retry = Some(retry);
         Ok(())
     }

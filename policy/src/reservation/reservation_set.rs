@@ -204,6 +204,11 @@ impl ReservationSet {
         }
     }
 
+    pub(super) fn holds(&self) -> impl Iterator<Item = (&Limit, &Hold)> + Clone {
+        let held = self.held.iter();
+        held.map(|held| (&held.scope.limits[held.index], &held.hold))
+    }
+
     pub(super) fn limits(&self) -> impl Iterator<Item = &Limit> {
         self.held.iter().map(|held| &held.scope.limits[held.index])
     }

@@ -16,8 +16,15 @@ fn moving(
     choice: usize,
     reached: bool,
 ) -> Result<(), String> {
-    held.move_to(&world.snapshot, &world.key, &to(choice), reached, NOW)
-        .map_err(|rejection| rejection.limit_label())
+    held.move_to(
+        &world.snapshot,
+        &world.key,
+        &to(choice),
+        reached,
+        &ClaimState::default(),
+        NOW,
+    )
+    .map_err(|rejection| rejection.limit_label())
 }
 
 #[test]
@@ -322,8 +329,14 @@ fn a_retry_counts_at_the_provider_only_if_it_is_sent() {
     let world = World::new(&[("key", limits), ("openai", limits)]);
     let mut held = admitted(world.ask(&demand()));
     let retry = |held: &mut Reservation| {
-        held.reserve_retry(&world.snapshot, &world.key, &to(0), NOW)
-            .is_ok()
+        held.reserve_retry(
+            &world.snapshot,
+            &world.key,
+            &to(0),
+            &ClaimState::default(),
+            NOW,
+        )
+        .is_ok()
     };
     assert!(retry(&mut held));
     held.release_retry(NOW);

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -61,6 +61,8 @@ pub mod frame {
         LeaseCallReply(super::LeaseCallReply),
         #[prost(message, tag = "25")]
         Demand(super::DemandReport),
+        #[prost(message, tag = "26")]
+        Claims(super::ClaimUpdate),
     }
 }
 /// One process of one node.
@@ -509,6 +511,35 @@ pub struct TenantDemand {
     pub largest_request: f32,
     #[prost(bool, tag = "7")]
     pub is_backlogged: bool,
+}
+/// Changes of the sender's claims to eventual limits, and its answer to those of the receiver.
+/// Its current cells of the limits concerned precede this frame.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClaimUpdate {
+    #[prost(message, repeated, tag = "1")]
+    pub added: ::prost::alloc::vec::Vec<RequestClaim>,
+    /// stamps
+    #[prost(fixed64, repeated, tag = "2")]
+    pub ended: ::prost::alloc::vec::Vec<u64>,
+    /// the largest stamp that the sender has received over this link
+    #[prost(fixed64, tag = "3")]
+    pub answered: u64,
+}
+/// What one waiting request needs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestClaim {
+    /// a Lamport timestamp; the smaller one goes first
+    #[prost(fixed64, tag = "1")]
+    pub stamp: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub amounts: ::prost::alloc::vec::Vec<ClaimedAmount>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimedAmount {
+    #[prost(string, tag = "1")]
+    pub counter: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub amount: u64,
 }
 /// Generated client implementations.
 pub mod peer_client {

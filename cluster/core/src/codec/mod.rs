@@ -8,6 +8,7 @@
 //! close.
 
 mod cells;
+mod claims;
 mod demand;
 mod leases;
 mod values;
@@ -90,6 +91,7 @@ pub fn weight(frame: &wire::Frame) -> usize {
         Some(Body::LeaseCall(call)) => call.reports.len() + call.requests.len(),
         Some(Body::LeaseCallReply(reply)) => reply.grants.len(),
         Some(Body::Demand(report)) => report.tenants.len(),
+        Some(Body::Claims(update)) => update.added.iter().map(|it| 1 + it.amounts.len()).sum(),
         _ => 0,
     };
     frame.encoded_len() + items * ITEM_BYTES
@@ -176,6 +178,7 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         }),
         Frame::Lease(message) => leases::body_of(message),
         Frame::Demand(report) => Body::Demand(demand::report_to(&report)),
+        Frame::Claims(update) => Body::Claims(claims::update_to(update)),
         Frame::Drain => Body::Drain(wire::Drain {}),
         Frame::StoreAway { away } => Body::StoreAway(wire::StoreAway { away }),
         Frame::Configuration(mark) => Body::Configuration(mark_to(mark)),
@@ -287,6 +290,7 @@ impl FrameDecoder {
             Body::LeaseCall(call) => Frame::Lease(leases::call_from(call)?),
             Body::LeaseCallReply(reply) => Frame::Lease(leases::call_reply_from(reply)?),
             Body::Demand(report) => Frame::Demand(demand::report_from(report)?),
+            Body::Claims(update) => Frame::Claims(claims::update_from(update)?),
             Body::Drain(wire::Drain {}) => Frame::Drain,
             Body::StoreAway(wire::StoreAway { away }) => Frame::StoreAway { away },
             Body::Configuration(mark) => Frame::Configuration(mark_from(mark)?),

@@ -197,6 +197,14 @@ fn frame() -> impl Strategy<Value = Frame> {
         origin().prop_map(|about| Frame::Suspect { about }),
         (origin(), any::<bool>()).prop_map(|(about, gone)| Frame::Verdict { about, gone }),
         Just(Frame::Drain),
+        (any::<[u64; 4]>(), ".{0,20}").prop_map(|([stamp, amount, ended, answered], counter)| {
+            let amounts = vec![(counter.into(), amount)];
+            Frame::Claims(crate::message::ClaimUpdate {
+                added: vec![crate::message::RequestClaim { stamp, amounts }],
+                ended: vec![ended],
+                answered,
+            })
+        }),
         any::<bool>().prop_map(|away| Frame::StoreAway { away }),
         mark().prop_map(Frame::Configuration),
         ("[a-z/]{0,40}", vec(any::<u8>(), 0..100)).prop_map(|(about, body)| {

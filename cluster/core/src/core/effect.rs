@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use policy::ClaimOutcome;
+
 use super::StoreReply;
 use crate::entity::{Change, Entity};
 use crate::lease::LeaseEffect;
@@ -47,6 +49,11 @@ pub enum Effect {
     Store(StoreRequest),
     /// Append cells to the cell log and sync it; answered by `Input::CellsLogged`.
     LogCells(Vec<(Origin, WireCell)>),
+    /// Wake the request of a `ClaimInput::Wait`.
+    ClaimDecided {
+        id: u64,
+        outcome: ClaimOutcome,
+    },
     /// Never `LeaseEffect::Send`, which becomes a frame.
     Lease(LeaseEffect),
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use super::ClaimInput;
 use crate::entity::{Change, Entity};
 use crate::heartbeat::HeartbeatRow;
 use crate::lease::LeaseInput;
@@ -50,6 +51,7 @@ pub enum Input {
         outcome: ProbeOutcome,
     },
     Store(StoreReply),
+    Claim(ClaimInput),
     Lease(LeaseInput),
     /// The result of `Effect::LogCells`. Success includes the cells of writes that failed before.
     CellsLogged {

@@ -6,6 +6,7 @@
 //! `CounterTable`. Failures are shown in the view, and the operation is retried.
 
 mod cell_log_sync;
+mod claims;
 mod clock;
 mod counter_sync;
 mod diagnose;
@@ -39,6 +40,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::cell_log_sync::CellLogSync;
+pub use self::claims::ClaimInput;
+use self::claims::Claims;
 pub use self::clock::STEP_MS;
 use self::clock::{ClockSync, LEAP_MS};
 pub use self::counter_sync::cell_expiry::is_ahead;
@@ -119,6 +122,7 @@ pub struct Core {
     clock: ClockSync,
     counter_sync: CounterSync,
     limit_evaluator: LimitEvaluator,
+    claims: Claims,
     leases: Leases,
     fair_balancer: FairBalancer,
     /// When the leases were last told about the members.
@@ -161,6 +165,7 @@ impl Core {
                 &config.name,
                 Arc::clone(&counters),
             ),
+            claims: Claims::new(config.me.node),
             fleet_at: None,
             fair_balancer: FairBalancer::new(Arc::clone(&counters)),
             counter_sync: CounterSync::new(config.me, counters, mono),
@@ -216,6 +221,7 @@ impl Core {
             }
             Input::Store(reply) => self.on_store_reply(reply, now),
             Input::CellsLogged { ok } => self.cell_log.on_written(ok, now.mono),
+            Input::Claim(input) => self.on_claim_input(input, now),
             Input::Lease(input) => self.on_lease_input(input, now),
             Input::HandoverLog { batches, is_last } => self.handover.on_handover_log(
                 &batches,
@@ -280,6 +286,7 @@ impl Core {
             // link.
             let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.excuse_silence(passed, now.mono));
+            self.resume_claims(now);
         }
         if passed >= PAUSED_TICK_GAP {
             self.store_sync.note_pause(now.mono);
@@ -290,6 +297,7 @@ impl Core {
         if self.local.left {
             // After a handover, the process still serves the connections that it has.
             self.counter_sync.collect(now.wall);
+            self.tick_claims(now);
             return self.tick_leases(now);
         }
         if self.clock.slew(passed) >= LEAP_MS && self.ready.knows_clock() {
@@ -302,6 +310,7 @@ impl Core {
         }
         self.sync_cells(now);
         self.evaluate_limits(now);
+        self.tick_claims(now);
         self.cell_log
             .poll_cell_log(now, &mut self.counter_sync, &mut self.local);
         self.tick_leases(now);

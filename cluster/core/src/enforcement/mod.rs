@@ -1,7 +1,6 @@
 //! Calculates how much of a shared limit this node may use. Pure arithmetic.
 //!
-//! The shares of nodes with the same view add up to what is left of a limit. The quotas of all
-//! nodes of a partition add up to the limit at most.
+//! The quotas of all nodes of a partition add up to the limit at most.
 
 mod rate;
 pub(crate) mod rendezvous;
@@ -12,14 +11,9 @@ mod tests;
 use std::time::Duration;
 
 pub(crate) use self::rate::{Peak, Rate};
-use crate::origin::NodeKey;
 
 /// A node sends its usage at once after it has used one part in this many of its share of the rest.
 const TRIGGER_PARTS: u64 = 100;
-
-/// Fraction of the total rate that is spread over all nodes, so that a node that starts to use a
-/// limit has a share.
-const FOR_BEGINNERS: f64 = 0.05;
 
 /// Up to this many live members, cells far from their limit are sent as often as others.
 const SMALL_FLEET: u64 = 8;
@@ -44,12 +38,6 @@ impl ClusterTiming {
     pub(crate) fn staleness(&self) -> Duration {
         self.interval + self.delay
     }
-}
-
-/// Returns the size of the guard band: what all nodes can use before they learn of it. A limit with
-/// a smaller rest is nearly exhausted.
-pub(crate) fn band(rate: f64, timing: &ClusterTiming) -> u64 {
-    ceil(rate * timing.staleness().as_secs_f64())
 }
 
 /// Returns how much this node may use before it must send its usage at once.
@@ -77,69 +65,21 @@ pub(crate) fn publish_interval(
     }
 }
 
-/// Returns this node's share of `rest`, as [`weighted_shares`] calculates it.
-pub(crate) fn weighted_share(
-    rest: u64,
-    counter: &str,
-    me: NodeKey,
-    rates: &[(NodeKey, f64)],
-) -> u64 {
-    if rates.is_empty() {
-        return rest;
-    }
-    let shares = weighted_shares(rest, counter, rates);
-    let mine = rates.iter().position(|(node, _)| *node == me);
-    mine.map_or(0, |index| shares[index])
-}
-
-/// Divides `rest` among nodes, weighted by how fast each uses the limit. The shares add up to
-/// `rest`.
-pub(crate) fn weighted_shares(rest: u64, counter: &str, rates: &[(NodeKey, f64)]) -> Vec<u64> {
-    let nodes = rates.len();
-    let total: f64 = rates.iter().map(|(_, rate)| rate).sum();
-    let weight = |rate: f64| match total > 0.0 {
-        true => (rate + total * FOR_BEGINNERS / nodes as f64) / (total * (1.0 + FOR_BEGINNERS)),
-        false => 1.0 / nodes as f64,
-    };
-    // For very large numbers, rounding errors could exceed the rest.
-    let mut left = rest;
-    let mut shares: Vec<u64> = rates
-        .iter()
-        .map(|(_, rate)| {
-            let share = ((rest as f64 * weight(*rate)) as u64).min(left);
-            left -= share;
-            share
-        })
-        .collect();
-    let mut order: Vec<(bool, u64, NodeKey, usize)> = rates
-        .iter()
-        .enumerate()
-        .map(|(index, (node, rate))| {
-            let weight = rendezvous::weight(counter, *node);
-            (*rate > 0.0, weight, *node, index)
-        })
-        .collect();
-    order.sort_unstable_by(|left, right| right.cmp(left));
-    for (rank, (.., index)) in order.into_iter().enumerate() {
-        let more = left / nodes as u64 + u64::from((rank as u64) < left % nodes as u64);
-        shares[index] += more;
-    }
-    shares
-}
-
 /// Returns `parts` of `of` equal parts of `rest`, rounded down.
 pub(crate) fn equal_share(rest: u64, parts: u64, of: u64) -> u64 {
     let part = u128::from(rest) * u128::from(parts.min(of)) / u128::from(of.max(1));
     u64::try_from(part).expect("a part of a u64 fits a u64")
 }
 
-/// Estimates what a silent peer has used since it was last heard: its last rate for the time of the
-/// silence, but at most its part of the rest.
-pub(crate) fn unreported(rate: f64, silence: Duration, rest: u64, nodes: u64) -> u64 {
-    ceil(rate * silence.as_secs_f64()).min(rest / nodes.max(1))
+/// Returns the maximum overshoot while all nodes confirm their claims: `R θ + H`, as below.
+pub(crate) fn bound_with_claims(rate: f64, overrun: u64, timing: &ClusterTiming) -> u64 {
+    match timing.nodes {
+        ..=1 => overrun,
+        _ => ceil(rate * timing.skew.as_secs_f64()).saturating_add(overrun),
+    }
 }
 
-/// Returns the maximum overshoot of all nodes together:
+/// Returns the maximum overshoot of all nodes together while some do not confirm claims:
 /// `max(min(R (S + D), εL + R D'), B) + R θ + H`.
 ///
 /// `R (S + D)` is at least one for each other node, because each may use the last unit at the same

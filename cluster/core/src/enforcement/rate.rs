@@ -77,11 +77,6 @@ impl Rate {
     pub(crate) fn burst(&self, now: Duration) -> f64 {
         self.largest_growth.at_time(now)
     }
-
-    /// When it last grew; `None`: never.
-    pub(crate) fn grew_at(&self) -> Option<Duration> {
-        self.at
-    }
 }
 
 impl Peak {

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::origin::NodeKey;
 
 fn node(number: u128) -> NodeKey {
     NodeKey(number)
@@ -14,13 +15,6 @@ fn timing(nodes: u64) -> ClusterTiming {
         tick: Duration::from_millis(10),
         skew: Duration::from_millis(5),
     }
-}
-
-#[test]
-fn the_band_is_what_all_can_take_unheard() {
-    assert_eq!(band(1_000.0, &timing(3)), 150);
-    assert_eq!(band(0.1, &timing(3)), 1);
-    assert_eq!(band(0.0, &timing(3)), 0);
 }
 
 #[test]
@@ -91,15 +85,6 @@ fn equal_parts_of_what_is_left() {
 }
 
 #[test]
-fn a_silent_peer_takes_no_more_than_its_part() {
-    let second = Duration::from_secs(1);
-    assert_eq!(unreported(10.0, second, 1_000, 4), 10);
-    assert_eq!(unreported(10.0, second * 100, 1_000, 4), 250);
-    assert_eq!(unreported(0.0, second, 1_000, 4), 0);
-    assert_eq!(unreported(10.0, second, 0, 4), 0);
-}
-
-#[test]
 fn the_bound_takes_the_better_of_time_and_trigger() {
     // 100/s: 15 by time, or 1 % of 600 = 6 and 6 by trigger; 0.5 by skew.
     assert_eq!(overshoot_bound(600, 100.0, 0.0, 0, &timing(3)), 13);
@@ -119,18 +104,10 @@ fn the_bound_covers_bursts_that_the_rate_does_not() {
 }
 
 #[test]
-fn the_last_ones_go_to_who_uses_the_limit() {
-    let rates = [(node(1), 0.0), (node(2), 50.0), (node(3), 0.0)];
-    let part = |me| weighted_share(1, "c", node(me), &rates);
-    assert_eq!([part(1), part(2), part(3)], [0, 1, 0]);
-}
-
-#[test]
-fn who_begins_has_something() {
-    let rates = [(node(1), 100.0), (node(2), 0.0)];
-    assert!(weighted_share(1_000, "c", node(2), &rates) >= 20);
-    assert!(weighted_share(1_000, "c", node(1), &rates) >= 950);
-    assert_eq!(weighted_share(7, "c", node(1), &[]), 7);
+fn with_claims_only_skew_and_overrun_remain() {
+    assert_eq!(bound_with_claims(0.0, 0, &timing(3)), 0);
+    assert_eq!(bound_with_claims(1_000.0, 7, &timing(3)), 5 + 7);
+    assert_eq!(bound_with_claims(1_000.0, 7, &timing(1)), 7);
 }
 
 #[test]
@@ -173,19 +150,6 @@ fn the_choice_is_the_same_on_every_node_and_moves_little() {
 }
 
 proptest! {
-    #[test]
-    fn parts_add_up_to_the_rest(
-        rest in 0_u64..1_000_000_000,
-        rates in prop::collection::vec(0.0_f64..1e6, 1..12),
-    ) {
-        let rates: Vec<(NodeKey, f64)> = (1..).map(node).zip(rates).collect();
-        let sum: u64 = rates
-            .iter()
-            .map(|(me, _)| weighted_share(rest, "virtual_key/a/requests/1m/sliding", *me, &rates))
-            .sum();
-        prop_assert_eq!(sum, rest);
-    }
-
     #[test]
     fn parts_of_all_are_no_more_than_the_rest(
         rest: u64,

@@ -87,11 +87,6 @@ impl LinkSync {
         }
     }
 
-    /// Returns true if the peer's first digest has arrived, so that cells may be sent.
-    pub(crate) fn is_open(&self) -> bool {
-        self.asked
-    }
-
     /// Handles the peer's digest: schedules the cells that it lacks.
     pub(crate) fn digest(&mut self, has: &[(Origin, u64)], store: &CellStore) {
         let mut has: BTreeMap<Origin, u64> = has.iter().copied().collect();
@@ -242,12 +237,6 @@ impl LinkSync {
         batches
     }
 
-    /// Returns a batch without cells, which reports that nothing has changed.
-    pub(crate) fn empty_batch(&self, store: &CellStore) -> Option<CellBatch> {
-        let out = self.out.get(&self.me)?;
-        Some(out.batch_without_claim(self.me, store.seen(self.me), Vec::new()))
-    }
-
     /// Returns true once, when everything that the peer's first digest requested has been sent.
     pub(crate) fn take_caught_up(&mut self) -> bool {
         let now = self.asked && self.first.is_empty() && !self.told_caught_up;
@@ -332,6 +321,11 @@ impl LinkSync {
     /// Like [`Self::lag`], but without batches in flight. Zero if none was ever acknowledged.
     pub(crate) fn usual_lag(&self, now: Duration) -> Duration {
         self.lag.largest(now)
+    }
+
+    /// The version up to which this process's cells were sent; `None` before the peer has asked.
+    pub(crate) fn sent_version(&self) -> Option<u64> {
+        self.out.get(&self.me).map(SendProgress::cursor)
     }
 
     /// Number of versions of this process's cells that the peer has not acknowledged.

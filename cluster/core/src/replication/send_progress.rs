@@ -88,6 +88,10 @@ impl SendProgress {
         self.acked
     }
 
+    pub(super) fn cursor(&self) -> u64 {
+        self.cursor
+    }
+
     pub(super) fn in_flight(&self) -> usize {
         self.unacked_batches.len()
     }

@@ -244,10 +244,8 @@ fn a_part_that_is_claimed_is_no_head() {
         left.count(counter, 1);
     }
     for batch in left.pump(at(0)) {
-        right.take(&batch);
+        assert_eq!(right.take(&batch).seen, None);
     }
-    let word = left.sync.empty_batch(&left.store).unwrap();
-    assert_eq!(right.take(&word).seen, None);
     assert_eq!(right.store.seen(left.me), 0);
 }
 

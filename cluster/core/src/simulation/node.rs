@@ -18,7 +18,7 @@ use super::world::{Admission, SimEvent};
 use crate::config::{LeaseConfig, PartitionPolicy, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
 use crate::lease_message::SavedLeases;
-use crate::message::{CAP_HOLDS, CAP_LEASES, PROTOCOL_MAX, WireCell};
+use crate::message::{CAP_CLAIMS, CAP_HOLDS, CAP_LEASES, PROTOCOL_MAX, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// How long a change of a counter waits to be sent at most, near its limit.
@@ -42,6 +42,8 @@ pub(super) struct SimNode {
     pub(super) addr: SocketAddr,
     pub(super) clock: NodeClock,
     pub(super) old: bool,
+    /// False for a node of version 0.5.
+    pub(super) confirms_claims: bool,
     pub(super) partition: PartitionPolicy,
     pub(super) leases: LeaseConfig,
     /// True while it does not reach the database.
@@ -71,10 +73,12 @@ pub(super) struct Process {
     pub(super) table: Arc<CounterTable>,
     pub(super) gateway: Gateway,
     pub(super) open: BTreeMap<u64, OpenRequest>,
-    /// Requests that wait for a lease or in a queue.
+    /// Requests that wait for a lease, for a claim or in a queue.
     pub(super) admissions: BTreeMap<u64, Admission>,
     /// Requests that have ended or were refused a moment ago, and when.
     pub(super) ended: VecDeque<(Duration, Request)>,
+    /// True while the event that flushes its claims is on the agenda.
+    pub(super) will_flush: bool,
     /// Takes no new requests.
     pub(super) draining: bool,
     /// How far it has come with leaving.
@@ -126,6 +130,7 @@ impl SimNode {
             addr: address(number),
             clock,
             old,
+            confirms_claims: true,
             host_gone: false,
             last_process_id: 0,
             last_boot: 0,
@@ -178,6 +183,7 @@ impl SimNode {
             open: BTreeMap::new(),
             admissions: BTreeMap::new(),
             ended: VecDeque::new(),
+            will_flush: false,
             draining: false,
             leaving: 0,
             ready_at: None,
@@ -214,6 +220,8 @@ impl SimNode {
             },
             caps: if self.old {
                 CAP_LEASES
+            } else if self.confirms_claims {
+                CAP_HOLDS | CAP_LEASES | CAP_CLAIMS
             } else {
                 CAP_HOLDS | CAP_LEASES
             },

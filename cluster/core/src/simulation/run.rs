@@ -368,7 +368,7 @@ impl World {
             let split = view.limits.iter().find(|limit| {
                 !matches!(
                     limit.mode,
-                    LimitMode::Live | LimitMode::Single | LimitMode::GuardBand | LimitMode::Divided
+                    LimitMode::Live | LimitMode::Single | LimitMode::Divided
                 )
             });
             if let Some(limit) = split {

@@ -22,6 +22,8 @@ pub(super) struct Scenario {
     pub(super) network_conditions: NetworkConditions,
     /// Nodes of the build before this one.
     pub(super) old: Vec<bool>,
+    /// So many nodes, the last ones, confirm no claims, like those of version 0.5.
+    pub(super) without_claims: usize,
     /// When each node starts for the first time, after those of the beginning.
     pub(super) joins_at: Vec<Duration>,
     /// True if the nodes run at half speed.
@@ -186,6 +188,7 @@ impl Scenario {
             distances: random_distances(&mut rng, nodes),
             network_conditions,
             old: random_builds(&mut rng, nodes),
+            without_claims: if seed % 7 == 3 { nodes / 2 } else { 0 },
             joins_at: vec![Duration::ZERO; nodes],
             partition: match seed % 2 {
                 0 => PartitionPolicy::Available,
@@ -356,6 +359,7 @@ impl Scenario {
             distances: vec![Duration::ZERO; nodes],
             network_conditions: NetworkConditions::LOCAL,
             old: vec![false; nodes],
+            without_claims: 0,
             joins_at: vec![Duration::ZERO; nodes],
             partition: PartitionPolicy::Share,
             is_busy: false,

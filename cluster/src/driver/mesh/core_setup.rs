@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use cluster_core::config::ClusterConfig;
 use cluster_core::message::{
-    CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_HOLDS, CAP_LEASES, WireCell,
+    CAP_CLAIMS, CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_HOLDS, CAP_LEASES,
+    WireCell,
 };
 use cluster_core::origin::Origin;
 use cluster_core::{Core, CoreConfig};
@@ -57,7 +58,12 @@ fn core_config(
         build: config.build.clone(),
         proto_max: config.protocol_max,
         caps: if config.protocol_max >= 2 {
-            CAP_HOLDS | CAP_ENTITIES_0_3 | CAP_ENTITIES_0_4 | CAP_ENTITIES_0_5 | CAP_LEASES
+            CAP_HOLDS
+                | CAP_ENTITIES_0_3
+                | CAP_ENTITIES_0_4
+                | CAP_ENTITIES_0_5
+                | CAP_LEASES
+                | CAP_CLAIMS
         } else {
             CAP_LEASES
         },

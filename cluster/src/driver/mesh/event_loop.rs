@@ -12,7 +12,7 @@ use cluster_core::message::{Frame, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_core::reachability::{ExchangeFailure, ProbeOutcome};
 use cluster_core::view::DegradedReason;
-use cluster_core::{ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
+use cluster_core::{ClaimInput, ClusterEvent, Command, Core, Diagnosis, Effect, Input, Now};
 use cluster_net::discovery::Discovery;
 use cluster_net::transport::grpc::{FRAMES, LinkContext, LinkEvent, ReceiveBudget, dial, probe};
 use cluster_net::transport::network::Network;
@@ -33,7 +33,7 @@ use super::sources::{BackgroundResult, DriverEvent, EventSources};
 use super::{DriverOutputs, Mesh};
 use crate::cell_log::CellLog;
 use crate::driver::DriverRequest;
-use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
+use crate::driver::{ClaimDriver, ClusterClock, LeaseDriver, StoreWorker};
 use crate::entity_log::EntityLog;
 use crate::handover_log::HandoverLog;
 
@@ -57,6 +57,7 @@ pub(super) struct EventLoop {
     outputs: DriverOutputs,
     store_worker: StoreWorker,
     cell_log_writer: Arc<CellLogWriter>,
+    claims: ClaimDriver,
     leases: LeaseDriver,
     handover_log: HandoverLog,
     /// `None` during a read, and after the last one.
@@ -126,6 +127,7 @@ pub(super) async fn begin(
         outputs: mesh.outputs,
         store_worker: parts.store_worker,
         cell_log_writer,
+        claims: mesh.claims,
         leases: parts.leases,
         handover_reader: Some(HandoverReader::new(handover_log.clone(), parts.status)),
         handover_log,
@@ -216,6 +218,11 @@ impl EventLoop {
             },
             Some(event) = self.link_events.recv() => self.on_link_event(event),
             input = self.leases.next() => self.apply_input_quietly(Input::Lease(input)),
+            Some(input) = self.claims.next() => self.apply_input_quietly(Input::Claim(input)),
+            // Everything that is ready comes first, so the busier the node, the larger its batches.
+            () = tokio::task::yield_now(), if self.core.has_claims_to_flush() => {
+                self.apply_input_quietly(Input::Claim(ClaimInput::Flush));
+            }
         }
         self.execute_effects(sources);
         Ok(true)
@@ -453,6 +460,7 @@ impl EventLoop {
                     }
                 }
                 Effect::LogCells(cells) => self.log_cells(cells),
+                Effect::ClaimDecided { id, outcome } => self.claims.wake(id, outcome),
                 Effect::Lease(effect) => self.leases.execute(effect),
                 Effect::Offer { after, entities } => {
                     if self.entities.offer(after, entities) {
@@ -526,6 +534,7 @@ fn is_quiet(frame: &Frame) -> bool {
     matches!(
         frame,
         Frame::Cells(_)
+            | Frame::Claims(_)
             | Frame::Lease(_)
             | Frame::Ack(_)
             | Frame::Digest(_)

@@ -34,6 +34,7 @@ use policy::CounterTable;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{ClusterClock, ClusterEventQueue, LeaseClient, LeaseDriver};
+use crate::driver::ClaimDriver;
 use crate::driver::StoreWorker;
 use crate::driver::{ClusterHandle, DriverRequest, ViewPublisher};
 use crate::entity_log::EntityLog;
@@ -74,6 +75,7 @@ pub(crate) struct MeshParts {
 pub(crate) struct Mesh {
     parts: MeshParts,
     requests: mpsc::Receiver<DriverRequest>,
+    claims: ClaimDriver,
     sealer: Sealer,
     credentials: TlsCredentials,
     sockets: Option<Sockets>,
@@ -139,6 +141,7 @@ impl Mesh {
             view_publisher: Arc::default(),
             event_queue: Arc::default(),
         };
+        let (claims, claim_client) = ClaimDriver::new();
         let (handle, requests) = ClusterHandle::new(
             Arc::clone(&outputs.view_publisher),
             Arc::clone(&outputs.event_queue),
@@ -146,11 +149,13 @@ impl Mesh {
             keys.clone(),
             credentials.clone(),
             parts.lease_client.clone(),
+            claim_client,
         );
         let mesh = Self {
             sealer: Sealer::new(keys, parts.me),
             parts,
             requests,
+            claims,
             credentials,
             sockets,
             outputs,

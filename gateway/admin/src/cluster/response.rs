@@ -177,7 +177,7 @@ pub struct ClusterLimitResponse {
     pub total: Amount,
     /// Usage of this node.
     pub own: Amount,
-    /// `live`, `guard_band`, `share` or `divided`.
+    /// `live`, `share` or `divided`.
     pub mode: String,
     /// Usage of all nodes per second.
     pub rate: f64,

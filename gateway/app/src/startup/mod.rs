@@ -420,6 +420,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         tokens: TokenCounter::start().context("cannot start the token counter")?,
         held_bytes: AtomicU64::new(0),
         leases: sites.leases(&node),
+        claims: node.cluster().map(|cluster| cluster.claims()),
         site: sites.site.clone(),
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).context("stored objects")?,

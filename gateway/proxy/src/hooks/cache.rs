@@ -187,6 +187,7 @@ async fn admit(mut call: CallContext) -> Result<Reservation, ErrorReply> {
     loop {
         let (key, user) = (&call.caller.key, call.caller.user_scope.as_ref());
         let reserved = policy::admit_tool_call(
+            &admission.state().claims,
             &call.live.policy,
             key,
             user,

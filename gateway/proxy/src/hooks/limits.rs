@@ -13,7 +13,7 @@ use gateway_protocol::request::{RESPONSES_LEAST, RequestFacts};
 use gateway_protocol::{ApiOperation, request};
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    AdmissionDecision, Admitted, Candidate, Choice, Dialect, LeaseDenials, ModelId, OnTight,
+    AdmissionDecision, AdmissionState, Admitted, Candidate, Choice, Dialect, ModelId, OnTight,
     Rejection, Reservation, RouteDecision, Unit,
 };
 
@@ -164,9 +164,12 @@ async fn admit(
     }
     let mut admission = Admission::new(&services);
     let mut estimate = Estimate::new(call, request, route).await?;
+    if estimate.has_cache_to_lose() {
+        admission.stay_with_cache();
+    }
     loop {
         let routed_with = estimate.call.live.clone();
-        let reserved = estimate.reserve(admission.denials());
+        let reserved = estimate.reserve(admission.state());
         let decision = admission.decide(&mut estimate.call, reserved).await;
         if let Some(admitted) = decision.map_err(|refusal| estimate.reply(*refusal))? {
             return Ok((estimate, admitted));
@@ -226,6 +229,16 @@ impl<'a> Estimate<'a> {
         estimate.candidates = estimate.estimate_demand();
         estimate.count_if_tight().await;
         Ok(estimate)
+    }
+
+    /// Returns true for a later turn of a conversation that has other choices, if its first one is
+    /// known to cache prompts.
+    fn has_cache_to_lose(&self) -> bool {
+        matches!(&self.candidates[..], [first, _, ..] if first.demand.cached.0 > 0)
+            && self
+                .request
+                .find_affinity(&self.call)
+                .is_some_and(|it| !it.is_first_turn)
     }
 
     fn estimate_demand(&self) -> Vec<Candidate> {
@@ -304,7 +317,7 @@ impl<'a> Estimate<'a> {
     /// Reserves what the request needs. Lowers its output bound for limits with
     /// `on_tight: clamp`, but never below what the provider accepts. If a budget
     /// still refuses, only the free choices are kept.
-    fn reserve(&mut self, denials: &LeaseDenials) -> Reserved {
+    fn reserve(&mut self, state: &AdmissionState) -> Reserved {
         let (endpoint, body) = (self.call.endpoint, &self.request.body);
         let stated = self.facts.max_output_tokens;
         let least_of_body = LazyCell::new(|| request::min_output_tokens(endpoint, body, stated));
@@ -314,11 +327,11 @@ impl<'a> Estimate<'a> {
             let user = self.call.caller.user_scope.as_ref();
             let policy = &self.call.live.policy;
             let rejection =
-                match policy::admit_after(denials, policy, key, user, &self.candidates, now) {
+                match policy::admit_after(state, policy, key, user, &self.candidates, now) {
                     AdmissionDecision::Admit(admitted) => return Ok(admitted),
                     AdmissionDecision::Reject(rejection) => Box::new(rejection),
                 };
-            if rejection.shortfall.is_some() {
+            if rejection.is_provisional() {
                 return Err(rejection);
             }
             if self.confirm_cache(&rejection) {
@@ -326,6 +339,9 @@ impl<'a> Estimate<'a> {
                     demand.retract();
                 }
                 continue;
+            }
+            if rejection.has_other_choices {
+                return Err(rejection);
             }
             let clamps = rejection.on_tight == OnTight::Clamp;
             let least = clamps.then(|| self.least_of_choices().max(*least_of_body));

@@ -29,7 +29,9 @@ pub(crate) struct Origin {
     pub method: Method,
     /// Its trace, if traces are exported.
     pub trace: Option<TraceContext>,
-    pub queue_time: QueueTime,
+    /// How long it has waited in queues, and how long for leases and claims.
+    pub queue_time: WaitTime,
+    pub cluster_time: WaitTime,
     pub pinned: Option<Arc<PinnedRequest>>,
 }
 
@@ -41,24 +43,28 @@ pub(crate) struct PinnedRequest {
     pub settlements: tokio::sync::mpsc::Sender<(cluster_store::UsageRecord, policy::NanoUsd)>,
 }
 
-/// The time that a request has waited in queues.
+/// The time that a request has waited for one thing.
 #[derive(Debug, Default)]
-pub(crate) struct QueueTime {
+pub(crate) struct WaitTime {
     micros: AtomicU64,
 }
 
-impl QueueTime {
+impl WaitTime {
     pub(crate) fn add(&self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or_default();
         self.micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    pub(crate) fn total(&self) -> Duration {
-        Duration::from_micros(self.micros.load(Ordering::Relaxed))
+    /// `None` if the request has not waited.
+    pub(crate) fn total(&self) -> Option<Duration> {
+        match self.micros.load(Ordering::Relaxed) {
+            0 => None,
+            micros => Some(Duration::from_micros(micros)),
+        }
     }
 }
 
-impl Clone for QueueTime {
+impl Clone for WaitTime {
     /// A further call has not waited yet.
     fn clone(&self) -> Self {
         Self::default()
@@ -88,7 +94,8 @@ impl Origin {
                 .exporter
                 .as_ref()
                 .map(|exporter| exporter.trace(headers)),
-            queue_time: QueueTime::default(),
+            queue_time: WaitTime::default(),
+            cluster_time: WaitTime::default(),
             pinned: None,
         }
     }

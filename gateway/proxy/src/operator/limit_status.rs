@@ -53,7 +53,7 @@ pub struct LimitStanding {
     /// `eventual` or `strict`.
     pub enforcement: Word,
     /// `single` without a cluster. In a cluster, `live`: a node may use what all
-    /// nodes have left; `guard_band`: its part of the rest; `share`: its quota
+    /// nodes have left; `share`: its quota
     /// while nodes are unreachable; `divided`: its part of the whole limit.
     mode: Word,
     /// The maximum overshoot: how much more than the limit all nodes together may
@@ -176,7 +176,7 @@ impl From<&Standing> for LimitStanding {
             },
             mode: standing.mode.as_str().into(),
             overshoot_bound: match standing.mode {
-                // This node alone counts, so only discounts for cached prompts can exceed the limit.
+                // This node alone counts, so only discounts can exceed the limit.
                 LimitMode::Single => Some(amount(standing.overshoot_bound.unwrap_or(0))),
                 _ => standing.overshoot_bound.map(amount),
             },

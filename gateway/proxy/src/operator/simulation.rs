@@ -235,6 +235,7 @@ impl<'a> RoutedRequest<'a> {
                     &self.run.key,
                     &candidate(self.run.policy, self.record, &self.run.profile, model),
                     false,
+                    &policy::ClaimState::default(),
                     now,
                 )
             {
@@ -262,6 +263,7 @@ impl<'a> RoutedRequest<'a> {
     fn serve_from_cache(&mut self) -> Result<(SimulatedResponse, Reservation), SimulatedRefusal> {
         let cost = NanoUsd::ZERO;
         let admitted = policy::admit_tool_call(
+            &policy::ClaimState::default(),
             self.run.policy,
             &self.run.key,
             self.run.user.as_ref(),

@@ -126,7 +126,6 @@ impl ErrorReply {
                 ),
             ) => (ErrorReason::NodeQuotaUsed, Some(true)),
             (_, Some(NodeRefusal::DiskFull)) => (ErrorReason::NotReady, Some(true)),
-            (_, Some(NodeRefusal::GuardBand)) => (ErrorReason::RateLimited, Some(true)),
             (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
                 (ErrorReason::BudgetSpent, Some(false))
             }

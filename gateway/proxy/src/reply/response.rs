@@ -151,9 +151,14 @@ fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
         let record = HeaderValue::from_str(&ctx.origin.record_id).ok()?;
         head.insert("x-tyr-record-id", record);
     }
-    let queue_time = ctx.origin.queue_time.total();
-    if !queue_time.is_zero() {
-        head.append(SERVER_TIMING, timing("queue", queue_time)?);
+    let origin = &ctx.origin;
+    for (name, waited) in [
+        ("queue", &origin.queue_time),
+        ("cluster", &origin.cluster_time),
+    ] {
+        if let Some(time) = waited.total() {
+            head.append(SERVER_TIMING, timing(name, time)?);
+        }
     }
     if let Some(status) = ctx.cache_status {
         head.insert(header::CACHE_STATUS, HeaderValue::from_static(status));

@@ -49,6 +49,8 @@ pub struct Services {
     pub queues: WaitQueues,
     /// The leases of strict limits, in a cluster.
     pub leases: Option<cluster::LeaseClient>,
+    /// The claims to eventual limits, in a cluster.
+    pub claims: Option<cluster::ClaimClient>,
     /// The link to the hub, if this node is an edge site.
     pub site: Option<Arc<cluster::site::Site>>,
     /// The objects that providers keep for virtual keys.

@@ -195,7 +195,14 @@ impl Run {
                 };
                 let World { snapshot, key, .. } = &self.world;
                 let open = &mut self.open[which % last];
-                let _ = open.move_to(snapshot, key, &to, reached, self.now);
+                let _ = open.move_to(
+                    snapshot,
+                    key,
+                    &to,
+                    reached,
+                    &ClaimState::default(),
+                    self.now,
+                );
             }
             Step::TopUp(which, tokens, cost) => {
                 let open = &mut self.open[which % last];
@@ -350,7 +357,14 @@ fn at_once(world: &World, steps: &[Step]) {
                     model: CHOICES[to],
                     demand: Run::demand(50, 50),
                 };
-                let _ = open[which % last].move_to(&world.snapshot, &world.key, &to, false, NOW);
+                let _ = open[which % last].move_to(
+                    &world.snapshot,
+                    &world.key,
+                    &to,
+                    false,
+                    &ClaimState::default(),
+                    NOW,
+                );
             }
             Step::TopUp(which, tokens, cost) => {
                 let _ = open[which % last].top_up(Tokens(tokens).into(), NanoUsd(cost), NOW);

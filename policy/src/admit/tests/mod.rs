@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::counter::Charge;
-use crate::decision::RejectionKind;
+use crate::decision::{Admitted, RejectionKind};
 use crate::demand::ActualUsage;
 use crate::money::{NanoUsd, Tokens};
 use crate::price::PerMillion;
@@ -11,6 +11,7 @@ use crate::scope::{ScopeKind, Unit};
 use crate::testing::{NOW, World, admitted, demand, rejected};
 use crate::window::Period;
 
+mod claims;
 mod laws;
 mod node_refusal;
 mod preview;

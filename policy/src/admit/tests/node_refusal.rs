@@ -63,26 +63,6 @@ fn a_used_quota_is_named_and_asks_for_another_node() {
     assert_eq!(rejection.node_refusal, None);
 }
 
-#[test]
-fn the_last_part_of_a_limit_is_named() {
-    let rejection = second("4 usd/1d", |_, world| {
-        let limit = world.limits().next().expect("one limit");
-        limit.counter().set_allowance(NodeAllowance {
-            ceiling: 2_000_000_000,
-            mode: LimitMode::GuardBand,
-            ..NodeAllowance::default()
-        });
-    });
-    assert_eq!(rejection.node_refusal, Some(NodeRefusal::GuardBand));
-    assert_eq!(rejection.retry_after, Duration::from_secs(1));
-    assert_eq!(
-        rejection.to_string(),
-        "virtual key 'demo': budget of $4.00 per 1d is nearly used up, and this node has used its \
-         part of the rest; retry in a second ($0.00 used, $1.50 reserved), \
-         resets at 2026-11-23T00:00:00Z"
-    );
-}
-
 fn leasing(limits: &[(&'static str, &[&str])]) -> World {
     World::with(&Arc::new(CounterTable::tracking()), limits, |_| {})
 }

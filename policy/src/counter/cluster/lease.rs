@@ -99,9 +99,9 @@ impl Counter {
             && handle.is_some_and(|handle| handle.tracker.requires_leases(self.id.unit))
     }
 
-    /// The highest own total that leases can allow. Reservations on other nodes do not lower it,
+    /// The highest own total that leases or claims can allow. Reservations on other nodes do not lower it,
     /// because they may have ended since this node heard of them.
-    pub(crate) fn leasable(&self, bound: Bound, now: Timestamp) -> u64 {
+    pub(crate) fn attainable(&self, bound: Bound, now: Timestamp) -> u64 {
         if self.id.unit == Unit::Concurrent {
             return bound.amount;
         }

@@ -8,6 +8,7 @@
 //! A quota belongs to this node alone: other nodes' usage does not reduce it, as
 //! long as the limit as a whole has room.
 
+mod growth;
 mod lease;
 mod reach;
 mod room;
@@ -17,11 +18,13 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 
+use self::growth::Growth;
+pub use self::growth::GrowthMark;
 pub use self::lease::Lease;
 use super::change_tracker::TrackerHandle;
 use super::remote::RemoteUsage;
 use super::sliding::RemoteWindow;
-use super::{Bound, Count, Counter};
+use super::{Bound, Count, Counter, CounterReservation};
 use crate::limit::Enforcement;
 use crate::time::Timestamp;
 
@@ -33,8 +36,6 @@ pub enum LimitMode {
     Single,
     /// Each node compares the limit with the known usage of all nodes.
     Live,
-    /// The limit is nearly used up: each node has a part of the rest.
-    GuardBand,
     /// Nodes are unreachable: each node has a quota of the rest.
     Share,
     /// The limit is strict: nodes lease parts of it.
@@ -44,12 +45,8 @@ pub enum LimitMode {
 /// What this node may use of a limit that it shares with other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeAllowance {
-    /// The highest total of all nodes at which this node still admits requests;
-    /// `u64::MAX` = only the limit applies.
-    pub ceiling: u64,
-    /// The highest usage of this node alone, within `ceiling`; `None` = only
-    /// `ceiling` applies. Until an allowance is set, the quota is the part of the
-    /// limit that `CounterTable::set_quota` gives.
+    /// The highest usage of this node alone; `None` = only the limit applies. Until an allowance is
+    /// set, the quota is the part of the limit that `CounterTable::set_quota` gives.
     pub quota: Option<u64>,
     /// How the nodes share the limit, only for reports.
     pub mode: LimitMode,
@@ -86,15 +83,13 @@ pub(super) struct ClusterState {
     remote: OnceLock<RemoteUsage>,
     /// The reserved part of `remote`.
     held: AtomicU64,
-    ceiling: AtomicU64,
-    /// `u64::MAX` = none.
+    /// An amount, `UNSET` or `NO_QUOTA`.
     quota: AtomicU64,
     mode: AtomicU8,
     /// `u64::MAX` = unknown.
     overshoot_bound: AtomicU64,
     trigger: AtomicU64,
-    /// The growth of the counter that other nodes have not received yet.
-    unpublished: AtomicU64,
+    growth: Growth,
     /// What this process may use of a strict limit.
     lease: ArcSwapOption<Lease>,
     /// The largest observed overshoot.
@@ -103,13 +98,15 @@ pub(super) struct ClusterState {
     overshoot_until: AtomicU64,
 }
 
-/// No ceiling was set, or no quota.
+/// No allowance is set.
 const UNSET: u64 = u64::MAX;
 
-const MODES: [LimitMode; 5] = [
+/// The allowance has no quota.
+const NO_QUOTA: u64 = UNSET - 1;
+
+const MODES: [LimitMode; 4] = [
     LimitMode::Single,
     LimitMode::Live,
-    LimitMode::GuardBand,
     LimitMode::Share,
     LimitMode::Divided,
 ];
@@ -121,7 +118,6 @@ impl LimitMode {
         match self {
             Self::Single => "single",
             Self::Live => "live",
-            Self::GuardBand => "guard_band",
             Self::Share => "share",
             Self::Divided => "divided",
         }
@@ -131,7 +127,6 @@ impl LimitMode {
 impl Default for NodeAllowance {
     fn default() -> Self {
         Self {
-            ceiling: u64::MAX,
             quota: None,
             mode: LimitMode::Single,
             overshoot_bound: None,
@@ -166,12 +161,11 @@ impl Default for ClusterState {
         Self {
             remote: OnceLock::new(),
             held: AtomicU64::new(0),
-            ceiling: AtomicU64::new(UNSET),
             quota: AtomicU64::new(UNSET),
             mode: AtomicU8::new(0),
             overshoot_bound: AtomicU64::new(u64::MAX),
             trigger: AtomicU64::new(u64::MAX),
-            unpublished: AtomicU64::new(0),
+            growth: Growth::default(),
             lease: ArcSwapOption::empty(),
             overshoot: AtomicU64::new(0),
             overshoot_until: AtomicU64::new(0),
@@ -194,24 +188,6 @@ impl ClusterState {
         if let Some(others) = self.others() {
             others.sweep();
         }
-    }
-
-    /// Adds to the unpublished growth. Returns true if the other nodes should be
-    /// notified now.
-    fn weighs(&self, more: u64) -> bool {
-        let before = self.unpublished.fetch_add(more, Ordering::AcqRel);
-        more > 0 && before.saturating_add(more) >= self.trigger.load(Ordering::Acquire)
-    }
-
-    /// The ceiling, if one is set.
-    fn ceiling(&self) -> Option<u64> {
-        let ceiling = self.ceiling.load(Ordering::Acquire);
-        (ceiling != UNSET).then_some(ceiling)
-    }
-
-    fn quota(&self) -> Option<u64> {
-        let quota = self.quota.load(Ordering::Acquire);
-        (quota != UNSET).then_some(quota)
     }
 
     fn mode(&self) -> LimitMode {
@@ -280,16 +256,8 @@ impl Counter {
         let part = self.cluster_state();
         let mode = MODES.iter().position(|mode| *mode == allowance.mode);
         let bound = allowance.overshoot_bound.unwrap_or(u64::MAX);
-        let ceiling = allowance.ceiling.min(UNSET - 1);
-        // A quota takes precedence over the ceiling. It is set before and removed
-        // after the ceiling, so that no reader uses the wrong one.
-        if let Some(quota) = allowance.quota {
-            part.quota.store(quota.min(UNSET - 1), Ordering::Release);
-        }
-        part.ceiling.store(ceiling, Ordering::Release);
-        if allowance.quota.is_none() {
-            part.quota.store(UNSET, Ordering::Release);
-        }
+        let quota = allowance.quota.map_or(NO_QUOTA, |it| it.min(NO_QUOTA - 1));
+        part.quota.store(quota, Ordering::Release);
         part.mode.store(
             mode.and_then(|mode| u8::try_from(mode).ok()).unwrap_or(0),
             Ordering::Release,
@@ -298,19 +266,10 @@ impl Counter {
         part.trigger.store(allowance.trigger, Ordering::Release);
     }
 
-    /// Removes the ceiling and the quota, because the cluster code no longer
-    /// tracks the counter.
-    pub fn unset_ceiling(&self) {
+    /// Returns to the quota that all limits have, because the cluster code no longer tracks the counter.
+    pub fn unset_quota(&self) {
         if let Some(cluster) = self.cluster.get() {
-            cluster.ceiling.store(UNSET, Ordering::Release);
             cluster.quota.store(UNSET, Ordering::Release);
-        }
-    }
-
-    /// Records that the other nodes have received all changes.
-    pub fn note_published(&self) {
-        if let Some(cluster) = self.cluster.get() {
-            cluster.unpublished.store(0, Ordering::Release);
         }
     }
 
@@ -355,21 +314,33 @@ impl Counter {
         }
     }
 
-    /// Reports that the counter has changed, and has grown by `more`. Must be
-    /// called after the last write.
+    /// Reports that a request has changed its amount in the window. Must be called after the last write.
     #[inline]
-    pub(super) fn changed(&self, more: u64) {
+    pub(super) fn changed(&self, from: u64, to: u64) {
         if let Some(tracker_handle) = &self.tracker_handle {
-            self.tell_change(tracker_handle, more);
+            self.report_change(tracker_handle, from, to);
         }
     }
 
     #[inline(never)]
-    fn tell_change(&self, tracker_handle: &TrackerHandle, more: u64) {
+    fn report_change(&self, tracker_handle: &TrackerHandle, from: u64, to: u64) {
+        if from != to {
+            self.cluster_state().growth.change(from, to);
+        }
         tracker_handle.changed();
-        let cluster = self.cluster.get();
-        if cluster.is_some_and(|cluster| cluster.weighs(more)) {
+        let is_due =
+            |it: &ClusterState| it.growth.unpublished() >= it.trigger.load(Ordering::Acquire);
+        if to > from && is_due(self.cluster_state()) {
             tracker_handle.tracker.set_urgent();
+        }
+    }
+
+    /// The part of a reservation that other nodes count, and that its end frees for them.
+    #[inline]
+    pub(super) fn shared_amount(&self, reservation: &CounterReservation, now: Timestamp) -> u64 {
+        match self.tracker_handle.is_none() || self.has_ended(reservation, now) {
+            true => 0,
+            false => self.current_amount(reservation, now),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{ClusterState, LimitMode};
+use super::{ClusterState, LimitMode, NO_QUOTA, UNSET};
 use crate::counter::remote::RemoteUsage;
 use crate::counter::{Bound, Count, Counter, Level};
 use crate::limit::Enforcement;
@@ -51,7 +51,7 @@ impl Counter {
     #[inline]
     pub(crate) fn own_ceiling(&self, bound: Bound, now: Timestamp) -> u64 {
         if self.is_alone() {
-            return bound.amount.min(self.countable());
+            return self.shared_ceiling(bound);
         }
         self.own_ceiling_among_nodes(bound, now)
     }
@@ -69,7 +69,7 @@ impl Counter {
         match self.is_leased(bound) {
             true => self
                 .lease_ceiling(bound.amount, now)
-                .min(self.leasable(bound, now)),
+                .min(self.attainable(bound, now)),
             false => self.own_ceiling(bound, now),
         }
     }
@@ -91,12 +91,7 @@ impl Counter {
 
     /// The highest value that the usage of all nodes may reach.
     pub(in crate::counter) fn shared_ceiling(&self, bound: Bound) -> u64 {
-        let limit = bound.amount.min(self.countable());
-        if self.is_leased(bound) {
-            return limit;
-        }
-        let ceiling = self.cluster.get().and_then(|cluster| cluster.ceiling());
-        ceiling.map_or(limit, |ceiling| limit.min(ceiling))
+        bound.amount.min(self.countable())
     }
 
     /// This node's quota of a limit while other nodes are unreachable.
@@ -104,34 +99,30 @@ impl Counter {
         if bound.enforcement == Enforcement::Strict {
             return None;
         }
-        let limit = bound.amount.min(self.countable());
+        let limit = self.shared_ceiling(bound);
         let cluster = self.cluster.get();
-        if let Some(quota) = cluster.and_then(|cluster| cluster.quota()) {
-            return Some(quota.min(limit));
+        match cluster.map_or(UNSET, |cluster| cluster.quota.load(Ordering::Acquire)) {
+            NO_QUOTA => None,
+            // It was not in use when the others became unreachable.
+            UNSET => self.tracker_handle.as_ref()?.tracker.quota_part.of(limit),
+            quota => Some(quota.min(limit)),
         }
-        if cluster.is_some_and(|cluster| cluster.ceiling().is_some()) {
-            return None;
-        }
-        // It was not in use when the others became unreachable.
-        self.tracker_handle.as_ref()?.tracker.quota_part.of(limit)
     }
 
     /// Why this node refuses although the limit as a whole has room; `None` if the
     /// limit itself is the reason.
     pub(crate) fn node_refusal(&self, bound: Bound) -> Option<NodeRefusal> {
-        if self.quota(bound).is_some() {
-            let handle = self.tracker_handle.as_ref();
-            let since = handle.and_then(|handle| handle.tracker.unreachable_since());
-            return Some(NodeRefusal::Quota { since });
-        }
-        (self.ceiling(bound) < bound.amount).then_some(NodeRefusal::GuardBand)
+        self.quota(bound)?;
+        let handle = self.tracker_handle.as_ref();
+        let since = handle.and_then(|handle| handle.tracker.unreachable_since());
+        Some(NodeRefusal::Quota { since })
     }
 
     /// What a limit may reach here.
     #[inline]
     pub(crate) fn ceiling(&self, bound: Bound) -> u64 {
         if self.is_alone() {
-            return bound.amount.min(self.countable());
+            return self.shared_ceiling(bound);
         }
         self.ceiling_among_nodes(bound)
     }

@@ -159,13 +159,13 @@ proptest! {
         }
     }
 
-    /// For any usage of other nodes and any ceiling, an admission never brings the
-    /// total beyond the limit or the ceiling.
+    /// For any usage of other nodes and any quota, an admission never brings the
+    /// total beyond the limit, or the own total beyond the quota.
     #[test]
-    fn admissions_stay_below_limit_and_ceiling(
+    fn admissions_stay_below_limit_and_quota(
         steps in steps(),
         remote in prop::collection::vec((-40_i64..40, 0_u64..9), 0..9),
-        ceiling in 0_u64..40,
+        quota in 0_u64..40,
         limit in 0_u64..40,
     ) {
         for id in kinds() {
@@ -175,14 +175,14 @@ proptest! {
                 let epoch = if id.unit == Unit::Concurrent { 0 } else { 100 + epoch };
                 node.counter.change_remote(epoch, 0, *amount, now);
             }
-            node.counter.set_allowance(NodeAllowance { ceiling, mode: LimitMode::Share, ..NodeAllowance::default() });
+            node.counter.set_allowance(NodeAllowance { quota: Some(quota), mode: LimitMode::Share, ..NodeAllowance::default() });
             for (_, step) in &steps {
                 match step {
                     Step::Pass(millis) => now.0 += millis,
                     Step::Reserve(amount) if *amount > 0 => {
-                        let before = node.counter.total(now);
+                        let (before, own) = (node.counter.total(now), node.counter.own_total(now));
                         let reservation = node.counter.reserve(*amount, limit, now);
-                        let fits = before + amount <= limit.min(ceiling);
+                        let fits = before + amount <= limit && own + amount <= quota;
                         prop_assert_eq!(reservation.is_some(), fits, "{}", id);
                         node.open.extend(reservation);
                     }
@@ -285,11 +285,11 @@ fn what_is_too_far_ahead_counts_now_and_can_be_taken_back() {
 #[test]
 fn a_counter_without_a_quota_of_its_own_has_the_common_part() {
     let node = Node::new(&id(Unit::Usd, "1d", WindowKind::Calendar));
-    let set = |ceiling| {
+    let set = |quota| {
         let mode = LimitMode::Live;
         let defaults = NodeAllowance::default();
         node.counter.set_allowance(NodeAllowance {
-            ceiling,
+            quota,
             mode,
             ..defaults
         });
@@ -303,11 +303,11 @@ fn a_counter_without_a_quota_of_its_own_has_the_common_part() {
     }
     node.table.set_quota(2, 3);
     assert_eq!(reach(u64::MAX), u64::MAX / 3 * 2);
-    for (ceiling, expected) in [(5, 5), (9, 9), (u64::MAX, 11)] {
-        set(ceiling);
-        assert_eq!(reach(11), expected, "{ceiling}");
+    for (quota, expected) in [(Some(5), 5), (Some(9), 9), (None, 11)] {
+        set(quota);
+        assert_eq!(reach(11), expected, "{quota:?}");
     }
-    node.counter.unset_ceiling();
+    node.counter.unset_quota();
     assert_eq!(reach(11), 8);
     // What others use does not lower it.
     let other = node
@@ -395,11 +395,14 @@ fn a_counter_grown_by_its_trigger_is_urgent_once() {
         set_trigger(5);
         let reservation = take(4);
         assert!(!node.table.take_urgent(), "{id}");
+        // What was released before anyone heard of it does not count.
         node.counter.release(reservation, now);
+        let _held = take(4);
+        assert!(!node.table.take_urgent(), "{id}");
         let reservation = take(1);
         assert!(node.table.take_urgent(), "{id}");
         assert!(!node.table.take_urgent(), "{id}");
-        node.counter.note_published();
+        node.counter.begin_publication();
         let _ = node.counter.settle(reservation, 1, now);
         let _more = take(4);
         assert!(!node.table.take_urgent(), "{id}");
@@ -465,9 +468,9 @@ fn counters_without_others_cost_nothing_more() {
     let counter = Counter::new(&kinds()[0]);
     counter.set_allowance(NodeAllowance::default());
     counter.set_remote_held(0);
-    counter.note_published();
+    counter.begin_publication();
     assert!(counter.cluster.get().is_none());
-    let expected = ["single", "live", "guard_band", "share", "divided"];
+    let expected = ["single", "live", "share", "divided"];
     assert_eq!(MODES.map(LimitMode::as_str), expected);
     for mode in MODES {
         counter.set_allowance(NodeAllowance {

@@ -2,6 +2,7 @@
 
 mod attribution;
 pub(super) mod cell_expiry;
+mod confirmation;
 pub(super) mod quota_usage;
 pub(super) mod state;
 pub(super) mod tracked_counter;
@@ -20,10 +21,6 @@ use crate::core::{
 use crate::enforcement;
 use crate::message::{CellBatch, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
-
-/// How long after its last change a node sends empty batches, so that the others do not mistake its
-/// silence for unreported usage.
-const STILL_SAYING: Duration = Duration::from_millis(1_500);
 
 /// A process that was heard this recently over its own link reports its cells itself.
 const DIRECT_REPORT_WINDOW: Duration = Duration::from_secs(2);
@@ -46,7 +43,6 @@ impl Core {
         }
         self.counter_sync
             .pump(now, &self.ready, &self.heartbeats, &mut self.local);
-        self.counter_sync.send_keepalives(now, &mut self.local);
     }
 
     /// Publishes and sends all counters that changed.
@@ -77,19 +73,30 @@ impl Core {
                 .counter_sync
                 .is_due(slot, on_time, nodes, now, &self.local)
             {
-                let (keys, grown) = self.counter_sync.publish(self.local.config.me, slot, now);
-                if !keys.is_empty() {
-                    self.counter_sync.last_published = Some(now.mono);
-                }
-                if let Some(tracked) = self.counter_sync.counters.at_mut(slot)
-                    && let Some(limited) = tracked.limited()
-                {
-                    limited.add_own(grown, now.mono);
-                }
-                self.counter_sync.stale.insert(slot);
-                self.persist(&keys, now);
+                self.publish_counter(slot, now);
             }
         }
+    }
+
+    /// Publishes and sends these counters, whether or not they are due.
+    pub(super) fn publish_now(&mut self, slots: &BTreeSet<Slot>, now: Now) {
+        let before = self.counter_sync.published_version();
+        for slot in slots {
+            self.publish_counter(*slot, now);
+        }
+        if self.counter_sync.published_version() > before {
+            self.counter_sync
+                .pump(now, &self.ready, &self.heartbeats, &mut self.local);
+        }
+    }
+
+    fn publish_counter(&mut self, slot: Slot, now: Now) {
+        let (keys, grown) = self.counter_sync.publish(self.local.config.me, slot, now);
+        if let Some(limited) = self.counter_sync.limit_mut(slot) {
+            limited.add_own(grown, now.mono);
+        }
+        self.counter_sync.stale.insert(slot);
+        self.persist(&keys, now);
     }
 }
 
@@ -115,9 +122,7 @@ impl CounterSync {
         if on_time && now.mono + base / 2 >= published_at + interval {
             return true;
         }
-        let unsent = counter
-            .own_total(now.wall)
-            .saturating_sub(tracked.published);
+        let unsent = counter.unpublished();
         limit.is_some_and(|limit| unsent >= enforcement::trigger(limit, total, nodes))
     }
 
@@ -162,35 +167,6 @@ impl CounterSync {
                 local.effects.push(Effect::Frame {
                     link: link.id(),
                     frame: Frame::Ack(acks),
-                });
-            }
-        }
-    }
-
-    /// Sends empty batches for some time after the last change.
-    fn send_keepalives(&mut self, now: Now, local: &mut LocalNode) {
-        let Some(last) = self.last_published else {
-            return;
-        };
-        let quiet = now.mono.saturating_sub(last);
-        if now.mono < self.next_nothing
-            || quiet < local.config.sync_interval
-            || quiet > STILL_SAYING
-        {
-            return;
-        }
-        self.next_nothing = now.mono + local.config.sync_interval;
-        let links = local.peers.values_mut().filter_map(Peer::link_mut);
-        for link in links {
-            if let Some(batch) = link
-                .sync
-                .empty_batch(&self.store)
-                .filter(|_| link.sync.is_open())
-            {
-                link.note_sent();
-                local.effects.push(Effect::Frame {
-                    link: link.id(),
-                    frame: Frame::Cells(batch),
                 });
             }
         }

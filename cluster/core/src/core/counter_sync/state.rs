@@ -11,6 +11,7 @@ use crate::cell::{
 };
 use crate::core::Now;
 use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until};
+use crate::core::counter_sync::confirmation::Unacknowledged;
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::usage::Baseline;
@@ -51,8 +52,7 @@ pub(crate) struct CounterSync {
     /// True if all live members publish their reservations.
     pub(super) holds: bool,
     pub(super) next_sync: Duration,
-    pub(super) last_published: Option<Duration>,
-    pub(super) next_nothing: Duration,
+    pub(super) unacknowledged: Unacknowledged,
     pub(super) refused: bool,
     /// True if a change must be sent without waiting for its trigger.
     pub(super) first: bool,
@@ -73,8 +73,7 @@ impl CounterSync {
             changed_strict: Vec::new(),
             holds: true,
             next_sync: now,
-            last_published: None,
-            next_nothing: now,
+            unacknowledged: Unacknowledged::default(),
             refused: false,
             first: false,
         }
@@ -336,7 +335,7 @@ impl CounterSync {
             return (keys, grown);
         };
         // Must come first, so that a concurrent change is at worst published twice.
-        counter.note_published();
+        let mark = counter.begin_publication();
         let mut told = BTreeSet::new();
         let store = &mut self.store;
         let mut cells = store.len();
@@ -374,12 +373,16 @@ impl CounterSync {
         cells = store.len() - cells;
         tracked.cells += cells;
         tracked.published = counter.own_total(now.wall);
+        if let Some(mark) = mark {
+            self.unacknowledged.add(slot, store.seen(me), mark);
+        }
         (keys, grown)
     }
 
     /// Removes a counter without cells and changes. Returns true if it did.
     pub(crate) fn give_up_idle(&mut self, slot: Slot) -> bool {
-        let idle = self.counters.at(slot).is_some_and(TrackedCounter::is_idle);
+        let idle = self.counters.at(slot).is_some_and(TrackedCounter::is_idle)
+            && !self.unacknowledged.contains(slot);
         if idle {
             if let Some(tracked) = self.counters.at(slot) {
                 tracked.let_go();

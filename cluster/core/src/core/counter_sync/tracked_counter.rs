@@ -19,6 +19,8 @@ pub(crate) struct TrackedCounter {
     remote_usage: BTreeMap<i64, u128>,
     /// The reservations in it.
     held: u128,
+    /// The sum of the open claims of all nodes.
+    claimed: u128,
     /// Number of cells, of any origin.
     pub(super) cells: usize,
     /// It changed since it was published.
@@ -37,6 +39,7 @@ impl TrackedCounter {
             counter,
             remote_usage: BTreeMap::new(),
             held: 0,
+            claimed: 0,
             cells: 0,
             dirty: false,
             published_at: None,
@@ -118,6 +121,13 @@ impl TrackedCounter {
         }
     }
 
+    pub(super) fn change_claimed(&mut self, from: u64, to: u64) {
+        self.claimed = (self.claimed + u128::from(to)).saturating_sub(u128::from(from));
+        if let Some(counter) = &self.counter {
+            counter.set_claimed(clamped(self.claimed));
+        }
+    }
+
     /// Returns the usage of other nodes by epoch.
     pub(crate) fn remote_usage(&self) -> impl Iterator<Item = (i64, u64)> {
         self.remote_usage
@@ -139,16 +149,16 @@ impl TrackedCounter {
         Some(limited)
     }
 
-    /// Removes the ceiling of a counter that is no longer evaluated, until it is used again.
+    /// Removes the quota of a counter that is no longer evaluated, until it is used again.
     pub(crate) fn let_go(&self) {
         if let Some(counter) = &self.counter {
-            counter.unset_ceiling();
+            counter.unset_quota();
         }
     }
 
-    /// Returns true if there are no cells and no changes to publish.
+    /// Returns true if there are no cells, no claims and no changes to publish.
     pub(crate) fn is_idle(&self) -> bool {
-        self.cells == 0 && !self.dirty
+        self.cells == 0 && self.claimed == 0 && !self.dirty
     }
 }
 

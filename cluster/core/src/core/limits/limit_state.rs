@@ -17,8 +17,6 @@ pub(crate) struct LimitState {
     pub(super) own: Rate,
     pub(super) others: BTreeMap<NodeKey, Rate>,
     pub(super) peak: Peak,
-    /// When the rest was last divided in the guard band, and the resulting ceiling.
-    pub(super) round: Option<(Duration, u64)>,
     /// The allowance that the counter has now.
     pub(super) fleet: Option<NodeAllowance>,
     pub(super) overrun: ReservationOverrun,
@@ -42,7 +40,6 @@ impl LimitState {
             own: Rate::default(),
             others: BTreeMap::new(),
             peak: Peak::default(),
-            round: None,
             fleet: None,
             overrun: ReservationOverrun::default(),
             partition_overshoot: PartitionOvershoot::default(),

@@ -1,20 +1,17 @@
-//! Evaluates each limit: in which mode it admits requests on this node, and up to which total.
+//! Evaluates each limit: its mode on this node, its quota in a partition, and its maximum overshoot.
 
 pub(super) mod limit_state;
 pub(super) mod state;
 
 use std::time::Duration;
 
-use policy::{Counter, Enforcement, LimitMode, NodeAllowance, Unit};
+use policy::{Counter, Enforcement, LimitMode, NodeAllowance};
 
 use crate::cell::{Slot, in_turn};
 use crate::config::StrictFallback;
-use crate::core::limits::limit_state::LimitState;
-use crate::core::limits::state::{LimitDecision, PeerReachability};
+use crate::core::limits::state::LimitDecision;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{
-    ClockSync, Core, CounterSync, LimitEvaluator, LocalNode, Now, PartitionState, TICK,
-};
+use crate::core::{ClockSync, Core, CounterSync, LimitEvaluator, LocalNode, Now, TICK};
 use crate::enforcement::{self, ClusterTiming};
 use crate::origin::NodeKey;
 use crate::view::VIEW_LIMITS;
@@ -27,9 +24,6 @@ const NEAR_PER_TICK: usize = 250;
 
 /// Interval between two rounds over all counters.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A guard band ends when this many times its size is left.
-const LEAVE_PARTS: u64 = 2;
 
 /// Usage from which a counter is evaluated at each tick, in tenths of its limit.
 const NEAR_TENTHS: u128 = 5;
@@ -47,7 +41,7 @@ impl Core {
         }
         let timing = timing(now.mono, &self.clock, &self.local);
         self.counter_sync.table().set_nodes(timing.nodes);
-        let peers = peer_reachability(now.mono, &self.partition, &self.local);
+        let live = Vec::from_iter(self.local.live_peers().map(|it| it.identity.node));
         let limit_evaluator = &mut self.limit_evaluator;
         let mut due = self
             .counter_sync
@@ -83,17 +77,11 @@ impl Core {
             }
         }
         for slot in due {
-            self.evaluate_limit(slot, &timing, &peers, now);
+            self.evaluate_limit(slot, &timing, &live, now);
         }
     }
 
-    fn evaluate_limit(
-        &mut self,
-        slot: Slot,
-        timing: &ClusterTiming,
-        peers: &PeerReachability,
-        now: Now,
-    ) {
+    fn evaluate_limit(&mut self, slot: Slot, timing: &ClusterTiming, live: &[NodeKey], now: Now) {
         let staleness = timing.staleness();
         let counted = self.counter_sync.counts_holds();
         self.partition
@@ -106,7 +94,7 @@ impl Core {
             return;
         };
         let is_limited = tracked.limited().is_some();
-        // Otherwise the ceiling of a limit that was raised would refuse the next request.
+        // Otherwise the quota of a limit that was raised would refuse the next request.
         if self.limit_evaluator.near.contains(&slot) {
             self.counter_sync.table().refresh_limit(&counter, now.wall);
         }
@@ -120,11 +108,11 @@ impl Core {
         let seen = counter.total(now.wall);
         self.partition
             .update_unreachable_usage(slot, &counter, now, &mut self.counter_sync);
-        let decision = self.decide(slot, &counter, seen, timing, peers, now);
+        let decision = self.decide(slot, &counter, seen, timing, live, now);
         let Some(limited) = self.counter_sync.limit_mut(slot) else {
             return;
         };
-        let ceiling = decision.ceiling.min(limited.limit);
+        let ceiling = limited.limit;
         let (here, full) = match decision.quota {
             Some(quota) => (counter.own_total(now.wall), quota),
             // Unreachable nodes may have admitted more requests, so their usage is no overrun.
@@ -137,7 +125,6 @@ impl Core {
         let rate = limited.rate(now.mono);
         limited.peak.add(rate, now.mono);
         let fleet = NodeAllowance {
-            ceiling: decision.ceiling,
             quota: decision.quota,
             mode: decision.mode,
             overshoot_bound: decision.bound.filter(|_| counted || timing.nodes <= 1),
@@ -165,10 +152,9 @@ impl Core {
         counter: &Counter,
         seen: u64,
         timing: &ClusterTiming,
-        peers: &PeerReachability,
+        live: &[NodeKey],
         now: Now,
     ) -> LimitDecision {
-        let silent = silent_rates(slot, peers, &self.counter_sync);
         let quota = self
             .partition
             .quota_of(slot, counter, now, &self.counter_sync, &self.local);
@@ -176,7 +162,6 @@ impl Core {
         let of_dead =
             self.partition
                 .usage_of_dead_nodes(slot, counter, now, &self.counter_sync, &self.local);
-        let me = self.local.config.me.node;
         let (detection_delay, deaths) = (self.partition.detection_delay(), self.partition.deaths());
         let Some(limited) = self.counter_sync.limit_mut(slot) else {
             return LimitDecision::open(0);
@@ -184,9 +169,13 @@ impl Core {
         let (limit, peak) = (limited.limit, limited.peak.at_time(now.mono));
         limited
             .others
-            .retain(|node, _| peers.live.binary_search(node).is_ok());
+            .retain(|node, _| live.binary_search(node).is_ok());
         let (burst, overrun) = (limited.burst(now.mono), limited.largest_overrun());
-        let mut bound = enforcement::overshoot_bound(limit, peak, burst, overrun, timing);
+        let makes_claims = limited.enforcement == Enforcement::Eventual && quota.is_none();
+        let mut bound = match makes_claims && self.claims.are_exact(now.mono) {
+            true => enforcement::bound_with_claims(peak, overrun, timing),
+            false => enforcement::overshoot_bound(limit, peak, burst, overrun, timing),
+        };
         let id = counter.id();
         let until = id.expires_at(id.epoch(now.wall));
         let overshoot = quota.map(|quota| quota.overshoot(peak, detection_delay));
@@ -204,30 +193,9 @@ impl Core {
                 self.local.config.leases.fallback == StrictFallback::Eventual && apart > 0;
             return LimitDecision::strict(limited, bound, falls_back || self.leases.are_bypassed());
         }
-        if let Some(quota) = quota {
-            limited.round = None;
-            let mut decision = LimitDecision::open(bound);
-            (decision.quota, decision.mode) = (Some(quota.own()), LimitMode::Share);
-            return decision;
-        }
-        let rest = limit.saturating_sub(seen);
-        let phantom = silent.iter().fold(0_u64, |sum, (rate, silence)| {
-            sum.saturating_add(enforcement::unreported(*rate, *silence, rest, timing.nodes))
-        });
-        let rest = rest.saturating_sub(phantom);
-        let others = &peers.reachable;
-        let guard = guard(limited, counter, me, seen, rest, others, timing, now.mono);
         let mut decision = LimitDecision::open(bound);
-        if phantom > 0 {
-            decision.ceiling = limit.saturating_sub(phantom);
-        }
-        // Pacing already slows the busy tenants before the end. Splitting the headroom among the nodes
-        // would only refuse the tenants that it is kept for.
-        if let Some(guard) = guard
-            && !self.fair_balancer.is_pacing(counter.text())
-        {
-            decision.ceiling = decision.ceiling.min(guard);
-            decision.mode = LimitMode::GuardBand;
+        if let Some(quota) = quota {
+            (decision.quota, decision.mode) = (Some(quota.own()), LimitMode::Share);
         }
         decision
     }
@@ -281,106 +249,4 @@ pub(super) fn timing(now: Duration, clock: &ClockSync, local: &LocalNode) -> Clu
         tick: TICK,
         skew,
     }
-}
-
-/// Returns the live peers, and which of them have been silent for too long.
-pub(super) fn peer_reachability(
-    now: Duration,
-    partition: &PartitionState,
-    local: &LocalNode,
-) -> PeerReachability {
-    let silence_timeout = local.config.sync_interval * 3;
-    let live: Vec<NodeKey> = local
-        .live_peers()
-        .map(|member| member.identity.node)
-        .collect();
-    let is_unreachable = |node: &NodeKey| partition.is_unreachable(*node);
-    let reachable: Vec<NodeKey> = live
-        .iter()
-        .filter(|node| !is_unreachable(node))
-        .copied()
-        .collect();
-    let silent = reachable
-        .iter()
-        .filter_map(|node| {
-            let heard = local.peers.get(node)?.heard()?;
-            let silence = now.saturating_sub(heard);
-            (silence >= silence_timeout).then_some((*node, heard, silence))
-        })
-        .collect();
-    PeerReachability {
-        live,
-        reachable,
-        silent,
-    }
-}
-
-/// Returns the last rate of each silent peer, and the length of its silence.
-fn silent_rates(
-    slot: Slot,
-    peers: &PeerReachability,
-    counter_sync: &CounterSync,
-) -> Vec<(f64, Duration)> {
-    let tracked = counter_sync.counter(slot);
-    let Some(limited) = tracked.and_then(|tracked| tracked.limit_state()) else {
-        return Vec::new();
-    };
-    let silent = peers.silent.iter();
-    silent
-        .filter_map(|(node, heard, silence)| {
-            let rate = limited.others.get(node)?;
-            // A peer that had stopped before its silence is assumed to be idle.
-            let active = heard.saturating_sub(rate.grew_at()?) < Duration::from_secs(1);
-            active.then(|| (rate.at_time(*heard), *silence))
-        })
-        .collect()
-}
-
-/// Returns the ceiling of this node in the guard band: the known total plus its part of the rest.
-/// The ceiling stays the same until the others know what was used.
-#[expect(
-    clippy::too_many_arguments,
-    reason = "one formula of independent figures"
-)]
-fn guard(
-    limited: &mut LimitState,
-    counter: &Counter,
-    me: NodeKey,
-    seen: u64,
-    rest: u64,
-    live: &[NodeKey],
-    timing: &ClusterTiming,
-    now: Duration,
-) -> Option<u64> {
-    let band = match limited.round {
-        None => enforcement::band(limited.rate(now), timing),
-        Some(_) => enforcement::band(limited.rate(now), timing).saturating_mul(LEAVE_PARTS),
-    };
-    // Slots return, so dividing the last ones would only refuse requests on a limit that has room.
-    if timing.nodes <= 1 || rest >= band || counter.id().unit == Unit::Concurrent {
-        limited.round = None;
-        return None;
-    }
-    if let Some((began, ceiling)) = limited.round
-        && now.saturating_sub(began) < timing.staleness()
-    {
-        return Some(ceiling);
-    }
-    let mut rates: Vec<(NodeKey, f64)> = live
-        .iter()
-        .map(|node| {
-            (
-                *node,
-                limited
-                    .others
-                    .get(node)
-                    .map_or(0.0, |rate| rate.at_time(now)),
-            )
-        })
-        .collect();
-    rates.push((me, limited.own.at_time(now)));
-    let part = enforcement::weighted_share(rest, counter.text(), me, &rates);
-    let ceiling = seen.saturating_add(part);
-    limited.round = Some((now, ceiling));
-    Some(ceiling)
 }

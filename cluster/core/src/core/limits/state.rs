@@ -8,7 +8,6 @@ use policy::{LimitMode, Timestamp};
 use crate::cell::Slot;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::quota::QuotaFraction;
-use crate::origin::NodeKey;
 
 /// Schedules the evaluation of limits.
 #[derive(Debug)]
@@ -32,24 +31,11 @@ pub(crate) struct LimitEvaluator {
 /// The decision about one limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LimitDecision {
-    pub(super) ceiling: u64,
     /// Maximum of this node's own usage, if it has a quota.
     pub(super) quota: Option<u64>,
     pub(super) mode: LimitMode,
     /// Maximum overshoot. `None`: reservations of others do not count here, so it is unknown.
     pub(super) bound: Option<u64>,
-}
-
-/// The live peers, the same for all limits.
-#[derive(Debug)]
-pub(crate) struct PeerReachability {
-    /// Sorted.
-    pub(super) live: Vec<NodeKey>,
-    /// Those of them that are reachable.
-    pub(super) reachable: Vec<NodeKey>,
-    /// Reachable peers that have been silent for too long: when each was last heard, and how long
-    /// ago that is.
-    pub(super) silent: Vec<(NodeKey, Duration, Duration)>,
 }
 
 impl LimitEvaluator {
@@ -107,7 +93,6 @@ impl LimitDecision {
 
     pub(crate) fn open(bound: u64) -> Self {
         Self {
-            ceiling: u64::MAX,
             quota: None,
             mode: LimitMode::Live,
             bound: Some(bound),

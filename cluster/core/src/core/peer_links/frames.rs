@@ -79,6 +79,7 @@ impl Core {
                 let from = origin;
                 self.on_lease_input(LeaseInput::Message { from, message }, now);
             }
+            Frame::Claims(update) => self.on_claim_update(node, update, now),
             Frame::Demand(report) => self.fair_balancer.merge(node.0, report, now.wall, now.mono),
             Frame::Entities(batch) => {
                 self.entity_sync

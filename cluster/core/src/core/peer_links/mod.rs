@@ -78,7 +78,7 @@ impl Core {
             self.local.membership.on_link_down(origin, now.mono);
         }
         self.local.figures.links_up += 1;
-        let origin = hello.origin;
+        let (origin, caps) = (hello.origin, hello.caps);
         let me = self.local.config.me;
         let peer = self.local.peers.entry(node).or_default();
         peer.build.clone_from(&hello.build);
@@ -90,6 +90,7 @@ impl Core {
         peer.set_link(link);
         self.local.membership.on_link_up(origin, now.mono);
         self.send_initial_state(node, now);
+        self.link_claims(node, caps);
     }
 
     /// Sends the first frames of a new link.

@@ -143,7 +143,6 @@ fn a_counter_that_nobody_looks_after_is_not_held_back() {
     };
     // In a partition this side has no share of such a small limit.
     let fleet = NodeAllowance {
-        ceiling: 0,
         quota: Some(0),
         mode: LimitMode::Share,
         overshoot_bound: Some(1),

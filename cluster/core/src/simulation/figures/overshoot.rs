@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use policy::{LimitMode, NodeAllowance};
-
 use super::super::load::Request;
 use super::super::network_conditions::NetworkConditions;
 use super::super::node::SYNC;
@@ -14,7 +12,7 @@ use super::{
     FORMED, LIMIT, MeasurementOptions, TableWriter, head, line, per_minute, requests,
     without_faults,
 };
-use crate::enforcement;
+use crate::config::PartitionPolicy;
 
 /// The limit's window.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -28,20 +26,6 @@ const MANY: usize = 100;
 /// Until then nothing of the first window has come back.
 const BEFORE_ANYTHING_IS_BACK: Duration = Duration::from_secs(58);
 
-/// Requests by which it is seen who admitted the last of a limit, in parts of it.
-const LAST_PARTS: usize = 20;
-
-/// What holds the limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
-    /// Everything there is.
-    All,
-    /// Not that nodes share out the rest: each may take all that it thinks is left.
-    Telling,
-    /// Nor that they tell at once what weighs much: only that they tell each `SYNC`.
-    Interval,
-}
-
 /// How the limit is pressed.
 #[derive(Clone, Copy, Debug)]
 struct Press {
@@ -50,7 +34,8 @@ struct Press {
     limit: u64,
     /// How many times the limit is asked for.
     over: u32,
-    by: By,
+    confirms_claims: bool,
+    partition: PartitionPolicy,
     lasts: Duration,
     /// Cuts the first third off when half of the limit is used; what the database does then.
     cut: Option<DatabaseHealth>,
@@ -63,12 +48,12 @@ struct Pressed {
     worst: u64,
     /// The same before anything came back.
     worst_filling: u64,
-    /// When each request was admitted, and where.
-    admitted: Vec<(Duration, usize)>,
+    /// When each request was admitted.
+    admitted: Vec<Duration>,
     /// Largest bound that a node told meanwhile.
     bound: u64,
-    /// Whether nodes shared out the rest.
-    banded: bool,
+    /// How many of them had waited for a claim.
+    waited: u64,
 }
 
 pub(super) fn pressed(extent: &MeasurementOptions<'_>, text: &mut TableWriter<'_>) {
@@ -80,14 +65,13 @@ pub(super) fn pressed(extent: &MeasurementOptions<'_>, text: &mut TableWriter<'_
             "limit",
             "asked",
             "full after",
-            "nodes that admitted the last 5 %",
+            "served after a wait",
             "worst: first filling; later",
             "most in any 60 s",
             "told bound",
             "`R (S + D)`",
             "of the limit in the first 60 s",
-            "worst without `guard_band`",
-            "and without telling at once",
+            "worst without claims",
         ],
     );
     for nodes in extent.nodes {
@@ -111,13 +95,14 @@ fn pressed_line(
     over: u32,
 ) {
     let filling = WINDOW / over;
-    let runs = |by| {
+    let runs = |confirms_claims| {
         let press = move |seed: &u64| Press {
             seed: *seed,
             nodes,
             limit,
             over,
-            by,
+            confirms_claims,
+            partition: PartitionPolicy::Share,
             lasts: match nodes < MANY && !extent.is_trial() {
                 true => LASTS,
                 false => filling * 3 / 2 + Duration::from_secs(5),
@@ -130,14 +115,13 @@ fn pressed_line(
     let worst = |runs: &[Pressed]| runs.iter().map(|run| run.worst).max().unwrap_or(0);
     let part = |amount: f64| 100.0 * amount / limit as f64;
     let told = |worst: u64| format!("{worst} = {:.2} %", part(worst as f64));
-    let held = runs(By::All);
+    let held = runs(true);
     let most = |of: fn(&Pressed) -> u64| held.iter().map(of).max().unwrap_or(0);
-    let last_ones = held.iter().map(|run| run.last_ones(limit)).min();
+    let waited = most(|run| run.waited * 100 / run.admitted.len() as u64);
     let first = held.iter().map(|run| part(run.first_window() as f64));
-    let telling = (nodes < MANY).then(|| told(worst(&runs(By::Telling))));
-    let interval = told(worst(&runs(By::Interval)));
+    let unconfirmed = told(worst(&runs(false)));
     assert!(
-        held.iter().all(|run| run.banded),
+        held.iter().all(|run| run.waited > 0),
         "the limit was not pressed"
     );
     let rate = (limit * u64::from(over)) as f64 / WINDOW.as_secs_f64();
@@ -145,16 +129,14 @@ fn pressed_line(
     line(
         text,
         format_args!(
-            "| {nodes} | {limit} | {over}x | {:.1} s | {} | {}; {} | {} | {} | {formula:.0} = {:.2} % | {:.1} % | {} | {interval} |",
+            "| {nodes} | {limit} | {over}x | {:.1} s | {waited} % | {}; {} | {} | {} | {formula:.0} = {:.2} % | {:.1} % | {unconfirmed} |",
             held[0].full_after(limit).as_secs_f64(),
-            last_ones.unwrap_or(0),
             most(|run| run.worst_filling),
             told(worst(&held)),
             most(Pressed::most_in_window),
             most(|run| run.bound),
             part(formula),
             first.fold(f64::MAX, f64::min),
-            telling.as_deref().unwrap_or("-"),
         ),
     );
 }
@@ -174,29 +156,30 @@ pub(super) fn partition(extent: &MeasurementOptions<'_>, text: &mut TableWriter<
     );
     for nodes in extent.nodes {
         let cases = [
-            (By::All, DatabaseHealth::Well),
-            (By::All, DatabaseHealth::Down),
-            (By::Telling, DatabaseHealth::Well),
-            (By::Telling, DatabaseHealth::Down),
+            (PartitionPolicy::Share, DatabaseHealth::Well),
+            (PartitionPolicy::Share, DatabaseHealth::Down),
+            (PartitionPolicy::Available, DatabaseHealth::Well),
+            (PartitionPolicy::Available, DatabaseHealth::Down),
         ];
         let few = if extent.is_trial() { 1 } else { cases.len() };
-        for (by, store) in cases.into_iter().take(few) {
+        for (partition, store) in cases.into_iter().take(few) {
             let runs = extent.seeds.iter().map(|seed| {
                 run(Press {
                     seed: *seed,
                     nodes: *nodes,
                     limit: LIMIT,
                     over: 2,
-                    by,
+                    confirms_claims: true,
+                    partition,
                     lasts: LASTS / if extent.is_trial() { 3 } else { 1 },
                     cut: Some(store),
                 })
             });
             let runs: Vec<Pressed> = runs.collect();
             let part = |run: &Pressed| 100.0 * run.first_window() as f64 / LIMIT as f64;
-            let name = match by {
-                By::All => "`share`",
-                _ => "each side has the whole limit",
+            let name = match partition {
+                PartitionPolicy::Share => "`share`",
+                PartitionPolicy::Available => "`available`",
             };
             let reached = if store == DatabaseHealth::Well {
                 "reachable"
@@ -210,15 +193,7 @@ pub(super) fn partition(extent: &MeasurementOptions<'_>, text: &mut TableWriter<
                     runs.iter().map(part).fold(f64::MAX, f64::min),
                     runs.iter().map(part).fold(0.0, f64::max),
                     runs.iter().map(|run| run.worst).max().unwrap_or(0),
-                    match by {
-                        By::All => runs
-                            .iter()
-                            .map(|run| run.bound)
-                            .max()
-                            .unwrap_or(0)
-                            .to_string(),
-                        _ => "-".to_owned(),
-                    },
+                    runs.iter().map(|run| run.bound).max().unwrap_or(0),
                 ),
             );
         }
@@ -230,6 +205,9 @@ fn run(press: Press) -> Pressed {
     // What the world itself asks never comes.
     let load = requests(1e-6, 1, vec![per_minute(0, press.limit)]);
     let mut world = without_faults(press.seed, press.nodes, load, 0.0);
+    for node in &mut world.nodes {
+        (node.confirms_claims, node.partition) = (press.confirms_claims, press.partition);
+    }
     let began = FORMED * 2;
     world.run_until(began);
     let mut pressed = Pressed::default();
@@ -238,10 +216,6 @@ fn run(press: Press) -> Pressed {
     let mut next = began;
     while next < began + press.lasts {
         let node = world.rng.index(press.nodes);
-        if press.by != By::All {
-            unguard(&mut world, node, press);
-        }
-        let before = world.observations.admitted;
         let open_for = world.rng.exponential(Duration::from_millis(500));
         world.arrive(
             node,
@@ -254,10 +228,9 @@ fn run(press: Press) -> Pressed {
                 open_for,
             },
         );
-        if world.observations.admitted > before {
-            pressed.admitted.push((world.now() - began, node));
-            pressed.look(&world, node);
-        }
+        let admitted = world.observations.admitted as usize;
+        pressed.admitted.resize(admitted, world.now() - began);
+        pressed.look(&world, node);
         if pressed.admitted.len() as u64 * 2 >= press.limit
             && let Some(store) = cut.take()
         {
@@ -272,35 +245,15 @@ fn run(press: Press) -> Pressed {
         }
         next += world.rng.exponential(gap);
         world.run_until(next);
-        // Whoever is not held is meant to pass the limit, and nobody tells by how much.
-        while press.by != By::All && world.violation.take().is_some() {
-            world.run_until(next);
-        }
     }
     assert_eq!(world.violation, None, "{press:?}");
+    pressed.waited = world.observations.waited;
     pressed.worst = world.ledger.accounts[0].worst;
     pressed
 }
 
-/// Lets a node admit up to the limit by what it has heard.
-fn unguard(world: &mut World, node: usize, press: Press) {
-    let wall = world.nodes[node].time(world.now()).wall;
-    let Some(process) = world.nodes[node].process.as_ref() else {
-        return;
-    };
-    let counter = &process.gateway.counters[0];
-    let trigger = match press.by {
-        By::Interval => u64::MAX,
-        _ => enforcement::trigger(press.limit, counter.total(wall), press.nodes as u64),
-    };
-    counter.set_allowance(NodeAllowance {
-        trigger,
-        ..NodeAllowance::default()
-    });
-}
-
 impl Pressed {
-    /// What the node that admitted says of the limit.
+    /// What a node says of the limit.
     fn look(&mut self, world: &World, node: usize) {
         let wall = world.nodes[node].time(world.now()).wall;
         let Some(process) = world.nodes[node].process.as_ref() else {
@@ -308,32 +261,19 @@ impl Pressed {
         };
         let standing = process.gateway.limits[0].standing(wall);
         self.bound = self.bound.max(standing.overshoot_bound.unwrap_or(0));
-        self.banded |= standing.mode == LimitMode::GuardBand;
     }
 
     /// Until so much was admitted as the limit allows, less what rounding leaves.
     fn full_after(&self, limit: u64) -> Duration {
         let nearly = (limit - limit / 100) as usize;
-        self.admitted.get(nearly).map_or(LASTS, |(at, _)| *at)
-    }
-
-    /// How many nodes admitted the last part of the limit.
-    fn last_ones(&self, limit: u64) -> usize {
-        let limit = limit as usize;
-        let last = self
-            .admitted
-            .iter()
-            .take(limit)
-            .skip(limit - limit / LAST_PARTS);
-        let nodes: std::collections::BTreeSet<usize> = last.map(|(_, node)| *node).collect();
-        nodes.len()
+        self.admitted.get(nearly).map_or(LASTS, |at| *at)
     }
 
     /// The most that was admitted in any window, by the onlooker's clock.
     fn most_in_window(&self) -> u64 {
         let (mut most, mut first) = (0, 0);
-        for (last, (at, _)) in self.admitted.iter().enumerate() {
-            while *at - self.admitted[first].0 >= WINDOW {
+        for (last, at) in self.admitted.iter().enumerate() {
+            while *at - self.admitted[first] >= WINDOW {
                 first += 1;
             }
             most = most.max(last + 1 - first);
@@ -342,6 +282,6 @@ impl Pressed {
     }
 
     fn first_window(&self) -> usize {
-        self.admitted.partition_point(|(at, _)| *at < WINDOW)
+        self.admitted.partition_point(|at| *at < WINDOW)
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use policy::{
-    ActualUsage, Candidate, Charge, Demand, LeaseDenial, LeaseDenials, ModelId, NanoUsd,
+    ActualUsage, AdmissionState, Candidate, Charge, Demand, LeaseDenial, ModelId, NanoUsd,
     Reservation, Timestamp, Tokens,
 };
 
@@ -118,10 +118,10 @@ impl World {
             model: ModelId(0),
             demand,
         }];
-        let mut denials = LeaseDenials::default();
+        let mut state = AdmissionState::default();
         for _ in 0..10 {
             let now = self.time_at(server).wall;
-            let decision = policy::admit_after(&denials, &policy, key, None, &candidates, now);
+            let decision = policy::admit_after(&state, &policy, key, None, &candidates, now);
             self.send(server, LeaseInput::Done { id: 0 });
             let shortfall = match decision
                 .into_result()
@@ -160,7 +160,7 @@ impl World {
                 },
             );
             if let Err(denial) = self.await_wake(server) {
-                denials.add(shortfall.missing.counter, denial);
+                state.leases.add(shortfall.missing.counter, denial);
             }
         }
         self.send(server, LeaseInput::Done { id: 0 });

@@ -7,12 +7,15 @@ use bytes::Bytes;
 use super::super::node::at_address;
 use super::super::scenario::InjectedBug;
 use super::{SimEvent, World};
-use crate::core::{ClusterEvent, Command, Effect, Input};
+use crate::core::{ClaimInput, ClusterEvent, Command, Effect, Input};
 use crate::message::{Frame, Outcome};
 use crate::reachability::ExchangeFailure;
 
 /// An exchange without an answer is given up after this.
 const EXCHANGE_TIME: Duration = Duration::from_secs(5);
+
+/// How long a driver collects inputs before it flushes its claims.
+const FLUSH_AFTER: Duration = Duration::from_micros(200);
 
 impl World {
     pub(super) fn tick(&mut self, node: usize) {
@@ -32,6 +35,7 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else {
             return;
         };
+        process.will_flush &= !matches!(input, Input::Claim(ClaimInput::Flush));
         process.core.handle(input, now);
         self.carry_out(node);
     }
@@ -47,6 +51,15 @@ impl World {
         let process_id = process.process_id;
         self.observations
             .counted_at(node, process.core.newest_time());
+        if process.core.has_claims_to_flush() && !std::mem::replace(&mut process.will_flush, true) {
+            let input = Input::Claim(ClaimInput::Flush);
+            let flush = SimEvent::DeliverInput {
+                node,
+                process_id,
+                input,
+            };
+            self.event_queue.after(FLUSH_AFTER, flush);
+        }
         for effect in process.core.take_effects() {
             match effect {
                 Effect::Datagram { to, bytes } => self.send_datagram(node, to, &bytes),
@@ -65,6 +78,7 @@ impl World {
                 Effect::ProbeLink { node: key, addr } => self.probe(node, key, addr),
                 Effect::Store(request) => self.ask_store(node, request),
                 Effect::LogCells(cells) => self.write_to_disk(node, process_id, cells),
+                Effect::ClaimDecided { id, outcome } => self.on_claim_decided(node, id, outcome),
                 Effect::Lease(effect) => self.on_lease_effect(node, process_id, effect),
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
                 // The simulated database never loses entities.

@@ -44,15 +44,9 @@ impl World {
                 if let Some(admission) = process.and_then(|it| it.admissions.get_mut(&number))
                     && let (Err(denial), Some(counter)) = (result, admission.missing.take())
                 {
-                    admission.denials.add(counter, denial);
+                    admission.state.leases.add(counter, denial);
                 }
-                let delay = self.rng.time(Duration::ZERO, Duration::from_micros(200));
-                let event = SimEvent::Readmit {
-                    node,
-                    process_id,
-                    number,
-                };
-                self.event_queue.after(delay, event);
+                self.wake(node, process_id, number);
             }
             LeaseEffect::Save(saved) => self.nodes[node].saved_leases = saved,
             effect => {

@@ -223,6 +223,7 @@ impl World {
                 let mut node = SimNode::new(number, clock, *old, random_key(&mut rng));
                 node.partition = scenario.partition;
                 node.leases = scenario.leases;
+                node.confirms_claims = number + scenario.without_claims < scenario.old.len();
                 node
             })
             .collect();

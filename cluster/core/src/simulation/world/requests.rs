@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use policy::{
-    ActualUsage, AdmissionDecision, Candidate, CounterId, Demand, LeaseDenials, ModelId, NanoUsd,
-    OnTight, PerMillion, Reservation, Tokens, admit_after,
+    ActualUsage, AdmissionDecision, AdmissionState, Candidate, ClaimNeed, ClaimOutcome, CounterId,
+    Demand, MAX_CLAIM_WAIT, ModelId, NanoUsd, OnTight, PerMillion, Reservation, Tokens,
+    admit_after,
 };
 
+use super::super::links::ProcessId;
 use super::super::load::{Request, TOKEN_COST};
 use super::super::node::OpenRequest;
 use super::{SimEvent, World};
-use crate::core::Input;
+use crate::core::{ClaimInput, Input};
 use crate::lease::LeaseInput;
 
 /// How often a request in a queue tries again.
@@ -23,7 +25,10 @@ pub(in super::super) struct Admission {
     arrived_at: Duration,
     /// When it began to wait for leases.
     asked_at: Duration,
-    pub(super) denials: LeaseDenials,
+    pub(super) state: AdmissionState,
+    /// The claim that it waits for, and since when it waits for claims.
+    claim: Vec<ClaimNeed>,
+    claimed_at: Option<Duration>,
     /// The limit whose lease it waits for.
     pub(super) missing: Option<CounterId>,
     /// True if its limits have had room for it ever since its arrival.
@@ -67,7 +72,9 @@ impl World {
                 request,
                 arrived_at: now,
                 asked_at: now,
-                denials: LeaseDenials::default(),
+                state: AdmissionState::default(),
+                claim: Vec::new(),
+                claimed_at: None,
                 missing: None,
                 had_room: self.has_room(&request),
             };
@@ -75,11 +82,36 @@ impl World {
         }
     }
 
+    pub(super) fn on_claim_decided(&mut self, node: usize, id: u64, outcome: ClaimOutcome) {
+        if let Some(process) = self.nodes[node].process.as_mut()
+            && let Some(admission) = process.admissions.get_mut(&id)
+        {
+            let (needs, process_id) = (admission.claim.clone(), process.process_id);
+            admission.state.claims.record(needs, outcome);
+            self.wake(node, process_id, id);
+        }
+    }
+
+    /// Lets a waiting request try again, on another thread.
+    pub(super) fn wake(&mut self, node: usize, process_id: ProcessId, number: u64) {
+        let delay = self.rng.time(Duration::ZERO, Duration::from_micros(200));
+        let event = SimEvent::Readmit {
+            node,
+            process_id,
+            number,
+        };
+        self.event_queue.after(delay, event);
+    }
+
     pub(super) fn readmit(&mut self, node: usize, id: u64) {
         let process = self.nodes[node].process.as_mut();
-        if let Some(admission) = process.and_then(|process| process.admissions.remove(&id)) {
+        if let Some(mut admission) = process.and_then(|process| process.admissions.remove(&id)) {
+            let done = match std::mem::take(&mut admission.claim).is_empty() {
+                true => Input::Lease(LeaseInput::Done { id }),
+                false => Input::Claim(ClaimInput::Done { id }),
+            };
             self.admit(node, admission);
-            self.send_input(node, Input::Lease(LeaseInput::Done { id }));
+            self.send_input(node, done);
         }
     }
 
@@ -98,13 +130,25 @@ impl World {
             &process.gateway.snapshot,
             &process.gateway.keys[request.key],
         );
-        let rejection = match admit_after(&admission.denials, snapshot, key, None, &candidate, wall)
-        {
-            AdmissionDecision::Admit(it) => return self.open(node, request, it.reservation, wall),
-            AdmissionDecision::Reject(rejection) => rejection,
-        };
+        let mut rejection =
+            match admit_after(&admission.state, snapshot, key, None, &candidate, wall) {
+                AdmissionDecision::Admit(it) => {
+                    let waited = now - admission.arrived_at;
+                    self.observations.waited += u64::from(!waited.is_zero());
+                    self.observations.longest_wait = self.observations.longest_wait.max(waited);
+                    return self.open(node, request, it.reservation, wall);
+                }
+                AdmissionDecision::Reject(rejection) => rejection,
+            };
         self.request += 1;
         let id = self.request;
+        if let Some(needs) = admission.state.claims.next_claim(&mut rejection) {
+            let timeout =
+                (*admission.claimed_at.get_or_insert(now) + MAX_CLAIM_WAIT).saturating_sub(now);
+            admission.claim.clone_from(&needs);
+            process.admissions.insert(id, admission);
+            return self.send_input(node, Input::Claim(ClaimInput::Wait { id, needs, timeout }));
+        }
         let timeout = (admission.asked_at + self.scenario.leases.timeout).saturating_sub(now);
         let waits_until = admission.arrived_at + self.scenario.queue_timeout;
         match (
@@ -129,8 +173,8 @@ impl World {
                 {
                     demand.retract();
                 }
-                (admission.denials, admission.asked_at) =
-                    (LeaseDenials::default(), now + QUEUE_TURN);
+                (admission.state, admission.claimed_at) = Default::default();
+                admission.asked_at = now + QUEUE_TURN;
                 process.admissions.insert(id, admission);
                 let turn = SimEvent::Readmit {
                     node,
@@ -267,6 +311,8 @@ fn demand(request: &Request) -> Demand {
         tokens: Tokens(request.predicted).into(),
         cached: Tokens(request.cached),
         cost: NanoUsd(request.predicted * TOKEN_COST),
+        worst_tokens: Tokens(request.most).into(),
+        worst_cost: NanoUsd(request.most * TOKEN_COST),
         strict_tokens: Tokens(request.most).into(),
         strict_cost: NanoUsd(request.most * TOKEN_COST),
         output_price: PerMillion(TOKEN_COST * 1_000_000),

@@ -29,6 +29,9 @@ const SLOWEST: Duration = Duration::from_secs(8);
 pub(in super::super) struct Observations {
     pub(in super::super) admitted: u64,
     pub(in super::super) refused: u64,
+    /// The admitted requests that had to wait, and the longest of these waits.
+    pub(in super::super) waited: u64,
+    pub(in super::super) longest_wait: Duration,
     pub(super) leader_tasks: u64,
     /// When the health of the database last changed.
     pub(super) health_since: Duration,
@@ -61,6 +64,8 @@ impl Observations {
         Self {
             admitted: 0,
             refused: 0,
+            waited: 0,
+            longest_wait: Duration::ZERO,
             leader_tasks: 0,
             health_since: Duration::ZERO,
             most_asked: 0,

@@ -185,7 +185,9 @@ async fn admit(
             let user = call.caller.user_scope.as_ref();
             let candidates = [Candidate { model, demand }];
             let now = services.clock.now();
-            policy::admit(&call.live.policy, &call.caller.key, user, &candidates, now).into_result()
+            let (policy, key) = (&call.live.policy, &call.caller.key);
+            policy::admit_after(admission.state(), policy, key, user, &candidates, now)
+                .into_result()
         };
         let reserved = reserve(Demand::default()).and_then(|request| {
             let mut cost = reserve(estimate.demand())?;

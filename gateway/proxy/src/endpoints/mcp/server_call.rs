@@ -74,12 +74,13 @@ fn open_guard(call: CallContext, name: String) -> RequestGuard {
     guard
 }
 
-fn reserve(call: &CallContext, server: &str, price: NanoUsd) -> Reserved {
+fn reserve(call: &CallContext, server: &str, price: NanoUsd, admission: &Admission) -> Reserved {
     let policy = &call.live.policy;
     let scope = policy.tool_server(server).and_then(|it| it.scope.as_ref());
     let user = call.caller.user_scope.as_ref();
     let now = call.services.clock.now();
-    policy::admit_tool_call(policy, &call.caller.key, user, scope, price, now).into_result()
+    let claims = &admission.state().claims;
+    policy::admit_tool_call(claims, policy, &call.caller.key, user, scope, price, now).into_result()
 }
 
 impl ServerCall {
@@ -104,7 +105,7 @@ impl ServerCall {
         let mut admission = Admission::new(&arrived.services);
         let (price, admitted) = loop {
             let price = authorize(&call)?;
-            let reserved = reserve(&call, server, price);
+            let reserved = reserve(&call, server, price, &admission);
             let decision = admission.decide(&mut call, reserved).await;
             if let Some(admitted) = decision.map_err(|it| refuse(&call, &full_name, &it.reply))? {
                 break (price, admitted);

@@ -1,33 +1,37 @@
 //! Admission against limits, for every type of request.
 //!
 //! Model requests, batches, realtime responses and MCP calls differ in what they reserve. What
-//! follows a rejection is the same for all: the wait for a lease, the wait in a queue, the check of
+//! follows a rejection is the same for all: the wait for the cluster, the wait in a queue, the check of
 //! the key after a wait, and the metrics.
 
-mod lease;
-mod remote_slot;
+mod cluster_wait;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use policy::{Admitted, LeaseDenials, Rejection, Unit};
+use policy::{AdmissionState, Admitted, Rejection, Unit};
+use tokio::time::Instant;
 
-use self::lease::LeaseWait;
-pub(crate) use self::lease::with_leases;
-use self::remote_slot::RemoteSlotWait;
+use self::cluster_wait::ClusterWait;
+pub(crate) use self::cluster_wait::with_cluster;
 use crate::limits::waiter::Waiter;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::context::CallContext;
 use crate::state::services::Services;
 
+/// The longest that a conversation waits for the account with its cache while another may have room.
+const MAX_WAIT_FOR_CACHE: Duration = Duration::from_secs(5);
+
 /// The result of one attempt to reserve.
 pub(crate) type Reserved = Result<Admitted, Box<Rejection>>;
 
 /// The admission of one call. Drop it right after the reservation: until then it keeps its turn in a
-/// queue, and leases that other nodes may need.
+/// queue, and leases and claims that other nodes may need.
 pub(crate) struct Admission<'a> {
-    leases: LeaseWait<'a>,
-    remote_slot: RemoteSlotWait,
+    cluster: ClusterWait<'a>,
     waiter: Waiter<'a>,
+    /// When the call stops waiting for the account with its cache.
+    moves_at: Option<Instant>,
 }
 
 /// Why a call is not admitted.
@@ -41,15 +45,20 @@ pub(crate) struct Refusal {
 impl<'a> Admission<'a> {
     pub(crate) fn new(services: &'a Services) -> Self {
         Admission {
-            leases: LeaseWait::new(services),
-            remote_slot: RemoteSlotWait::default(),
+            cluster: ClusterWait::new(services),
             waiter: Waiter::new(services),
+            moves_at: None,
         }
     }
 
-    /// The leases that this call has waited for in vain.
-    pub(crate) fn denials(&self) -> &LeaseDenials {
-        self.leases.denials()
+    /// What the next attempt to reserve must know of the earlier ones.
+    pub(crate) fn state(&self) -> &AdmissionState {
+        &self.cluster.state
+    }
+
+    /// Lets the call wait briefly for its first choice if only reservations fill that.
+    pub(crate) fn stay_with_cache(&mut self) {
+        self.cluster.state.stays_with_cache = true;
     }
 
     /// Admits the call, refuses it, or waits and returns `None`. After a wait, `call` has the current
@@ -63,10 +72,14 @@ impl<'a> Admission<'a> {
             self.waiter.admit();
             return conclude(call, reserved).map(Some);
         };
-        if !self.leases.wait(rejection).await
-            && !self.remote_slot.wait(rejection).await
-            && let Err(error) = self.waiter.wait(call, rejection).await
-        {
+        let began = Instant::now();
+        if self.cluster.wait(rejection).await {
+            call.origin.cluster_time.add(began.elapsed());
+        } else if rejection.has_other_choices {
+            let moves_at = *self.moves_at.get_or_insert(began + MAX_WAIT_FOR_CACHE);
+            let waited = self.waiter.wait(call, rejection).await;
+            self.cluster.state.stays_with_cache = waited.is_ok() && Instant::now() < moves_at;
+        } else if let Err(error) = self.waiter.wait(call, rejection).await {
             return conclude(call, reserved).map(Some).map_err(|mut refusal| {
                 refusal.reply = error.add_to(refusal.reply);
                 refusal
@@ -78,8 +91,8 @@ impl<'a> Admission<'a> {
             rejection: None,
         })?;
         if !Arc::ptr_eq(&before, &call.live) {
-            // The limits that lacked a lease may no longer apply.
-            self.leases.reset();
+            // The limits that it has waited for may no longer apply.
+            self.cluster.reset();
         }
         Ok(None)
     }

@@ -107,9 +107,10 @@ pub(crate) fn rejection(
         queue: None,
         on_tight: policy::OnTight::Refuse,
         max_tokens_left: None,
-        local: 0,
         node_refusal: None,
         shortfall: None,
+        claim: Vec::new(),
+        has_other_choices: false,
         share: None,
         unmet_demand: None,
         limit: 100,
@@ -169,12 +170,11 @@ fn a_node_without_a_lease_sends_clients_to_another_one() {
 
 #[test]
 fn a_request_waits_only_where_that_can_help() {
-    use NodeRefusal::{GuardBand, NoLease, SiteOffline};
+    use NodeRefusal::{NoLease, SiteOffline};
     for (unit, used, resets_in, node_refusal, expected) in [
         (Unit::Tokens, 90, 60, None, true),
         (Unit::Tokens, 91, 60, None, false),
         (Unit::Tokens, 100, 5, None, true),
-        (Unit::Tokens, 0, 1, Some(GuardBand), true),
         (Unit::Tokens, 0, 1, Some(NoLease), false),
         (Unit::Requests, 50, 6, None, false),
         (Unit::Requests, 50, 5, None, true),

@@ -3,7 +3,7 @@
 use policy::{Candidate, Model, Unit};
 
 use super::RequestAccount;
-use crate::limits::admission::with_leases;
+use crate::limits::admission::with_cluster;
 
 /// Output tokens of a stream between two checks of its reservation.
 pub(super) const TOP_UP_EVERY: u64 = 256;
@@ -46,10 +46,17 @@ impl RequestAccount {
             return false;
         };
         let key = &self.request.caller.key;
-        let moved = with_leases(&self.guard.services, || {
+        let moved = with_cluster(&self.guard.services, |state| {
             let reached = std::mem::take(&mut self.reach.here);
             let now = self.guard.services.clock.now();
-            Ok(reservation.move_to(&self.guard.live.policy, key, candidate, reached, now)?)
+            Ok(reservation.move_to(
+                &self.guard.live.policy,
+                key,
+                candidate,
+                reached,
+                &state.claims,
+                now,
+            )?)
         });
         let moved = Box::pin(moved).await;
         let governance = self.guard.services.metrics.governance();
@@ -81,7 +88,7 @@ impl RequestAccount {
             .profile
             .most_demand(model.quota, &model.price, tokens, [0; 2]);
         candidate.demand.add_worst_case(&added);
-        let reserved = with_leases(&self.guard.services, || {
+        let reserved = with_cluster(&self.guard.services, |_| {
             let now = self.guard.services.clock.now();
             Ok(reservation.reserve_attempt(&candidate.demand, now)?)
         });
@@ -107,7 +114,7 @@ impl RequestAccount {
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
             return false;
         };
-        let reserved = with_leases(&self.guard.services, || {
+        let reserved = with_cluster(&self.guard.services, |state| {
             let now = self.guard.services.clock.now();
             reservation.reserve_attempt(&candidate.demand, now)?;
             if self.reach.here {
@@ -115,6 +122,7 @@ impl RequestAccount {
                     &self.guard.live.policy,
                     &self.request.caller.key,
                     candidate,
+                    &state.claims,
                     now,
                 )?;
             }

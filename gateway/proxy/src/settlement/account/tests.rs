@@ -98,6 +98,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         tokens: TokenCounter::start().unwrap(),
         held_bytes: AtomicU64::new(0),
         leases: None,
+        claims: None,
         queues: WaitQueues::default(),
         objects: ObjectDirectory::start(&node.stored_objects()).unwrap(),
         jobs: PendingJobs::default(),

@@ -190,12 +190,7 @@ fn without_postgres_each_side_goes_on_with_what_was_left() {
     assert_eq!(smaller, rest);
     assert!(larger >= rest, "{larger} of {rest}");
     assert_timing!(larger <= rest + 10, "{larger} of {rest}");
-    assert!(
-        modes
-            .iter()
-            .all(|mode| mode == "live" || mode == "guard_band"),
-        "{modes:?}"
-    );
+    assert!(modes.iter().all(|mode| mode == "live"), "{modes:?}");
     for bound in told.into_iter().chain(after) {
         assert!(
             both <= LIMIT + bound,

@@ -2,6 +2,7 @@
 
 mod apart;
 mod churn;
+mod claims;
 mod differential;
 mod eventual;
 mod fair;

@@ -205,7 +205,7 @@ impl Sender<'_> {
         if let Some(refusal) = responses.on_event(event.as_bytes()) {
             return Err(refusal);
         }
-        match responses.await_lease().await {
+        match responses.await_cluster().await {
             Some(refusal) => Err(refusal),
             None if event.contains("\"error\"") => Ok(masked(upstream, event)),
             None => Ok(event),

@@ -17,11 +17,11 @@ use gateway_protocol::openai::realtime::{
 use gateway_protocol::request::{NamedTerms, StoredState};
 use gateway_protocol::{ApiOperation, ClientProtocol};
 use http::{HeaderMap, StatusCode};
-use policy::{Candidate, Demand, Model, ModelId, Reservation, Usage};
+use policy::{AdmissionState, Candidate, Demand, Model, ModelId, Reservation, Usage};
 use tokio::sync::watch;
 
 use super::transcripts::{Transcript, Transcripts};
-use crate::limits::admission::{Reserved, conclude, with_leases};
+use crate::limits::admission::{Reserved, conclude, with_cluster};
 use crate::limits::demand::{self, RequestProfile};
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::routing::named_models::escapes_limit_by_model;
@@ -62,13 +62,13 @@ struct RunningResponse {
     account: Box<RequestAccount>,
     is_cancelled: bool,
     /// It has reserved nothing yet.
-    lacks_lease: bool,
+    awaits_cluster: bool,
 }
 
 /// The result of the admission of a response.
 enum Verdict {
     Admitted,
-    LacksLease,
+    AwaitsCluster,
     Refused(Box<ErrorReply>),
 }
 
@@ -76,7 +76,7 @@ impl Verdict {
     fn refusal(self) -> Option<Box<ErrorReply>> {
         match self {
             Self::Refused(refusal) => Some(refusal),
-            Self::Admitted | Self::LacksLease => None,
+            Self::Admitted | Self::AwaitsCluster => None,
         }
     }
 }
@@ -186,7 +186,7 @@ impl Responses {
                     id: String::from_utf8_lossy(id).into_owned(),
                     account,
                     is_cancelled: false,
-                    lacks_lease: matches!(verdict, Verdict::LacksLease),
+                    awaits_cluster: matches!(verdict, Verdict::AwaitsCluster),
                 });
                 refusal = verdict.refusal();
                 self.idle.send_replace(false);
@@ -314,7 +314,7 @@ impl Responses {
         (account, verdict)
     }
 
-    /// Reserves what the next response probably needs, or nothing if a limit has no room or no lease.
+    /// Reserves what the next response probably needs, or nothing if a limit has no room or needs the cluster.
     fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
         let now = self.call.services.clock.now();
         let live = &self.served.live;
@@ -332,8 +332,8 @@ impl Responses {
         for candidate in &mut candidates {
             candidate.demand.is_part = true;
         }
-        let verdict = match self.try_reserve(&candidates) {
-            Err(rejection) if rejection.shortfall.is_some() => Verdict::LacksLease,
+        let verdict = match self.try_reserve(&AdmissionState::default(), &candidates) {
+            Err(rejection) if rejection.is_provisional() => Verdict::AwaitsCluster,
             reserved => match conclude(&self.call, reserved) {
                 Ok(admitted) => return (admitted.reservation, candidates, Verdict::Admitted),
                 Err(refusal) => Verdict::Refused(refusal.reply.into()),
@@ -347,22 +347,33 @@ impl Responses {
         (reservation, candidates, verdict)
     }
 
-    fn try_reserve(&self, candidates: &[Candidate]) -> Reserved {
+    fn try_reserve(&self, state: &AdmissionState, candidates: &[Candidate]) -> Reserved {
         let caller = &self.call.caller;
         let user = caller.user_scope.as_ref();
         let now = self.call.services.clock.now();
-        policy::admit(&self.served.live.policy, &caller.key, user, candidates, now).into_result()
+        policy::admit_after(
+            state,
+            &self.served.live.policy,
+            &caller.key,
+            user,
+            candidates,
+            now,
+        )
+        .into_result()
     }
 
-    /// Completes the admission of a response that has begun without a lease, or returns its refusal.
+    /// Completes the admission of a response that has begun without its lease or claim, or returns its refusal.
     /// The response is charged even if this is cancelled.
-    pub(super) async fn await_lease(&mut self) -> Option<Box<ErrorReply>> {
-        let place = self.running.iter().position(|it| it.lacks_lease)?;
+    pub(super) async fn await_cluster(&mut self) -> Option<Box<ErrorReply>> {
+        let place = self.running.iter().position(|it| it.awaits_cluster)?;
         let candidates = &self.running[place].account.request.candidates;
-        let admitted = with_leases(&self.call.services, || self.try_reserve(candidates)).await;
+        let admitted = with_cluster(&self.call.services, |state| {
+            self.try_reserve(state, candidates)
+        })
+        .await;
         let admitted = conclude(&self.call, admitted).map_err(|refusal| Box::new(refusal.reply));
         let response = &mut self.running[place];
-        response.lacks_lease = false;
+        response.awaits_cluster = false;
         let account = &mut response.account;
         let refusal = admitted
             .map(|it| account.guard.admit(it.reservation))

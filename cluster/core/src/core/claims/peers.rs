@@ -1,0 +1,121 @@
+//! Which peers a claim waits for, and how far each has answered.
+//!
+//! A peer that leaves a claim unanswered for [`SILENCE`] is not waited for until it answers again, so a
+//! frozen node delays requests only once. An idle peer is not a silent one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::core::LocalNode;
+use crate::membership::Member;
+use crate::message::{ClaimUpdate, RequestClaim};
+use crate::origin::NodeKey;
+
+const SILENCE: Duration = Duration::from_millis(300);
+
+/// The peers that confirm claims, and have had a link.
+#[derive(Debug, Default)]
+pub(super) struct ClaimPeers(BTreeMap<NodeKey, ClaimPeer>);
+
+/// The exchange with one peer since its link came up.
+#[derive(Debug, Default)]
+pub(super) struct ClaimPeer {
+    /// The largest stamp of this node that was sent, and the largest that was answered.
+    sent: u64,
+    answered: u64,
+    /// Since when the next answer is awaited.
+    asked_at: Option<Duration>,
+    /// The largest stamp of the peer that this node has yet to answer; 0 if there is none.
+    to_answer: u64,
+    is_silent: bool,
+}
+
+impl ClaimPeers {
+    pub(super) fn reset(&mut self, node: NodeKey, confirms_claims: bool) {
+        self.0.remove(&node);
+        self.0
+            .extend(confirms_claims.then(|| (node, ClaimPeer::default())));
+    }
+
+    /// Returns false if the sender does not take part in claims.
+    pub(super) fn on_update(&mut self, from: NodeKey, update: &ClaimUpdate, now: Duration) -> bool {
+        let Some(peer) = self.0.get_mut(&from) else {
+            return false;
+        };
+        let stamps = update.added.iter().map(|claim| claim.stamp);
+        peer.to_answer = stamps.fold(peer.to_answer, u64::max);
+        // A peer cannot have seen more than was sent.
+        let answered = update.answered.min(peer.sent);
+        if answered > peer.answered {
+            peer.answered = answered;
+            peer.asked_at = (answered < peer.sent).then_some(now);
+            peer.is_silent = false;
+        }
+        true
+    }
+
+    /// Does not hold the time in which this process did not run against its peers.
+    pub(super) fn excuse_silence(&mut self, now: Duration) {
+        for peer in self.0.values_mut().filter(|peer| !peer.is_silent) {
+            peer.asked_at = peer.asked_at.and(Some(now));
+        }
+    }
+
+    /// Updates which peers are waited for, and returns those that have just become silent.
+    pub(super) fn find_silent(&mut self, now: Duration, local: &LocalNode) -> Vec<NodeKey> {
+        self.0.retain(|node, _| local.peers.contains_key(node));
+        let mut silent = Vec::new();
+        for (node, peer) in &mut self.0 {
+            let is_overdue = peer.asked_at.is_some_and(|at| now >= at + SILENCE);
+            let is_silent = is_overdue || local.left || !can_answer(*node, now, local);
+            if !std::mem::replace(&mut peer.is_silent, is_silent) && is_silent {
+                silent.push(*node);
+            }
+        }
+        silent
+    }
+
+    pub(super) fn awaited(&self) -> impl Iterator<Item = NodeKey> {
+        let awaited = self.0.iter().filter(|(_, peer)| !peer.is_silent);
+        awaited.map(|(node, _)| *node)
+    }
+
+    /// Returns the stamp up to which no answer is awaited.
+    pub(super) fn answered_by_all(&self) -> u64 {
+        let awaited = self.0.values().filter(|peer| !peer.is_silent);
+        awaited.map(|peer| peer.answered).min().unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (NodeKey, &mut ClaimPeer)> {
+        self.0.iter_mut().map(|(node, peer)| (*node, peer))
+    }
+}
+
+impl ClaimPeer {
+    pub(super) fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Records that these claims are being sent. Returns the answer that the peer is owed, or 0.
+    pub(super) fn note_sending(&mut self, claims: &[RequestClaim], now: Duration) -> u64 {
+        if let Some(last) = claims.last() {
+            self.sent = last.stamp;
+            self.asked_at.get_or_insert(now);
+        }
+        std::mem::take(&mut self.to_answer)
+    }
+}
+
+fn can_answer(node: NodeKey, now: Duration, local: &LocalNode) -> bool {
+    let Some(peer) = local.peers.get(&node) else {
+        return false;
+    };
+    match peer.link() {
+        Some(link) => !link.is_quiet(now),
+        // A link that breaks between two live nodes is back within a few round trips.
+        None => {
+            peer.heard().is_some_and(|at| now < at + SILENCE)
+                && local.membership.by_node(node).is_some_and(Member::is_live)
+        }
+    }
+}

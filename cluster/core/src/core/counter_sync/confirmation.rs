@@ -1,0 +1,113 @@
+//! What claims need of the counters: the claimed amounts, cells that are sent at once, and how much of
+//! this node's usage all peers have acknowledged.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use policy::{GrowthMark, Timestamp};
+
+use crate::cell::Slot;
+use crate::core::counter_sync::tracked_counter::TrackedCounter;
+use crate::core::{CounterSync, LocalNode};
+use crate::message::{BATCH_CELLS, CellBatch, Frame, WireCell};
+use crate::origin::NodeKey;
+use crate::replication::CellEncoder;
+
+/// Most publications of one counter that are told apart. Further ones are merged, and confirmed later.
+const MAX_PUBLICATIONS: usize = 8;
+
+/// The publications that some peer has not acknowledged: their versions and the counter's growth.
+#[derive(Debug, Default)]
+pub(super) struct Unacknowledged(BTreeMap<Slot, VecDeque<(u64, GrowthMark)>>);
+
+impl Unacknowledged {
+    pub(super) fn add(&mut self, slot: Slot, version: u64, mark: GrowthMark) {
+        let publications = self.0.entry(slot).or_default();
+        if publications.len() == MAX_PUBLICATIONS
+            && let Some((later, other)) = publications.pop_back()
+            && let Some(last) = publications.back_mut()
+        {
+            *last = (later, last.1.lower(other));
+        }
+        publications.push_back((version, mark));
+    }
+
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        self.0.contains_key(&slot)
+    }
+}
+
+impl CounterSync {
+    /// Records that all peers have this node's cells up to `version`.
+    pub(in crate::core) fn confirm_up_to(&mut self, version: u64) {
+        self.unacknowledged.0.retain(|slot, publications| {
+            let known = publications.partition_point(|(of, _)| *of <= version);
+            let counter = self.counters.at(*slot).and_then(TrackedCounter::counter);
+            // Some peers may have a later publication already, and that may be lower.
+            let marks = publications.iter().skip(known.saturating_sub(1));
+            let lowest = marks.map(|(_, mark)| *mark).reduce(GrowthMark::lower);
+            if let Some((counter, lowest)) = counter.zip(lowest).filter(|_| known > 0) {
+                counter.confirm(lowest);
+            }
+            publications.drain(..known);
+            !publications.is_empty()
+        });
+    }
+
+    /// Adds to the claims on a counter. Its slot stays valid until the claim is removed.
+    pub(in crate::core) fn add_claim(&mut self, counter: &Arc<str>, amount: u64) -> Slot {
+        let slot = self.slot(counter);
+        if let Some(tracked) = self.counters.at_mut(slot) {
+            tracked.change_claimed(0, amount.max(1));
+        }
+        slot
+    }
+
+    pub(in crate::core) fn remove_claim(&mut self, slot: Slot, amount: u64) {
+        if let Some(tracked) = self.counters.at_mut(slot) {
+            tracked.change_claimed(amount.max(1), 0);
+        }
+    }
+
+    pub(in crate::core) fn text(&self, slot: Slot) -> Option<Arc<str>> {
+        self.counters.text(slot).cloned()
+    }
+
+    /// Returns the usage of all nodes.
+    pub(in crate::core) fn total(&self, slot: Slot, now: Timestamp) -> u64 {
+        let counter = self.counters.at(slot).and_then(TrackedCounter::counter);
+        counter.map_or(0, |counter| counter.total(now))
+    }
+
+    /// Sends this node's cells of these counters that the flow control of a link still holds back.
+    /// They claim no version, so they are sent again in their turn.
+    pub(in crate::core) fn send_ahead(
+        &self,
+        slots: &BTreeSet<Slot>,
+        to: NodeKey,
+        local: &mut LocalNode,
+    ) {
+        let sent = local.link(to).and_then(|link| link.sync.sent_version());
+        let sent = sent.filter(|sent| *sent < self.published_version());
+        let Some((sent, own)) = sent.zip(self.store.origin(self.me)) else {
+            return;
+        };
+        let cells = slots.iter().flat_map(|slot| {
+            let unsent = own.of(*slot).filter(|(_, state)| state.ver > sent);
+            unsent.filter_map(|(epoch, state)| self.counters.encode((*slot, epoch), state))
+        });
+        let mut cells: Vec<WireCell> = cells.collect();
+        cells.sort_unstable_by_key(|cell| cell.ver);
+        for cells in cells.chunks(BATCH_CELLS) {
+            let batch = CellBatch {
+                origin: self.me,
+                from_ver: 0,
+                to_ver: 0,
+                head: 0,
+                cells: cells.to_vec(),
+            };
+            local.figures.cells_sent += cells.len() as u64;
+            local.send(to, Frame::Cells(batch));
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Lets a request wait for the cluster: for the leases of its strict limits, and then for its claim to
+//! the eventual ones.
+
+use cluster::{ClaimTicket, LeaseTicket};
+use policy::{
+    AdmissionState, ClaimNeed, ClaimOutcome, LeaseDenial, LeaseNeed, MAX_CLAIM_WAIT, Rejection,
+};
+use tokio::time::Instant;
+
+use crate::state::services::Services;
+
+/// The waiting of one admission. Drop it right after the reservation, because it keeps leases and
+/// claimed amounts from other nodes.
+pub(crate) struct ClusterWait<'a> {
+    services: &'a Services,
+    pub(super) state: AdmissionState,
+    /// What earlier rejections have lacked. The next attempt needs that too.
+    lease_needs: Vec<LeaseNeed>,
+    lease_ticket: Option<LeaseTicket<'a>>,
+    lease_deadline: Option<Instant>,
+    claim_ticket: Option<ClaimTicket<'a>>,
+    claim_deadline: Option<Instant>,
+}
+
+impl<'a> ClusterWait<'a> {
+    pub(crate) fn new(services: &'a Services) -> Self {
+        Self {
+            services,
+            state: AdmissionState::default(),
+            lease_needs: Vec::new(),
+            lease_ticket: None,
+            lease_deadline: None,
+            claim_ticket: None,
+            claim_deadline: None,
+        }
+    }
+
+    pub(crate) fn reset(&mut self) {
+        let stays_with_cache = self.state.stays_with_cache;
+        *self = Self::new(self.services);
+        self.state.stays_with_cache = stays_with_cache;
+    }
+
+    /// Waits for what a rejection lacks, and returns true if the request should try again.
+    /// Otherwise the rejection is final, and a later attempt begins afresh.
+    pub(crate) async fn wait(&mut self, rejection: &mut Rejection) -> bool {
+        self.claim_ticket = None;
+        if let Some(needs) = self.state.claims.next_claim(rejection) {
+            // Boxed, so that requests that do not wait do not carry its state.
+            Box::pin(self.wait_for_claim(needs)).await;
+            return true;
+        }
+        self.lease_ticket = None;
+        self.state.leases.apply(rejection);
+        let client = self.services.leases.as_ref();
+        let Some((client, mut shortfall)) = client.zip(rejection.shortfall.take()) else {
+            self.reset();
+            return false;
+        };
+        self.lease_needs
+            .drain(..)
+            .for_each(|need| shortfall.add(need));
+        let needs: Vec<LeaseNeed> = shortfall.needs().cloned().collect();
+        let now = Instant::now();
+        let left = *self.lease_deadline.get_or_insert(now + client.timeout()) - now;
+        let granted = match left.is_zero() {
+            true => Err(LeaseDenial::UNAVAILABLE),
+            false => Box::pin(client.wait(needs.clone(), left)).await,
+        };
+        match granted {
+            Ok(ticket) => (self.lease_ticket, self.lease_needs) = (Some(ticket), needs),
+            Err(denial) => self.state.leases.add(shortfall.missing.counter, denial),
+        }
+        true
+    }
+
+    async fn wait_for_claim(&mut self, needs: Vec<ClaimNeed>) {
+        let Some(client) = &self.services.claims else {
+            return self.state.claims.record(needs, ClaimOutcome::Unanswered);
+        };
+        let now = Instant::now();
+        let left = *self.claim_deadline.get_or_insert(now + MAX_CLAIM_WAIT) - now;
+        let (outcome, ticket) = client.wait(needs.clone(), left).await;
+        self.claim_ticket = Some(ticket);
+        self.state.claims.record(needs, outcome);
+    }
+}
+
+/// Calls `reserve` until it succeeds or its rejection is final.
+pub(crate) async fn with_cluster<T>(
+    services: &Services,
+    mut reserve: impl FnMut(&AdmissionState) -> Result<T, Box<Rejection>>,
+) -> Result<T, Box<Rejection>> {
+    let mut cluster = ClusterWait::new(services);
+    loop {
+        let mut rejection = match reserve(&cluster.state) {
+            Ok(reserved) => return Ok(reserved),
+            Err(rejection) => rejection,
+        };
+        if !cluster.wait(&mut rejection).await {
+            return Err(rejection);
+        }
+    }
+}
