@@ -4,8 +4,8 @@
 //!    learns nothing about a model that it may not use, except that it exists.
 //! 2. The first routing rule that matches decides.
 //! 3. If no rule matches, the default order applies. An alias gives its models
-//!    in order. A bare name gives one by weight, then the others as
-//!    fallbacks, the heaviest first. `provider/name` gives one model.
+//!    in order. A bare name gives its models in an order that is drawn by
+//!    weight. `provider/name` gives one model.
 //!
 //! Providers in the node's region come first, then those without a region, then
 //! those in other regions. Models without a known price are skipped. The caller

@@ -1,8 +1,6 @@
 //! What a model's name means, and the order of its choices without rules.
 
-use std::cmp::Reverse;
-
-use super::select::{Entry, id_of, select};
+use super::select::{Entry, id_of, sort};
 use super::{RouteRefusal, RouteRequest, SkipReason, SkippedChoice};
 use crate::model::{Dialect, ModelId};
 use crate::snapshot::Snapshot;
@@ -16,8 +14,7 @@ pub(super) struct ResolvedModel<'a> {
     /// The bare name or alias.
     pub(super) model: &'a str,
     choices: &'a [ModelId],
-    /// If true, the choices are tried in their order; otherwise the first one is
-    /// selected by weight.
+    /// If true, the choices are tried in their order; otherwise weights decide.
     ordered: bool,
 }
 
@@ -82,31 +79,23 @@ pub(super) fn serves(snapshot: &Snapshot, id: ModelId, request: &RouteRequest<'_
     request.is_translated || speaks(snapshot, id, request.dialect)
 }
 
-/// Selects the first choice by weight, from the nearest ones. The others
-/// follow, the nearest first and then the heaviest first; the sort is stable.
+/// Orders the choices: the nearest first, and equally near ones by the seed and their weights.
 /// Providers that need a translation come after the others. Models with weight 0 come last,
 /// however near they are.
-fn drawn_first(
+fn by_weight(
     snapshot: &Snapshot,
     mut weighted: Vec<(ModelId, u32)>,
     request: &RouteRequest<'_>,
 ) -> Vec<ModelId> {
-    let tier = |(id, weight): &(ModelId, u32)| {
-        let is_foreign = !speaks(snapshot, *id, request.dialect);
-        (*weight == 0, is_foreign, snapshot.nearness(*id))
-    };
-    let entry = |_, one: &(ModelId, u32)| Entry {
-        rank: tier(one),
-        id: id_of(&[&snapshot.provider(snapshot.model(one.0).provider).name]),
-        weight: one.1.into(),
-    };
-    let drawn = select(&weighted, request.seed, entry).map(|position| weighted.remove(position));
-    weighted.sort_by_key(|one| (tier(one), Reverse(one.1)));
-    drawn
-        .into_iter()
-        .chain(weighted)
-        .map(|(id, _)| id)
-        .collect()
+    sort(&mut weighted, request.seed, |&(id, weight)| {
+        let is_foreign = !speaks(snapshot, id, request.dialect);
+        Entry {
+            rank: (weight == 0, is_foreign, snapshot.nearness(id)),
+            id: id_of(&[&snapshot.provider(snapshot.model(id).provider).name]),
+            weight: weight.into(),
+        }
+    });
+    weighted.into_iter().map(|(id, _)| id).collect()
 }
 
 /// Sorts by nearness, the nearest first. The sort is stable.
@@ -141,7 +130,7 @@ impl<'a> ResolvedModel<'a> {
             nearest_first(snapshot, &mut ids);
             return ids;
         }
-        drawn_first(snapshot, usable, request)
+        by_weight(snapshot, usable, request)
     }
 
     /// The default order, without rules: the choices that the key may use, that

@@ -4,12 +4,11 @@
 //! evaluated again with the new provider and model, until none matches, the
 //! target does not change, or ten rules have matched. The last match decides.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::order::{self, ResolvedModel};
 use super::percent::highest_usage_percent;
-use super::select::{Entry, id_of, select};
+use super::select::{Entry, id_of, sort};
 use super::{
     Choice, Nearness, RouteRefusal, RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice,
 };
@@ -108,8 +107,8 @@ impl RuleDecision {
             provider: resolved.provider,
             model: resolved.model,
         });
-        let outcome = decided.map(|(rule, first, state)| {
-            evaluator.collect(rule, first, state);
+        let outcome = decided.map(|(rule, targets, state)| {
+            evaluator.collect(rule, &targets, state);
             evaluator.outcome()
         });
         Self {
@@ -144,11 +143,11 @@ impl<'a> RequestedModel<'a> {
 }
 
 impl<'a> RuleEvaluator<'a> {
-    /// The deciding rule, its picked target, and the requested model at that step.
+    /// The deciding rule, its targets in order, and the requested model at that step.
     fn decide(
         &mut self,
         mut state: RequestedModel<'a>,
-    ) -> Option<(&'a RuleSpec, usize, RequestedModel<'a>)> {
+    ) -> Option<(&'a RuleSpec, Vec<&'a RouteTarget>, RequestedModel<'a>)> {
         let mut decided = None;
         for link in 0.. {
             let Some(rule) = self.first_match(state) else {
@@ -159,9 +158,10 @@ impl<'a> RuleEvaluator<'a> {
                 break;
             }
             self.note(&rule.name, RuleOutcome::Matched);
-            let first = self.select_target(rule, state);
-            decided = Some((rule, first, state));
-            let Some(target) = rule.targets.get(first).filter(|_| rule.chain) else {
+            let targets = self.order_targets(rule, state);
+            let first = targets.first().copied();
+            decided = Some((rule, targets, state));
+            let Some(target) = first.filter(|_| rule.chain) else {
                 break;
             };
             let next = state.after(self.snapshot, target);
@@ -173,37 +173,37 @@ impl<'a> RuleEvaluator<'a> {
         decided
     }
 
-    /// Selects a target by weight. Among targets of that weight, the nearest ones take its place.
-    fn select_target(&self, rule: &'a RuleSpec, state: RequestedModel<'a>) -> usize {
-        let (targets, seed) = (&rule.targets, self.request.seed);
-        let id = |position: usize, target: &RouteTarget| {
-            let names = |it: &RouteTarget| {
-                let [provider, model, credential] = [&it.provider, &it.model, &it.credential]
-                    .map(|name| name.as_deref().unwrap_or_default());
-                id_of(&[&rule.name, provider, model, credential])
-            };
+    /// Orders the targets by the seed and their weights. Targets of equal weight then exchange their
+    /// places, so that the nearest come first.
+    fn order_targets(&self, rule: &'a RuleSpec, state: RequestedModel<'a>) -> Vec<&'a RouteTarget> {
+        let names = |it: &RouteTarget| {
+            let [provider, model, credential] = [&it.provider, &it.model, &it.credential]
+                .map(|name| name.as_deref().unwrap_or_default());
+            id_of(&[&rule.name, provider, model, credential])
+        };
+        let mut drawn = Vec::from_iter(rule.targets.iter().enumerate());
+        sort(&mut drawn, self.request.seed, |&(position, target)| {
             // A target that is listed twice has both weights.
             let id = names(target);
-            let twins = targets[..position].iter().filter(|it| names(it) == id);
-            id.wrapping_add(twins.count() as u64)
-        };
-        let first = select(targets, seed, |position, target| Entry {
-            rank: (),
-            id: id(position, target),
-            weight: target.weight.into(),
+            let twins = rule.targets[..position].iter().filter(|it| names(it) == id);
+            Entry {
+                rank: (),
+                id: id.wrapping_add(twins.count() as u64),
+                weight: target.weight.into(),
+            }
         });
-        let Some(first) = first.filter(|_| self.snapshot.is_regional()) else {
-            return first.unwrap_or(0);
-        };
-        let nearest = select(targets, seed, |position, target| Entry {
-            rank: (
-                target.weight != targets[first].weight,
-                self.nearness(state, &targets[position]),
-            ),
-            id: id(position, target),
-            weight: target.weight.into(),
-        });
-        nearest.unwrap_or(first)
+        let drawn = drawn.into_iter().map(|(_, target)| target);
+        if !self.snapshot.is_regional() {
+            return drawn.collect();
+        }
+        let mut nearest = Vec::from_iter(drawn.clone());
+        nearest.sort_by_cached_key(|target| self.nearness(state, target));
+        drawn
+            .filter_map(|place| {
+                let position = nearest.iter().position(|it| it.weight == place.weight)?;
+                Some(nearest.remove(position))
+            })
+            .collect()
     }
 
     /// The nearness of the nearest model of a target. A target without a usable
@@ -261,21 +261,14 @@ impl<'a> RuleEvaluator<'a> {
         None
     }
 
-    /// Collects the choices of the deciding rule: the picked target, the other
-    /// targets by weight, then the fallbacks.
-    fn collect(&mut self, rule: &'a RuleSpec, first: usize, state: RequestedModel<'a>) {
-        let mut others: Vec<&'a RouteTarget> = rule
-            .targets
-            .iter()
-            .enumerate()
-            .filter(|(index, _)| *index != first)
-            .map(|(_, target)| target)
-            .collect();
-        others.sort_by_key(|target| Reverse(target.weight));
-        if self.snapshot.is_regional() {
-            others.sort_by_key(|target| (Reverse(target.weight), self.nearness(state, target)));
-        }
-        for target in rule.targets.get(first).into_iter().chain(others) {
+    /// Collects the choices of the deciding rule: its targets, then its fallbacks.
+    fn collect(
+        &mut self,
+        rule: &'a RuleSpec,
+        targets: &[&'a RouteTarget],
+        state: RequestedModel<'a>,
+    ) {
+        for target in targets {
             self.add(
                 state.after(self.snapshot, target),
                 target.credential.as_ref(),

@@ -23,12 +23,26 @@ pub(super) fn select<T, R: Ord>(
     if candidates.len() == 1 {
         return Some(0);
     }
-    let scored = candidates.iter().enumerate().map(|(position, candidate)| {
-        let Entry { rank, id, weight } = entry(position, candidate);
-        (rank, -uniform(seed, id).ln() / weight as f64, position)
-    });
-    let best = scored.min_by(|left, right| left.0.cmp(&right.0).then(left.1.total_cmp(&right.1)));
-    best.map(|(.., position)| position)
+    let scored = candidates
+        .iter()
+        .enumerate()
+        .map(|(position, candidate)| (entry(position, candidate).sort_key(seed), position));
+    scored.min().map(|(_, position)| position)
+}
+
+/// Sorts the candidates so that each is the one that [`select`] selects if those before it are gone.
+/// So the seeds of a candidate that fails are divided among all the others, by weight.
+pub(super) fn sort<T, R: Ord>(candidates: &mut [T], seed: u64, entry: impl Fn(&T) -> Entry<R>) {
+    candidates.sort_by_cached_key(|candidate| entry(candidate).sort_key(seed));
+}
+
+impl<R> Entry<R> {
+    /// The candidate with the lowest key wins.
+    fn sort_key(self, seed: u64) -> (R, u64) {
+        let score = -uniform(seed, self.id).ln() / self.weight as f64;
+        // The bits of positive numbers have the order of the numbers.
+        (self.rank, score.to_bits())
+    }
 }
 
 /// Returns the id of a candidate with these names (FNV-1a). It must stay the same in every release.
@@ -75,6 +89,21 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn each_place_is_selected_from_the_rest(
+            weights in prop::collection::vec(0_u64..4, 1..6),
+            seed in any::<u64>(),
+        ) {
+            let entry = |(id, weight): &(u64, u64)| Entry { rank: (), id: *id, weight: *weight };
+            let mut rest = Vec::from_iter((0..).zip(weights));
+            let mut sorted = rest.clone();
+            sort(&mut sorted, seed, entry);
+            for candidate in sorted {
+                let position = select(&rest, seed, |_, it| entry(it)).unwrap();
+                prop_assert_eq!(rest.remove(position), candidate);
+            }
+        }
+
         #[test]
         fn a_lower_weight_moves_only_that_candidates_conversations(
             weights in prop::collection::vec(1_u64..1_000, 2..6),

@@ -239,3 +239,18 @@ fn an_unknown_price_costs_more_than_anything() {
     assert!(cost(Price::UNKNOWN) > cost(Price::FREE));
     assert!(!Price::UNKNOWN.is_known() && Price::FREE.is_known());
 }
+
+#[test]
+fn the_conversations_of_a_failed_provider_are_divided_by_weight() {
+    let targets = ["azure/gpt*4", "openai/gpt*1", "west/gpt*1", "east/gpt*2"];
+    let rules = [rule("r", "true", &targets)];
+    for (node, rules) in [("", &[][..]), ("", &rules), ("eu", &rules)] {
+        let world = world(node, ["eu", "us", "us", "us"], rules);
+        let orders = (0..8_000).map(|seed| providers(&world, [4, 1, 1, 2], "gpt", seed));
+        let moved = Vec::from_iter(orders.filter(|order| order[0] == "azure"));
+        for (name, expected) in [("openai", 1_000), ("west", 1_000), ("east", 2_000)] {
+            let count = moved.iter().filter(|order| order[1] == name).count();
+            assert!(count.abs_diff(expected) < 150, "{node} {name}: {count}");
+        }
+    }
+}

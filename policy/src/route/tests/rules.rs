@@ -200,8 +200,8 @@ fn targets_say_as_much_as_they_like() {
     // Each once, but another credential is another choice.
     check_goes(
         &to(&[
-            "openai/mini@main*3",
-            "openai/mini@mini-only*2",
+            "openai/mini@main*1000000",
+            "openai/mini@mini-only*1000",
             "openai/mini*1",
             "openai/mini*1",
             "/fast*0",
