@@ -78,7 +78,7 @@ fn a_request_limit_admits_exactly_its_number() {
     }
     // A sliding hour: the sub-window of 2 minutes must have left it whole.
     let seconds = whole_number(&answer, "retry-after");
-    assert!((1..=3720).contains(&seconds), "{seconds}");
+    assert!((1..=300).contains(&seconds), "{seconds}");
     let millis = whole_number(&answer, "retry-after-ms");
     assert!(
         millis.div_ceil(1000) == seconds,

@@ -152,7 +152,10 @@ fn a_call_is_charged_and_limited() {
     assert_eq!(refused["data"]["reason"], "rate_limit");
     assert_eq!(refused["data"]["limit"], "mcp_server/files/requests/1h");
     assert!(
-        refused["data"]["retry_after_ms"].as_u64() > Some(0),
+        matches!(
+            refused["data"]["retry_after_ms"].as_u64(),
+            Some(1..=300_000)
+        ),
         "{refused}"
     );
     let records = node.records_exactly(2);

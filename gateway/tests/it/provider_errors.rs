@@ -159,8 +159,8 @@ fn a_providers_word_on_retries_is_obeyed_and_passed_on() {
                 "{name}: {value}"
             );
             let wait = answer.header("retry-after").map(|wait| wait.parse::<u64>());
-            match value.parse() {
-                Ok(seconds) => assert_eq!(wait, Some(Ok(seconds))),
+            match value.parse::<u64>() {
+                Ok(seconds) => assert_eq!(wait, Some(Ok(seconds.min(300)))),
                 Err(_) if name == "retry-after" => {
                     let wait = wait.expect("a wait").expect("in seconds");
                     // The date has whole seconds.

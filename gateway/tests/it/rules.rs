@@ -129,8 +129,7 @@ fn a_full_choice_is_skipped_and_the_first_ones_refusal_is_told() {
     let refused = node.ask(&chat("any"));
     assert_eq!(refused.status(), 429);
     assert_eq!(limit_of(&refused), Some("provider/a/requests/1h"));
-    let seconds: u64 = refused.header("retry-after").unwrap().parse().unwrap();
-    assert!((3_000..=3_720).contains(&seconds), "{seconds}");
+    assert_eq!(refused.header("retry-after"), Some("300"));
     let refusals = node.metric(
         "tyr_limit_refusals_total",
         r#"scope="provider",unit="requests""#,

@@ -436,8 +436,12 @@ fn passed_on(
     again: bool,
     length: usize,
 ) -> HeaderMap {
-    // The body was decoded, and `retry-after` is written anew in seconds.
-    for name in [header::CONTENT_ENCODING, header::RETRY_AFTER] {
+    // The body was decoded, and the wait is written anew.
+    for name in [
+        header::CONTENT_ENCODING,
+        header::RETRY_AFTER,
+        error_reply::RETRY_AFTER_MS,
+    ] {
         headers.remove(name);
     }
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));

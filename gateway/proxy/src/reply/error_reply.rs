@@ -19,6 +19,14 @@ use crate::reply::limit_headers;
 /// sleep for as long as `retry-after` says, without informing the application.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// The longest wait that all SDKs observe. Some replace a minute or more with a backoff of about a
+/// second, and so use up their retries.
+const WAIT_OBSERVED: Duration = Duration::from_millis(59_999);
+
+/// The longest wait that a client is asked for. Some agents ignore `x-should-retry`, and would sleep
+/// until a yearly budget resets.
+const WAIT_STATED_MAX: Duration = Duration::from_secs(300);
+
 /// The wait for requests in flight, whose end is unknown.
 const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
 
@@ -28,7 +36,7 @@ const JITTER_MAX: Duration = Duration::from_secs(2);
 /// Retry delay for a request that was shed.
 pub(crate) const SHED_RETRY: Duration = Duration::from_secs(1);
 
-const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
+pub(crate) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 
 /// Returns true if a retry may succeed, on this node or another one.
@@ -118,7 +126,7 @@ impl ErrorReply {
         now: Timestamp,
     ) -> Self {
         let budget = rejection.unit == Unit::Usd;
-        let (reason, should_retry) = match (&rejection.kind, rejection.node_refusal) {
+        let (reason, mut should_retry) = match (&rejection.kind, rejection.node_refusal) {
             (
                 _,
                 Some(
@@ -135,10 +143,17 @@ impl ErrorReply {
             (RejectionKind::Budget, _) => (ErrorReason::BudgetSpent, Some(false)),
             (RejectionKind::RateLimit, _) => (ErrorReason::RateLimited, Some(true)),
         };
-        // Waiting does not refill prepaid credit.
-        let has_end = rejection.resets() || rejection.retry_after <= WAIT_MAX;
+        let is_too_large = matches!(rejection.kind, RejectionKind::TooLargeForLimit { .. });
+        let mut wait = rejection.retry_after;
+        if rejection.period.is_some_and(|it| it.longest() <= WAIT_MAX) {
+            // A sliding minute can take 62 s. The first retry then learns the rest of the wait.
+            wait = wait.min(WAIT_OBSERVED);
+            should_retry = Some(!is_too_large && rejection.limit > 0);
+        }
+        // Waiting neither shrinks a request nor refills prepaid credit.
+        let has_end = !is_too_large && (rejection.resets() || wait <= WAIT_MAX);
         let mut reply = ErrorReply {
-            retry_after: has_end.then_some(rejection.retry_after),
+            retry_after: has_end.then_some(wait),
             should_retry,
             limit: Some(rejection.limit_label().into()),
             refusing_limit: Some(Box::new(cluster_store::RefusingLimit {
@@ -152,11 +167,16 @@ impl ErrorReply {
         // Eventual reservations of tokens are close to the real usage, so their time is usually
         // right. With a shorter one, SDKs would use up their retries.
         let is_estimate = !budget && rejection.enforcement == Enforcement::Eventual;
-        if rejection.is_due_to_reservations() && (!is_estimate || rejection.retry_after > WAIT_MAX)
-        {
+        if rejection.is_due_to_reservations() && (!is_estimate || wait > WAIT_MAX) {
             reply.retry_after = Some(WAIT_FOR_RESERVATIONS);
             reply.should_retry = Some(true);
             reply.message = format!("{rejection}; retry when requests in flight have ended");
+        } else if has_end && wait > WAIT_STATED_MAX {
+            // The headers cannot state this time. The message has it already if the limit resets then.
+            let retry_at = now.plus(wait).to_string();
+            if !reply.message.contains(&retry_at) {
+                reply.message = format!("{rejection}; retry at {retry_at}");
+            }
         }
         reply
     }
@@ -165,9 +185,9 @@ impl ErrorReply {
     /// return together, and most be refused again.
     pub(crate) fn add_jitter(&mut self) {
         if let Some(wait) = &mut self.retry_after
-            && (JITTER_FROM..WAIT_MAX).contains(wait)
+            && (JITTER_FROM..WAIT_OBSERVED).contains(wait)
         {
-            *wait = WAIT_MAX.min(*wait + JITTER_MAX.mul_f64(rand::random()));
+            *wait = WAIT_OBSERVED.min(*wait + JITTER_MAX.mul_f64(rand::random()));
         }
     }
 
@@ -213,13 +233,18 @@ impl ErrorReply {
 pub(crate) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(HeaderName, String)> {
     let mut headers = Vec::with_capacity(8);
     if let Some(wait) = wait {
-        let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let ms = stated_millis(wait);
         headers.push((header::RETRY_AFTER, ms.div_ceil(1000).max(1).to_string()));
         headers.push((RETRY_AFTER_MS, ms.max(1).to_string()));
     }
     let again = again && wait.is_none_or(|wait| wait <= WAIT_MAX);
     headers.push((SHOULD_RETRY, again.to_string()));
     headers
+}
+
+/// Returns the milliseconds for which a client is asked to wait.
+pub(crate) fn stated_millis(wait: Duration) -> u64 {
+    wait.min(WAIT_STATED_MAX).as_millis() as u64
 }
 
 /// Shortens a name that a client sent, for use in replies and logs.

@@ -5,7 +5,7 @@ use rmcp::ErrorData;
 use rmcp::model::{CallToolRequestParams, ErrorCode};
 use serde_json::{Map, Value, json};
 
-use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::reply::error_reply::{ErrorReason, ErrorReply, stated_millis};
 
 /// A limit, a missing right or an MCP server refuses the call. `data.reason` says which, as in
 /// other error replies. The protocol leaves codes from -32019 to -32000 to implementations.
@@ -21,8 +21,7 @@ pub(super) fn of_reply(reply: &ErrorReply) -> ErrorData {
     let mut data = Map::new();
     data.insert("reason".to_owned(), reply.reason.label().into());
     if let Some(wait) = reply.retry_after {
-        let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        data.insert("retry_after_ms".to_owned(), ms.into());
+        data.insert("retry_after_ms".to_owned(), stated_millis(wait).into());
     }
     if let Some(limit) = &reply.limit {
         data.insert("limit".to_owned(), limit.as_ref().into());

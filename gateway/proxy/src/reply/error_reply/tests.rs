@@ -129,14 +129,14 @@ fn a_limit_that_is_only_reserved_asks_for_a_retry_soon() {
     use Enforcement::{Eventual, Strict};
     for (enforcement, unit, used, resets_in, expected) in [
         (Strict, Unit::Usd, 90, 86_400, (1, true)),
-        (Strict, Unit::Usd, 91, 86_400, (86_400, false)),
+        (Strict, Unit::Usd, 91, 86_400, (300, false)),
         (Eventual, Unit::Usd, 50, 86_400, (1, true)),
-        (Eventual, Unit::Usd, 100, 86_400, (86_400, false)),
+        (Eventual, Unit::Usd, 100, 86_400, (300, false)),
         (Eventual, Unit::Tokens, 50, 3_600, (1, true)),
         (Eventual, Unit::Tokens, 50, 40, (40, true)),
         (Strict, Unit::Tokens, 50, 3_600, (1, true)),
         (Strict, Unit::Tokens, 50, 40, (1, true)),
-        (Strict, Unit::Requests, 50, 3_600, (3_600, false)),
+        (Strict, Unit::Requests, 50, 3_600, (300, false)),
     ] {
         let rejection = rejection(enforcement, unit, used, resets_in);
         let protocol = ClientProtocol::OpenAi;
@@ -148,6 +148,59 @@ fn a_limit_that_is_only_reserved_asks_for_a_retry_soon() {
         ] {
             assert!(headers.contains(&header), "{rejection:?}: {headers:?}");
         }
+    }
+}
+
+/// The headers `retry-after-ms` and `x-should-retry` of a refusal, and its message.
+fn advice(rejection: &Rejection) -> (Option<u64>, bool, String) {
+    let protocol = ClientProtocol::OpenAi;
+    let mut reply = ErrorReply::from_rejection(rejection, None, protocol, Timestamp(0));
+    reply.add_jitter();
+    let headers = std::collections::HashMap::<_, _>::from_iter(reply.headers());
+    let wait = headers.get(&RETRY_AFTER_MS).map(|ms| ms.parse().unwrap());
+    (wait, headers[&SHOULD_RETRY] == "true", reply.message)
+}
+
+#[test]
+fn a_limit_per_minute_is_retried_unless_the_request_never_fits() {
+    let per_minute = |unit, used, wait| Rejection {
+        period: "1m".parse().ok(),
+        ..rejection(Enforcement::Eventual, unit, used, wait)
+    };
+    let too_large = Rejection {
+        kind: RejectionKind::TooLargeForLimit {
+            max_tokens_that_fits: None,
+        },
+        ..per_minute(Unit::Tokens, 100, 3)
+    };
+    let closed = Rejection {
+        limit: 0,
+        ..per_minute(Unit::Requests, 100, 3)
+    };
+    for (rejection, expected) in [
+        (per_minute(Unit::Requests, 100, 62), (Some(59_999), true)),
+        (per_minute(Unit::Requests, 100, 60), (Some(59_999), true)),
+        (per_minute(Unit::Requests, 100, 3), (Some(3_000), true)),
+        (per_minute(Unit::Tokens, 50, 61), (Some(59_999), true)),
+        (per_minute(Unit::Usd, 100, 3), (Some(3_000), true)),
+        (too_large, (None, false)),
+        (closed, (Some(3_000), false)),
+    ] {
+        let (wait, again, _) = advice(&rejection);
+        assert_eq!((wait, again), expected, "{rejection:?}");
+    }
+}
+
+#[test]
+fn a_long_wait_is_cut_to_five_minutes_and_the_message_has_its_end() {
+    for (unit, resets_in) in [(Unit::Usd, 7_200), (Unit::Requests, 86_400)] {
+        let rejection = Rejection {
+            retry_after: Duration::from_secs(7_200),
+            ..rejection(Enforcement::Eventual, unit, 100, resets_in)
+        };
+        let (wait, again, message) = advice(&rejection);
+        assert_eq!((wait, again), (Some(300_000), false));
+        assert_eq!(message.matches("01T02:00:00").count(), 1, "{message}");
     }
 }
 
