@@ -59,6 +59,7 @@ fn rules(criterion: &mut Criterion) {
         user_scope: None,
         seed: 7,
         now: Timestamp(1_795_380_200_000),
+        demand: policy::DemandEstimator::default(),
     };
     let plain =
         |index: usize| format!("headers['x-region'] == 'us-{index}' && model in ['a', 'b', 'gpt']");

@@ -89,9 +89,9 @@ pub use retry::{
     FailedAttempt, Fault, RetryAction, RetryPolicy, RetryRule, RetryRuleError, StatusRange,
 };
 pub use route::{
-    Affinity, Choice, EndpointCandidate, Nearness, RouteDecision, RouteExplanation, RouteRefusal,
-    RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice, VisibleModel, credential,
-    endpoint, explain_route, route, visible_models,
+    Affinity, Choice, DemandEstimator, EndpointCandidate, Nearness, RouteDecision,
+    RouteExplanation, RouteRefusal, RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice,
+    VisibleModel, credential, endpoint, explain_route, route, visible_models,
 };
 pub use rule::{RouteTarget, Rule, RuleError, RuleFailure, RuleScope, RuleSet, RuleSpec};
 pub use scope::{Customer, ModelRestriction, Scope, ScopeKind, Team, Unit};

@@ -217,3 +217,23 @@ fn a_batch_that_exceeds_the_budget_takes_a_free_choice() {
         assert_eq!(run_batch(&Node::start(&conf), PICTURES, &lines), cost);
     }
 }
+
+#[test]
+fn a_rule_on_the_budget_sees_the_whole_batch() {
+    for (pictures, is_paid) in [(2, true), (3, false)] {
+        let upstream = provider(PICTURES, None);
+        let budget = "budgets: [{limit_usd: 0.1, every: 1Y, enforcement: strict}]";
+        let mut conf = Conf::for_upstream(upstream.address).limited(budget);
+        conf.models += &model("painter", "openai", "{image: 0.04}", 1);
+        conf.models += &model("own", "openai", "free", 1);
+        conf.more +=
+            "routing_rules: [{name: spare, when: 'budget_used > 80', targets: [{model: own}]}]\n";
+        let line = line(PICTURES, &json!({"model": "painter", "prompt": "a cat"}));
+        let cost = run_batch(
+            &Node::start(&conf),
+            PICTURES,
+            &vec![line; pictures].join("\n"),
+        );
+        assert_eq!(cost > 0, is_paid, "{pictures}");
+    }
+}

@@ -90,6 +90,40 @@ fn a_rule_sends_requests_elsewhere_and_is_named_in_the_record() {
 }
 
 #[test]
+fn a_rule_fires_before_a_strict_limit_refuses() {
+    for (limit, variable) in [
+        ("budgets: [{limit_usd: 0.01, every: 1M", "budget_used"),
+        ("rate_limits: [{tokens: 10000, every: 1h", "tokens_used"),
+    ] {
+        let (a, b) = (Upstream::chat(), Upstream::chat());
+        let limit = format!("{limit}, enforcement: strict}}]");
+        let mut conf = two(a.address, b.address, [&limit, ""]);
+        conf.models += "  - {name: short, provider: a, price: {input: 1, output: 1}, \
+                        parameters: {ceilings: {max_tokens: 100}}}\n";
+        let target = "targets: [{provider: b, model: m}]";
+        rule(
+            &mut conf,
+            &format!("name: spare, when: '{variable} > 80', {target}"),
+        );
+        let node = Node::start(&conf);
+        for (model, max_tokens, expected) in [
+            ("a/m", 20_000, "b"),
+            ("a/m", 5, "a"),
+            ("short", 20_000, "a"),
+        ] {
+            let question = json!({"key": "demo", "model": model, "max_tokens": max_tokens});
+            let explained = node.call("POST", "/api/explain", &question).json();
+            let chosen = explained["chosen"].as_str().unwrap_or_default();
+            assert!(chosen.starts_with(expected), "{explained}");
+            let messages = json!([{"role": "user", "content": "hi"}]);
+            let body = json!({"model": model, "max_tokens": max_tokens, "messages": messages});
+            let served = served_by(&node, [&a, &b], &Ask::post(CHAT, &body));
+            assert_eq!(served, expected, "{variable} {model} {max_tokens}");
+        }
+    }
+}
+
+#[test]
 fn a_rule_may_pin_a_credential() {
     let a = Upstream::chat();
     let mut conf = two(a.address, a.address, ["", ""]);

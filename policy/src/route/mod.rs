@@ -20,6 +20,7 @@ mod rule_routing;
 mod select;
 mod visible;
 
+use std::fmt;
 use std::sync::Arc;
 
 pub use credential::credential;
@@ -27,6 +28,7 @@ pub use endpoint::{Affinity, EndpointCandidate, endpoint};
 pub use nearness::Nearness;
 pub use visible::{VisibleModel, visible_models};
 
+use crate::demand::Demand;
 use crate::model::{Dialect, ModelId};
 use crate::price::BillingUnit;
 use crate::scope::Scope;
@@ -78,6 +80,25 @@ pub struct RouteRequest<'a> {
     pub seed: u64,
     /// The time at which rules read the usage of limits.
     pub now: Timestamp,
+    /// What the request needs of those limits.
+    pub demand: DemandEstimator<'a>,
+}
+
+/// Estimates what a request needs at a model. It is called only if a rule reads the usage of limits.
+#[derive(Clone, Copy)]
+pub struct DemandEstimator<'a>(pub &'a dyn Fn(ModelId) -> Demand);
+
+impl Default for DemandEstimator<'_> {
+    /// One request without tokens or cost.
+    fn default() -> Self {
+        Self(&|_| Demand::default())
+    }
+}
+
+impl fmt::Debug for DemandEstimator<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DemandEstimator")
+    }
 }
 
 /// One upstream to try.

@@ -3,13 +3,16 @@
 //! The percentage is what admission compares: settled and reserved amounts,
 //! relative to the amount in effect. Shadow limits are ignored, because they
 //! never refuse.
+//!
+//! A limit without room for the request counts as full. Otherwise it would refuse large requests
+//! before its usage reaches the threshold of a rule, and the usage would never get there.
 
-use std::sync::Arc;
-
+use super::RouteRequest;
 use crate::applicable_scopes::{self, ApplicableScope};
-use crate::limit::Limit;
+use crate::demand::Demand;
+use crate::limit::{Enforcement, Limit, OnTight};
 use crate::model::ModelId;
-use crate::scope::{Scope, Unit};
+use crate::scope::Unit;
 use crate::snapshot::Snapshot;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
@@ -20,42 +23,49 @@ use crate::virtual_key::VirtualKey;
 pub(super) fn highest_usage_percent(
     snapshot: &Snapshot,
     key: &VirtualKey,
-    user: Option<&Arc<Scope>>,
+    request: &RouteRequest<'_>,
     choices: &[ModelId],
     unit: Unit,
-    now: Timestamp,
 ) -> f64 {
-    let common = of_scopes(
-        applicable_scopes::for_request(snapshot, key, user),
-        unit,
-        now,
-    );
-    choices
-        .iter()
-        .map(|id| of_scopes(applicable_scopes::for_model(snapshot, key, *id), unit, now))
-        .reduce(f64::min)
-        .unwrap_or(0.0)
-        .max(common)
+    let mut largest: Option<Demand> = None;
+    let of_choices = choices.iter().map(|id| {
+        let demand = (request.demand.0)(*id);
+        largest = Some(largest.map_or(demand, |it| it.largest(&demand)));
+        let scopes = applicable_scopes::for_model(snapshot, key, *id);
+        of_scopes(scopes, unit, &demand, request.now)
+    });
+    let of_choices = of_choices.reduce(f64::min).unwrap_or(0.0);
+    // Admission checks the common scopes with the largest demand too.
+    let common = applicable_scopes::for_request(snapshot, key, request.user_scope);
+    of_scopes(common, unit, &largest.unwrap_or_default(), request.now).max(of_choices)
 }
 
 fn of_scopes<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     unit: Unit,
+    demand: &Demand,
     now: Timestamp,
 ) -> f64 {
     scopes
         .flat_map(ApplicableScope::limits)
         .filter(|limit| limit.id.unit == unit && !limit.shadow)
-        .map(|limit| of_limit(limit, now))
+        .map(|limit| of_limit(limit, demand, now))
         .fold(0.0, f64::max)
 }
 
-fn of_limit(limit: &Limit, now: Timestamp) -> f64 {
-    let level = limit.seen_counter().level(now);
-    percent(
-        level.used.saturating_add(level.reserved),
-        limit.amount_at(now),
-    )
+fn of_limit(limit: &Limit, demand: &Demand, now: Timestamp) -> f64 {
+    let (level, amount) = (limit.seen_counter().level(now), limit.amount_at(now));
+    let taken = level.used.saturating_add(level.reserved);
+    let left = amount.saturating_sub(taken);
+    // This compares the totals of all nodes. A node that lacks a lease of the rest can still get it.
+    let can_clamp = || {
+        (limit.enforcement, limit.on_tight) == (Enforcement::Strict, OnTight::Clamp)
+            && demand
+                .answer_within(limit.id.unit, limit.count, left)
+                .is_some()
+    };
+    let has_room = limit.preview_hold(demand, now) <= left || can_clamp();
+    percent(if has_room { taken } else { taken.max(amount) }, amount)
 }
 
 /// `part` of `whole` in percent, as close as a double can be; a limit of

@@ -222,14 +222,7 @@ impl<'a> RuleEvaluator<'a> {
         let (snapshot, key, request) = (self.snapshot, self.key, self.request);
         let ask = |unit: Unit| {
             let choices = open_choices(snapshot, key, request, state);
-            highest_usage_percent(
-                snapshot,
-                key,
-                request.user_scope,
-                &choices,
-                unit,
-                request.now,
-            )
+            highest_usage_percent(snapshot, key, request, &choices, unit)
         };
         let customer = snapshot.customer_of(key);
         let variables = RequestVariables {

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use gateway_net::upstream::add_configured_headers;
 use http::Method;
 use http::header::{HeaderMap, InvalidHeaderValue};
-use policy::{Choice, RuleOutcome};
+use policy::{Choice, DemandEstimator, RuleOutcome};
 
 use crate::content::cache::{Digest, digest};
 use crate::content::guardrails::Guardrails;
 use crate::intake::headers::{self, UpstreamHeaderOptions};
 use crate::reply::error_reply::ErrorReply;
 use crate::routing::route_lookup::configured_order;
+use crate::routing::rule_demand;
 use crate::routing::rule_input::RuleInput;
 use crate::state::context::CallContext;
 use crate::state::request::ModelRequest;
@@ -74,11 +75,13 @@ pub(super) fn of_request(
 /// Hashes the rules that matched, and the choices in an order that weights do not shuffle.
 fn of_route(call: &CallContext, request: &ModelRequest) -> Result<Digest, ErrorReply> {
     let route = request.route.as_ref().ok_or_else(ErrorReply::internal)?;
+    let facts = request.facts()?;
     let input = RuleInput {
         headers: &request.headers,
         query: request.query.as_deref(),
+        demand: DemandEstimator(&|model| rule_demand::of_request(call, facts, model)),
     };
-    let order = configured_order(call, &input, &request.facts()?.model);
+    let order = configured_order(call, &input, &facts.model);
     let mut choices = Vec::with_capacity(route.choices.len());
     for choice in &route.choices {
         let hash = of_choice(call, &request.headers, choice).map_err(|_| ErrorReply::internal())?;

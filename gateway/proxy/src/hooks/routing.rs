@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pingora_core::protocols::http::ServerSession;
-use policy::{Choice, RouteDecision};
+use policy::{Choice, DemandEstimator, RouteDecision};
 
 use crate::endpoints::objects;
 use crate::hooks::{Flow, HookResult};
@@ -11,6 +11,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::route_lookup::find_route;
+use crate::routing::rule_demand;
 use crate::routing::rule_input::RuleInput;
 use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
@@ -46,6 +47,7 @@ pub(super) fn route(
     let input = RuleInput {
         headers: &request.headers,
         query: request.query.as_deref(),
+        demand: DemandEstimator(&|model| rule_demand::of_request(call, facts, model)),
     };
     let endpoint = call.endpoint;
     let policy = &call.live.policy;

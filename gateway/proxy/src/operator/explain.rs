@@ -33,6 +33,7 @@ use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::provider_api::keep_serving;
 use crate::routing::route_lookup::{route_error_reply, route_request};
+use crate::routing::rule_demand;
 
 /// Returns true if the reader may see the limits of the entity with this kind and name.
 type LimitVisibility<'a> = &'a dyn Fn(ScopeKind, &str) -> bool;
@@ -102,7 +103,21 @@ fn decide(
         .user
         .as_deref()
         .and_then(|user| policy.users()?.peek(user, now));
-    let routed = route(live, key, question, endpoint, user_scope.as_ref(), now);
+    let mut profile = RequestProfile {
+        max_output_tokens: question.max_tokens,
+        answers: question.answers.max(1),
+        ..RequestProfile::for_text(endpoint, question.prompt_bytes)
+    }
+    .with_units(question.prompt_bytes);
+    let routed = route(
+        live,
+        predictor,
+        key,
+        question,
+        &profile,
+        user_scope.as_ref(),
+        now,
+    );
     explanation.rules = routed.trace.iter().map(of_rule).collect();
     let decided = routed.trace.iter().rev();
     explanation.decided_by = decided
@@ -114,12 +129,6 @@ fn decide(
     let choices = routed
         .outcome
         .map_err(|refusal| route_error_reply(refusal, &question.model))?;
-    let mut profile = RequestProfile {
-        max_output_tokens: question.max_tokens,
-        answers: question.answers.max(1),
-        ..RequestProfile::for_text(endpoint, question.prompt_bytes)
-    }
-    .with_units(question.prompt_bytes);
     profile.by_model = content::changed_profiles(live, &profile, &choices);
     let mut run = DryRun {
         policy,
@@ -196,9 +205,10 @@ fn region(policy: &Snapshot) -> Option<String> {
 
 fn route(
     live: &LiveConfig,
+    predictor: &UsagePredictor,
     key: &VirtualKey,
     question: &ExplainRequest,
-    endpoint: ApiOperation,
+    profile: &RequestProfile,
     user_scope: Option<&Arc<Scope>>,
     now: Timestamp,
 ) -> RouteExplanation {
@@ -217,7 +227,14 @@ fn route(
     let params = question.params.iter();
     let params: Vec<(&str, &str)> = params.map(|(name, value)| (&**name, &**value)).collect();
     let seed = balancing::conversation(live, question).unwrap_or_else(rand::random);
+    let endpoint = profile.endpoint;
+    let named = NamedModels {
+        named: &[],
+        terms: &NamedTerms::default(),
+    };
+    let demand = |model| rule_demand::estimate(live, predictor, key, profile, named, model);
     let call = policy::RouteRequest {
+        demand: policy::DemandEstimator(&demand),
         headers: &headers,
         params: &params,
         user: question.user.as_deref(),

@@ -176,7 +176,9 @@ impl<'a> RoutedRequest<'a> {
             .user
             .as_deref()
             .and_then(|user| policy.users()?.scope(user, now));
+        let profile = recorded_profile(record, endpoint);
         let request = RouteRequest {
+            demand: policy::DemandEstimator(&|id| candidate(policy, record, &profile, id).demand),
             user: record.user.as_deref(),
             user_scope: user.as_ref(),
             ..route_request(&record.model_requested, endpoint, random, now)
@@ -202,7 +204,7 @@ impl<'a> RoutedRequest<'a> {
             user,
             now,
             choices: route.choices,
-            profile: recorded_profile(record, endpoint),
+            profile,
         };
         Ok(Self {
             run,

@@ -74,6 +74,7 @@ fn route(
         params: &rule_fields.params(),
         user: call.caller.user.as_deref(),
         user_scope: call.caller.user_scope.as_ref(),
+        demand: input.demand,
         ..route_request(model, endpoint, seed, call.services.clock.now())
     };
     let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;
@@ -81,7 +82,7 @@ fn route(
     Ok(routed)
 }
 
-/// What routing reads of a request without headers, parameters or an end user.
+/// What routing reads of a request without headers, parameters, tokens or an end user.
 pub(crate) fn route_request(
     model: &str,
     endpoint: ApiOperation,
@@ -100,6 +101,7 @@ pub(crate) fn route_request(
         user_scope: None,
         seed,
         now,
+        demand: policy::DemandEstimator::default(),
     }
 }
 

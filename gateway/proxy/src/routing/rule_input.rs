@@ -4,18 +4,19 @@
 //! so are header values that are not text.
 
 use http::HeaderMap;
-use policy::Snapshot;
+use policy::{DemandEstimator, Snapshot};
 
 use crate::intake::auth::is_key_header;
 
 /// Most parameters of a query that are read.
 const PARAMS_MAX: usize = 100;
 
-/// The head of one request.
+/// The head of one request, and its size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RuleInput<'a> {
     pub headers: &'a HeaderMap,
     pub query: Option<&'a str>,
+    pub demand: DemandEstimator<'a>,
 }
 
 /// The fields that the rules use; empty by default.
@@ -42,11 +43,6 @@ impl<'a> RuleInput<'a> {
         rule_fields
     }
 
-    /// Collects all query parameters.
-    pub(crate) fn all_params(&self) -> Vec<(String, String)> {
-        params(self.query.unwrap_or_default())
-    }
-
     fn headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let all = self.headers.iter();
         all.filter(|(name, _)| !is_key_header(name.as_str()))
@@ -65,7 +61,7 @@ impl RuleFields<'_> {
 }
 
 /// The pairs of a query as forms write them (WHATWG URL, section 5.1).
-fn params(query: &str) -> Vec<(String, String)> {
+pub(crate) fn params(query: &str) -> Vec<(String, String)> {
     let pairs = form_urlencoded::parse(query.as_bytes());
     pairs.into_owned().take(PARAMS_MAX).collect()
 }
@@ -110,6 +106,7 @@ mod tests {
         let input = RuleInput {
             headers: &headers,
             query: None,
+            demand: DemandEstimator::default(),
         };
         assert_eq!(input.headers().collect::<Vec<_>>(), [("x-team", "v")]);
         let nothing = input.rule_fields(&Snapshot::default());

@@ -68,6 +68,7 @@ fn request(model: &str, dialect: Dialect, random: u64) -> RouteRequest<'_> {
         user_scope: None,
         seed: random,
         now: NOW,
+        demand: DemandEstimator::default(),
     }
 }
 

@@ -1,7 +1,8 @@
 use super::super::percent::highest_usage_percent;
-use crate::model::ModelId;
+use super::{DemandEstimator, RouteRequest, request};
+use crate::model::{Dialect, ModelId};
 use crate::scope::Unit;
-use crate::testing::{CHOICES, NOW, World};
+use crate::testing::{CHOICES, NOW, World, demand};
 
 /// Uses `amount` of every limit of the world, settled or held.
 fn fill(world: &World, amounts: &[u64], settled: bool) {
@@ -16,6 +17,15 @@ fn fill(world: &World, amounts: &[u64], settled: bool) {
     }
 }
 
+fn percent(world: &World, choices: &[ModelId], unit: Unit, demand: DemandEstimator<'_>) -> f64 {
+    let request = RouteRequest {
+        user_scope: world.user.as_ref(),
+        demand,
+        ..request("gpt", Dialect::OpenAi, 0)
+    };
+    highest_usage_percent(&world.snapshot, &world.key, &request, choices, unit)
+}
+
 /// With these amounts of the limits used, the percentages of tokens are
 /// `expected` for a request open to `choices`.
 #[track_caller]
@@ -23,14 +33,7 @@ fn check(limits: &[(&'static str, &[&str])], used: &[u64], choices: &[ModelId], 
     for settled in [true, false] {
         let world = World::new(limits);
         fill(&world, used, settled);
-        let found = highest_usage_percent(
-            &world.snapshot,
-            &world.key,
-            world.user.as_ref(),
-            choices,
-            Unit::Tokens,
-            NOW,
-        );
+        let found = percent(&world, choices, Unit::Tokens, DemandEstimator::default());
         assert_eq!(found, expected, "{limits:?}");
     }
 }
@@ -82,4 +85,52 @@ fn of_several_choices_the_emptiest_counts() {
     check(limits, &[90, 40, 60, 0], &[gpt, azure], 60.0);
     check(limits, &[90, 40, 60, 80], &[gpt, azure], 80.0);
     check(limits, &[90, 40, 60, 95], &[gpt, azure], 90.0);
+}
+
+#[test]
+fn a_limit_without_room_for_the_request_is_full() {
+    const DOLLAR: u64 = 1_000_000_000;
+    // The request is likely to use 150 tokens, and may use 500. Each costs a cent.
+    for (limit, used, expected) in [
+        ("1000 tokens/1m strict", 500, 50.0),
+        ("1000 tokens/1m strict", 501, 100.0),
+        ("1000 tokens/1m strict", 1_200, 120.0),
+        ("400 tokens/1m strict", 0, 100.0),
+        ("1000 tokens/1m strict clamp", 800, 80.0),
+        ("1000 tokens/1m strict clamp", 900, 100.0),
+        ("1000 tokens/1m", 850, 85.0),
+        ("1000 tokens/1m", 851, 100.0),
+        ("100 tokens/1m", 0, 0.0),
+        ("10 usd/1d strict", 5 * DOLLAR, 50.0),
+        ("10 usd/1d strict", 6 * DOLLAR, 100.0),
+        ("10 usd/1d strict shadow", 6 * DOLLAR, 0.0),
+        ("10 usd/1d", 9 * DOLLAR, 100.0),
+    ] {
+        for place in ["team", "openai"] {
+            let world = World::new(&[(place, &[limit])]);
+            fill(&world, &[used], true);
+            let unit = world.limits().next().unwrap().id.unit;
+            let found = percent(&world, &CHOICES[..1], unit, DemandEstimator(&|_| demand()));
+            assert_eq!(found, expected, "{used} of {limit} at {place}");
+        }
+    }
+}
+
+#[test]
+fn a_common_limit_needs_room_for_the_largest_choice_and_another_for_its_own() {
+    let only_first = |id| match id == CHOICES[0] {
+        true => demand(),
+        false => crate::Demand::default(),
+    };
+    for (place, expected) in [("team", 100.0), ("gpt", 60.0)] {
+        let world = World::new(&[(place, &["1000 tokens/1m strict"])]);
+        fill(&world, &[600], true);
+        let found = percent(
+            &world,
+            &CHOICES[..2],
+            Unit::Tokens,
+            DemandEstimator(&only_first),
+        );
+        assert_eq!(found, expected, "{place}");
+    }
 }

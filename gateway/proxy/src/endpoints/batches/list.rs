@@ -19,7 +19,7 @@ use crate::intake::auth::CallerIdentity;
 use crate::intake::route::{ObjectEffect, ObjectKind, ObjectRequest};
 use crate::reply::error_reply::ErrorReply;
 use crate::reply::response;
-use crate::routing::rule_input::RuleInput;
+use crate::routing::rule_input;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
 
@@ -79,11 +79,8 @@ pub(super) async fn serve(
     caller: &CallerIdentity,
 ) -> Result<(), RequestError> {
     let client = ClientHead::of(session);
-    let input = RuleInput {
-        headers: &client.headers,
-        query: client.query.as_deref(),
-    };
-    let page = Page::read(request.kind, &input.all_params());
+    let params = rule_input::params(client.query.as_deref().unwrap_or_default());
+    let page = Page::read(request.kind, &params);
     let (found, has_more) = read(ctx, caller.owner(), request.kind, &page).await?;
     let mut data = Vec::with_capacity(found.len());
     for objects in found.chunks(ASKED_MAX) {

@@ -1,5 +1,6 @@
 //! Chooses the provider for a batch and estimates what it will cost.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -8,7 +9,8 @@ use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
 use policy::{
-    Candidate, Choice, CredentialRef, Demand, Enforcement, LimitCheck, ModelId, NanoUsd, Unit,
+    Candidate, Choice, CredentialRef, Demand, DemandEstimator, Enforcement, LimitCheck, ModelId,
+    NanoUsd, Unit,
 };
 
 use crate::endpoints::objects::ObjectHolder;
@@ -19,6 +21,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::route_lookup::find_route;
+use crate::routing::rule_demand;
 use crate::routing::rule_input::RuleInput;
 use crate::settlement::pending_jobs::BatchEstimate;
 use crate::state::context::CallContext;
@@ -70,8 +73,7 @@ impl Planner {
         requests: &BatchRequests,
         body: &Bytes,
     ) -> Result<PlannedBatch, ErrorReply> {
-        let routes = requests.groups.iter().map(|group| self.route(group));
-        let routes = routes.collect::<Result<Vec<_>, _>>()?;
+        let routes = self.routes(requests)?;
         let chosen = self.choose_within_budget(requests, routes);
         let (targets, models) = chosen.ok_or_else(|| {
             let message = "no provider serves all models of this batch; send a batch for each";
@@ -208,13 +210,51 @@ impl Planner {
         }
     }
 
+    /// The upstream choices for each kind of requests.
+    fn routes(&self, requests: &BatchRequests) -> Result<Vec<Vec<Choice>>, ErrorReply> {
+        // Many kinds may name one model, and each estimate reads the whole batch.
+        let known = RefCell::new(BTreeMap::new());
+        let routes = requests.groups.iter().map(|group| {
+            let name = &*group.facts.model;
+            let demand = |model| {
+                let estimate = || self.demand_of(requests, name, model);
+                *known
+                    .borrow_mut()
+                    .entry((name, model))
+                    .or_insert_with(estimate)
+            };
+            self.route(group, DemandEstimator(&demand))
+        });
+        routes.collect()
+    }
+
+    /// What all requests that ask for `name` need of budgets, if they go to `model`.
+    fn demand_of(&self, requests: &BatchRequests, name: &str, model: ModelId) -> Demand {
+        let mut total = BatchEstimate::default().demand();
+        for item in &requests.items {
+            let facts = &requests.groups[item.group].facts;
+            if *facts.model == *name {
+                let one =
+                    rule_demand::of_profile(&self.call, &profile(requests, item), facts, model);
+                total.cost = total.cost.saturating_add(one.cost);
+                total.strict_cost = total.strict_cost.saturating_add(one.strict_cost);
+            }
+        }
+        total
+    }
+
     /// The upstream choices for one kind of requests.
-    fn route(&self, group: &BatchGroup) -> Result<Vec<Choice>, ErrorReply> {
+    fn route(
+        &self,
+        group: &BatchGroup,
+        demand: DemandEstimator<'_>,
+    ) -> Result<Vec<Choice>, ErrorReply> {
         let live = &self.call.live;
         let caller = &self.call.caller;
         let input = RuleInput {
             headers: &self.headers,
             query: self.query.as_deref(),
+            demand,
         };
         let mut routed = find_route(
             &self.call,

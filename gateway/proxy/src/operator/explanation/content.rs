@@ -2,15 +2,13 @@
 
 use gateway_config::file::GuardrailAction;
 use gateway_config::live::LiveConfig;
-use gateway_content::parameters::Stage;
 use gateway_protocol::ApiOperation;
-use gateway_protocol::request::read_facts;
 use policy::{Choice, ModelId, VirtualKey};
-use serde_json::json;
 
 use super::{ExplainResponse, ExplainedGuardrail};
 use crate::limits::demand::RequestProfile;
 use crate::reply::error_reply::ErrorReply;
+use crate::routing::rule_demand::with_parameters;
 
 pub(crate) fn describe(
     live: &LiveConfig,
@@ -90,36 +88,12 @@ pub(crate) fn changed_profiles(
     profile: &RequestProfile,
     choices: &[Choice],
 ) -> Vec<(ModelId, RequestProfile)> {
-    let body = json!({"model": "m", "max_tokens": profile.max_output_tokens, "n": Some(profile.answers).filter(|n| *n > 1)}).to_string();
-    let changed = |model| {
-        let rules = live.content.changes(model)?.rules(profile.endpoint)?;
-        let changed = rules
-            .apply(
-                Stage::All,
-                ApiOperation::ChatCompletions,
-                &body,
-                live.policy.model(model).max_output_tokens,
-            )
-            .ok()?;
-        let facts = read_facts(
-            changed.body.as_bytes(),
-            ApiOperation::ChatCompletions,
-            live.bounds.max_json_depth,
-        )
-        .ok()?;
-        Some(RequestProfile {
-            max_output_tokens: facts.reserved_bound(),
-            answers: facts.choices_n,
-            terms: facts.terms,
-            ..profile.clone()
-        })
-    };
     choices
         .iter()
         .map(|it| {
             (
                 it.model,
-                changed(it.model).unwrap_or_else(|| profile.clone()),
+                with_parameters(live, profile, it.model).unwrap_or_else(|| profile.clone()),
             )
         })
         .collect()
