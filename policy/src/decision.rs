@@ -266,6 +266,9 @@ impl Rejection {
     /// Writes the share that the caller has used up, and who can change it.
     fn write_share(&self, share: &TenantShare, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let remedy = match (share.tenant.kind, self.scope) {
+            _ if share.is_quota_low => {
+                "the quota at the provider, which reports it as nearly used up"
+            }
             (ScopeKind::Team, _) => "the limit or the team's `weight`",
             (_, ScopeKind::Team) => "the team's limit, which its keys share equally",
             _ => "the limit, or move the key to a team with a higher `weight`",

@@ -69,7 +69,8 @@ pub use counter::{
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Demand};
 pub use fair::{
-    DemandReport, FairBalancer, MAX_TENANTS, Tenant, TenantDemand, TenantShare, UnmetDemand,
+    DemandReport, FairBalancer, MAX_TENANTS, QuotaLevel, QuotaLevels, QuotaSource, Tenant,
+    TenantDemand, TenantShare, UnmetDemand,
 };
 pub use health::{FULL_LOAD, HealthState};
 pub use identity::{Claim, Identity, IdentityIndex};

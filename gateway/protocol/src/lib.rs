@@ -43,7 +43,7 @@ pub use error_reason::ErrorReason;
 pub(crate) use gateway_json::object::FIELDS_MAX;
 pub use gateway_json::object::{JsonObject, json_text};
 pub use gateway_json::{index as json_index, size as json_size, surrogates, view as json_view};
-use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
+use http::header::{AUTHORIZATION, HeaderName, HeaderValue, InvalidHeaderValue};
 pub(crate) use json_scanner::JsonScanner;
 pub use openai::rerank_prefix;
 pub use output_bound::OutputBound;
@@ -54,6 +54,7 @@ pub use prompt::{FieldTypeError, PromptMessage, PromptParameters, PromptRole, ad
 use serde_json::{Value, json};
 pub use surrogates::{lossy_text, to_unicode};
 pub(crate) use usage_accumulator::UsageAccumulator;
+pub use vendor::{ProviderQuota, read_rate_limits};
 
 /// An operation of the API whose requests go to a provider. Logs and records call it `endpoint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -378,55 +379,6 @@ pub struct LimitLevel {
     pub remaining: u64,
     pub resets_at: Timestamp,
     pub now: Timestamp,
-}
-
-/// The size of a provider's rate limits. Its headers do not state their period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ProviderQuota {
-    pub requests: Option<u64>,
-    pub tokens: Option<u64>,
-    /// Anthropic limits both separately.
-    pub input_tokens: Option<u64>,
-    pub output_tokens: Option<u64>,
-}
-
-/// Reads the rate-limit headers of a provider's response. Returns its quota, and the thousandths that
-/// are left of the fullest limit if they say so.
-pub fn read_rate_limits(headers: &HeaderMap) -> Option<(ProviderQuota, Option<u16>)> {
-    // Most responses have none of the names below.
-    let prefixes = ["x-ratelimit-", "anthropic-ratelimit-"];
-    let may_say = |name: &HeaderName| prefixes.iter().any(|it| name.as_str().starts_with(it));
-    if !headers.keys().any(may_say) {
-        return None;
-    }
-    let number = |name: HeaderName| {
-        let (_, value) = headers.iter().find(|(known, _)| **known == name)?;
-        value.to_str().ok()?.trim().parse::<u64>().ok()
-    };
-    let mut quota = ProviderQuota::default();
-    let mut least_left = None;
-    for (unit, size) in [
-        (LimitUnit::Requests, &mut quota.requests),
-        (LimitUnit::Tokens, &mut quota.tokens),
-    ] {
-        for [limit, remaining, _] in [
-            ClientProtocol::OpenAi.limit_header_names(unit),
-            ClientProtocol::Anthropic.limit_header_names(unit),
-        ] {
-            let Some(limit) = number(limit).filter(|limit| *limit > 0) else {
-                continue;
-            };
-            *size = Some(limit);
-            let left = number(remaining).and_then(|remaining| {
-                u16::try_from(u128::from(remaining.min(limit)) * 1_000 / u128::from(limit)).ok()
-            });
-            least_left = left.into_iter().chain(least_left).min();
-        }
-    }
-    let size = |name| number(HeaderName::from_static(name)).filter(|limit| *limit > 0);
-    quota.input_tokens = size("anthropic-ratelimit-input-tokens-limit");
-    quota.output_tokens = size("anthropic-ratelimit-output-tokens-limit");
-    (quota != ProviderQuota::default()).then_some((quota, least_left))
 }
 
 /// The next number and the response's id of a Responses stream.

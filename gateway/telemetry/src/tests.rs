@@ -79,6 +79,7 @@ fn exercised() -> Metrics {
         share: 5,
         used: 4,
         is_paced: true,
+        is_quota_low: false,
     };
     metrics
         .shares

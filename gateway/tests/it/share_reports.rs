@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::command::assert_contains;
-use crate::harness::conf::{KEY, OTHER_KEY, key};
+use crate::harness::conf::{KEY, OTHER_KEY, key, model, provider};
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
@@ -126,4 +126,65 @@ fn separate_quotas_of_input_and_output_become_separate_limits() {
     ];
     assert_contains(&page, &limits);
     assert!(!page.contains("count: provider"), "{page}");
+}
+
+/// A node with a fair limit of 9,000 requests at a provider that reports none left.
+fn with_empty_account(status: u16) -> (Node, Upstream) {
+    let upstream = Upstream::start(move |exchange| {
+        let headers = [
+            ("content-type", "application/json"),
+            ("x-ratelimit-limit-requests", "10000"),
+            ("x-ratelimit-remaining-requests", "0"),
+        ];
+        let body = chat_completion("pong", 1, 1).to_string();
+        exchange.reply(status, &headers, body.as_bytes());
+    });
+    let mut conf = Conf::empty();
+    let lines = "retries: {max: 0}\nclient_credential: pass\n\
+                 rate_limits: [{requests: 9000, every: 1m, fair: true}]";
+    conf.providers = provider(
+        "a",
+        "openai",
+        upstream.address,
+        "upstream-secret-0001",
+        lines,
+    );
+    conf.models = model("m", "a", "free", 100);
+    for (name, value) in [("demo", KEY), ("other", OTHER_KEY)] {
+        conf.keys += &format!("  - {{name: {name}, value: {value}, providers: [{{name: a}}]}}\n");
+    }
+    (Node::start(&conf), upstream)
+}
+
+fn share(node: &Node, tenant: usize) -> Option<u64> {
+    node.shown("/api/limits/shares")["data"][0]["shares"][tenant]["share"].as_u64()
+}
+
+#[test]
+fn a_fair_limit_paces_when_the_provider_reports_little_left() {
+    for status in [200, 429] {
+        let (node, _upstream) = with_empty_account(status);
+        eventually("the share shrinks", || {
+            node.post(CHAT, &chat("m", 5));
+            share(&node, 0).filter(|share| *share < 900)
+        });
+        if status == 200 {
+            eventually("a refusal names the provider's quota", || {
+                let mut texts = (0..50).map(|_| node.post(CHAT, &chat("m", 5)).text());
+                texts.find(|text| text.contains("the quota at the provider"))
+            });
+        }
+    }
+}
+
+#[test]
+fn the_account_of_a_client_does_not_shrink_the_shares() {
+    let (node, _upstream) = with_empty_account(200);
+    // A round that knows the second key has seen the response to the first.
+    for key in [KEY, OTHER_KEY] {
+        let ask = Ask::post(CHAT, &chat("m", 5)).bearer("token-of-the-client");
+        assert_eq!(node.ask(&ask.header("x-tyr-key", key)).status(), 200);
+    }
+    let share = eventually("both keys have a share", || share(&node, 1));
+    assert!(share > 900, "{share}");
 }

@@ -17,6 +17,7 @@ use super::tenant::{Tenant, TenantShare};
 use crate::counter::{Counter, CounterId, CounterTable};
 use crate::limit::Limit;
 use crate::time::Timestamp;
+use crate::window::Period;
 
 const ROUNDS_PER_WINDOW: u32 = 100;
 const SLOT_INTERVAL: Duration = Duration::from_millis(100);
@@ -71,6 +72,8 @@ pub struct FairBalancer {
 struct LimitBalance {
     counter: Weak<Counter>,
     tenants: BTreeMap<Tenant, TenantState>,
+    /// The fraction of the shares that the provider's quota allows; `None` if it allows all.
+    quota_fraction: Option<f64>,
     /// The last report of each peer.
     reports: BTreeMap<u128, PeerReport>,
     last_round: Option<Duration>,
@@ -150,6 +153,7 @@ impl FairBalancer {
             {
                 balance.measure(&limit, elapsed);
                 reports.extend(balance.report(&counter));
+                balance.read_quota(&limit, now);
                 balance.divide(&limit, blocked(&counter), elapsed, now);
                 balance.publish_shares(limit.fair_gate());
             }
@@ -220,6 +224,12 @@ impl LimitBalance {
         }
     }
 
+    fn read_quota(&mut self, limit: &Limit, now: Timestamp) {
+        let readings = &limit.fair_gate().quota;
+        let fraction = |period: Period| readings.allowed_fraction(period.longest(), now);
+        self.quota_fraction = limit.id.period.map(fraction).filter(|it| *it < 1.0);
+    }
+
     fn report(&self, counter: &Counter) -> Option<DemandReport> {
         let tenants: Arc<[_]> = self
             .tenants
@@ -285,6 +295,7 @@ impl LimitBalance {
             let window = Window {
                 length,
                 foreign_usage,
+                quota_fraction: self.quota_fraction,
                 expiries,
             };
             rates::divide(&round, &window, &mut tenants)
@@ -327,6 +338,7 @@ impl LimitBalance {
             share: state.share.round() as u64,
             used: state.fleet.used.round() as u64,
             is_paced: state.is_paced,
+            is_quota_low: self.quota_fraction.is_some(),
         });
         gate.shares.store(Arc::new(shares.collect()));
     }

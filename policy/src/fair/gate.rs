@@ -19,6 +19,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use crossbeam_queue::SegQueue;
 
+use super::provider_quota::QuotaReadings;
 use super::rates::PROTECTED_RATE;
 use super::tenant::{Caller, Tenant, TenantShare};
 use crate::counter::Counter;
@@ -59,6 +60,7 @@ pub(crate) struct FairGate {
     pub(super) accounts: papaya::HashMap<Tenant, Arc<Account>>,
     pub(super) headroom: AtomicU64,
     pub(super) lending_floor: AtomicU64,
+    pub(super) quota: QuotaReadings,
     /// Sorted by tenant.
     pub(super) shares: ArcSwap<Vec<TenantShare>>,
 }
@@ -290,6 +292,7 @@ impl<'a> ShareClaim<'a> {
             share: self.limit.amount_at(now) / (shares.len() as u64 + 1),
             used,
             is_paced: false,
+            is_quota_low: false,
         }
     }
 

@@ -7,13 +7,15 @@
 //! Requests only pass the `gate`, which finds the tenant's account and compares a few atomics.
 //! Everything that loops over tenants runs in the background, in the rounds of the `balancer`. A
 //! round measures the demand on this node, adds the reports of other nodes, computes the shares
-//! (`allocation`), and gives each account its credit (`rates` or `slots`).
+//! (`allocation`), and gives each account its credit (`rates` or `slots`). The shares of a
+//! provider's limit shrink when its account runs low (`provider_quota`).
 //!
 //! Nothing is stored. Reports expire, and the gate opens if the rounds stop.
 
 mod allocation;
 mod balancer;
 mod gate;
+mod provider_quota;
 mod rates;
 mod round;
 mod slots;
@@ -22,6 +24,7 @@ mod tenant;
 pub use balancer::{DemandReport, FairBalancer, TenantDemand};
 pub(crate) use gate::{FairGate, FairRegistry, ShareClaim, ShareReservation};
 pub use gate::{MAX_TENANTS, UnmetDemand};
+pub use provider_quota::{QuotaLevel, QuotaLevels, QuotaSource};
 pub(crate) use tenant::Caller;
 pub use tenant::{Tenant, TenantShare};
 

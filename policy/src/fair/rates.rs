@@ -65,6 +65,8 @@ pub(super) struct Window {
     pub(super) length: f64,
     /// Usage whose tenants are unknown, such as that of the hub at a site.
     pub(super) foreign_usage: f64,
+    /// The fraction of the shares that the provider's quota allows; `None` if it allows all.
+    pub(super) quota_fraction: Option<f64>,
     /// The time until each part of the usage leaves the window, and its amount; earliest first.
     pub(super) expiries: Vec<(f64, f64)>,
 }
@@ -92,6 +94,7 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
     let headroom = headroom(round.amount, tenants);
     let foreign_usage = window.foreign_usage.min(round.amount * MAX_FOREIGN_USAGE);
     let capacity = round.amount * (1.0 - RELEASE_TIME) - headroom - foreign_usage;
+    let capacity = capacity * window.quota_fraction.unwrap_or(1.0);
     let bids: Vec<_> = tenants.iter().map(|tenant| tenant.bid()).collect();
     assign_shares(capacity, &bids, tenants);
 
@@ -196,10 +199,12 @@ fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> 
     let release_time = RELEASE_TIME.max(2.0 * elapsed);
     // It counts on usage that is about to expire, or that much of the limit would stay unused.
     let spare = round.free - floor + paced_rate.max(0.0) * (release_time - STEADY_SPARE);
-    (spare / release_time)
-        .min(round.amount * MAX_REFILL_RATE)
-        .max(0.0)
-        * elapsed
+    // While the provider's quota is low, what the window can spare is not really there.
+    let fastest = match window.quota_fraction {
+        Some(_) => paced_rate,
+        None => round.amount * MAX_REFILL_RATE,
+    };
+    (spare / release_time).min(fastest).max(0.0) * elapsed
 }
 
 impl Window {

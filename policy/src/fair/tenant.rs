@@ -28,6 +28,8 @@ pub struct TenantShare {
     pub used: u64,
     /// True if it is held to its share.
     pub is_paced: bool,
+    /// True if the share is smaller, because the provider reports that little is left of its quota.
+    pub is_quota_low: bool,
 }
 
 /// The sender of a request, from which each fair limit derives the tenant.

@@ -10,6 +10,8 @@ use crate::{
     Tokens, VirtualKey, admit, preview,
 };
 
+mod provider_quota;
+
 #[derive(Debug)]
 struct Configured(Weak<Limit>);
 
@@ -36,8 +38,12 @@ fn key(name: &str) -> VirtualKey {
 
 impl Node {
     fn new(limits: &[(&'static str, &[&str])]) -> Self {
+        Self::changed(limits, |_| {})
+    }
+
+    fn changed(limits: &[(&'static str, &[&str])], change: impl Fn(&mut Limit)) -> Self {
         let table = Arc::new(CounterTable::new());
-        let world = World::with(&table, limits, |_| {});
+        let world = World::with(&table, limits, change);
         let limit = Arc::new(world.limits().next().unwrap().clone());
         table.set_limit_source(Box::new(Configured(Arc::downgrade(&limit))));
         let mut node = Self {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gateway_protocol::ProviderQuota;
+use policy::QuotaLevels;
 
 use super::circuits::{Circuit, Scope};
 use super::failure::{CooldownReason, Failure, RequestTraits};
@@ -172,15 +172,22 @@ impl ActiveRequest {
         circuit.breaker().last_success > Some(self.began)
     }
 
-    /// Records the credential's rate limits for the model, and the thousandths that are left.
-    pub fn note_rate_limit(&self, quota: ProviderQuota, left_permille: Option<u16>) {
+    /// Records the credential's rate limits for the model, and what is left of the fullest.
+    pub fn note_rate_limit(&self, levels: &QuotaLevels) {
         let Some(credential) = &self.credential else {
             return;
         };
         if let Some(model) = &self.scope.model {
-            credential.note_quota(model, quota);
+            credential.note_quota(model, levels.into());
         }
-        if let Some(left_permille) = left_permille {
+        let left_permille = [levels.requests, levels.tokens]
+            .into_iter()
+            .filter_map(|level| {
+                let (limit, remaining) = level.known()?;
+                let left = (u128::from(remaining.min(limit)) * 1_000).checked_div(limit.into())?;
+                u16::try_from(left).ok()
+            });
+        if let Some(left_permille) = left_permille.min() {
             credential.note_rate_limit(left_permille);
         }
     }

@@ -7,12 +7,14 @@ use gateway_net::upstream::{
     ActiveRequest, Availability, CooldownReason, Culprit, Endpoint, SendError, Upstream,
 };
 use gateway_protocol::PriceTerms;
-use http::StatusCode;
-use policy::FULL_LOAD;
+use http::{Response, StatusCode};
+use policy::{FULL_LOAD, ModelId, QuotaSource, Timestamp};
 
 use crate::provider::attempt::error::AttemptError;
+use crate::provider::attempt::target::Target;
 use crate::provider::attempt::target_query::TargetQuery;
 use crate::provider::provider_error::{ErrorCategory, ProviderError};
+use crate::state::context::RequestContext;
 
 /// Where an attempt went, and on which terms.
 #[derive(Clone, Copy)]
@@ -94,6 +96,36 @@ pub(crate) fn record_attempt(attempt: SentAttempt<'_>, failure: Option<&AttemptE
         Some(_) => return,
     };
     attempt.blame(culprit, reason, None);
+}
+
+/// Records the rate-limit headers of a response for its credential, and for the fair limits that
+/// cover `shared`.
+pub(super) fn record_quota<B>(
+    ctx: &RequestContext,
+    active: &ActiveRequest,
+    shared: Option<(ModelId, Target)>,
+    response: &Response<B>,
+) {
+    let levels = gateway_protocol::read_rate_limits(response.headers());
+    let is_served = response.status() < StatusCode::MULTIPLE_CHOICES;
+    if let Some(levels) = levels.as_ref().filter(|_| is_served) {
+        active.note_rate_limit(levels);
+    }
+    // A success without headers shows that the source has room. An error without them shows nothing.
+    if let Some((model, target)) = shared.filter(|_| is_served || levels.is_some()) {
+        let source = QuotaSource {
+            model,
+            endpoint: target.endpoint,
+            credential: target.credential,
+        };
+        let sent_at = || {
+            let latency = clock::monotonic().saturating_duration_since(active.began());
+            let now = ctx.services.clock.now().millis();
+            Timestamp(now.saturating_sub(latency.as_millis() as u64))
+        };
+        let policy = &ctx.live.policy;
+        policy.note_quota_levels(source, &levels.unwrap_or_default(), sent_at);
+    }
 }
 
 /// Records that a client has disconnected before the head of a response.

@@ -42,7 +42,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{BillingUnit, Choice, Dialect, ModelId, RetryAction};
 
 use self::amend::AMENDMENTS_MAX;
-use self::availability::{SentAttempt, record_attempt, record_disconnect};
+use self::availability::{SentAttempt, record_attempt, record_disconnect, record_quota};
 use self::choice_queue::{ChoiceQueue, Priority};
 use self::embeddings::PartSender;
 use self::error::AttemptError;
@@ -418,13 +418,14 @@ async fn send_once(
                 sent => break sent,
             }
         };
+        if let Ok(Ok(response)) = &sent {
+            // A client's own credential has another account, and token counts have another quota.
+            let is_shared = has_own_credential && !outgoing.endpoint.counts_tokens();
+            let shared = is_shared.then_some((choice.choice.model, target));
+            record_quota(ctx, &active, shared, response);
+        }
         match sent {
             Ok(Ok(response)) if is_response(response.status(), written.endpoint) => {
-                if let Some((quota, left)) = gateway_protocol::read_rate_limits(response.headers())
-                {
-                    active.note_rate_limit(quota, left);
-                }
-
                 let opening = pin!(open(
                     ctx,
                     account,
