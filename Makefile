@@ -75,7 +75,7 @@ k6: ## installs k6 and runs all its scenarios against three local nodes (docs/lo
 fuzz: ## fuzzes the parsers, each target for FUZZ_SECONDS (default: 60); installs cargo-fuzz when missing
 	@exec scripts/test/fuzz
 
-prove-limits: ## proves with real nodes and faults that strict limits hold, in five minutes (loadtest/README.md)
+prove-limits: ## proves with real nodes and faults that strict limits hold, and default limits in a burst, in five minutes (loadtest/README.md)
 	@exec scripts/load/prove-limits
 
 setup: ## installs what a build needs and a Rust toolchain lacks

@@ -50,16 +50,16 @@ cluster:
 """
 
 
-def body(model: str) -> bytes:
+def body(model: str, **fields: object) -> bytes:
     messages = [{"role": "user", "content": "hi"}]
     request = {"model": model, "max_tokens": OUTPUT_TOKENS, "messages": messages}
-    return json.dumps(request).encode()
+    return json.dumps(request | fields).encode()
 
 
-def cost(model: str) -> int:
-    """What a request costs in nano-dollars: its prompt has one token."""
+def cost(model: str, tokens_in: int = 1, tokens_out: int = OUTPUT_TOKENS) -> int:
+    """Returns the cost of these tokens in nano-dollars, by default those of `body`."""
     price_in, price_out = MODELS[model]
-    return round(1000 * (price_in + price_out * OUTPUT_TOKENS))
+    return round(1000 * (price_in * tokens_in + price_out * tokens_out))
 
 
 def within(seconds: float, condition: Callable[[], bool]) -> bool:

@@ -13,11 +13,21 @@ class Verdict(Enum):
     UNUSABLE = "not usable"
 
 
-def judge(limit: int, served: int) -> Verdict:
-    """Judges what the provider served in total. One unit more than the limit is too much."""
-    if served > limit:
+def eventual_margin(limit: int, in_dollars: bool) -> int:
+    """Returns how far connected nodes may miss an eventual limit, in either direction.
+
+    That is a tenth of a budget, and one request or 2 % of a limit on requests. A limit of
+    one request has no margin, because serving none or twice the limit must fail.
+    """
+    return limit // 10 if in_dollars else min(max(1, limit // 50), limit - 1)
+
+
+def judge(limit: int, served: int, margin: int | None = None) -> Verdict:
+    """Judges what the provider served in total. Without a margin, the limit is strict."""
+    if served > limit + (margin or 0):
         return Verdict.EXCEEDED
-    if served * 100 < limit * USABLE:
+    least = limit * USABLE / 100 if margin is None else limit - margin
+    if served < least:
         return Verdict.UNUSABLE
     return Verdict.HELD
 
@@ -31,10 +41,11 @@ class Result:
     served: int
     in_dollars: bool = False
     expected: Verdict = Verdict.HELD
+    margin: int | None = None
 
     @property
     def verdict(self) -> Verdict:
-        return judge(self.limit, self.served)
+        return judge(self.limit, self.served, self.margin)
 
     @property
     def passed(self) -> bool:

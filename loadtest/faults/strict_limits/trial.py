@@ -5,16 +5,19 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection, HTTPException
 
 from judge import USABLE
-from nodes import KEY, MODELS, PATH, Cluster, body, cost, eventually, within
+from nodes import JSON, KEY, MODELS, PATH, Cluster, body, cost, eventually, within
 
 # Seconds from one request of a client to the next, after an answer and after a refusal.
 PACE, PACE_REFUSED = 0.01, 0.05
 # After so many refusals in a row, two seconds or more, a node has nothing left to serve.
 REFUSALS = 40
+# The `max_tokens` of a long stream. The provider writes all of them, in two seconds or more.
+STREAM_TOKENS = 2000
+HEADERS = JSON | {"authorization": f"Bearer {KEY}"}
 
 
 class Client(threading.Thread):
@@ -32,11 +35,10 @@ class Client(threading.Thread):
 
     def run(self) -> None:
         connection = HTTPConnection(self.address, self.port, timeout=30)
-        headers = {"authorization": f"Bearer {KEY}", "content-type": "application/json"}
         while not self.last.is_set():
             begun = time.monotonic()
             try:
-                connection.request("POST", PATH, next(self.bodies), headers)
+                connection.request("POST", PATH, next(self.bodies), HEADERS)
                 answer = connection.getresponse()
                 answer.read()
                 status = answer.status
@@ -61,6 +63,7 @@ class Trial:
         """`limit` is in requests or nano-dollars."""
         self.cluster, self.limit, self.in_dollars = cluster, limit, in_dollars
         self.clients = list[Client]()
+        self.burst_statuses = Counter[int]()
         self.events = list[tuple[float, str]]()
         self.checks = list[tuple[str, int]]()
         self.record = list[tuple[float, int]]()
@@ -73,13 +76,28 @@ class Trial:
             address = self.cluster.network.nodes[node]
             self.clients.append(Client(address, self.cluster.data, node, models))
 
-    def burst(self, nodes: list[int], count: int) -> None:
+    def burst(self, nodes: Iterable[int], count: int, streams: bool = False) -> None:
         """Sends requests at once to these nodes in turn. None is repeated."""
-        targets = itertools.islice(itertools.cycle(nodes), count)
-        with ThreadPoolExecutor(count) as pool:
-            statuses = Counter(
-                pool.map(lambda node: self.cluster.ask(node, mock="ttft=200"), targets)
-            )
+        request, mock = body("small"), "ttft=200"
+        if streams:
+            request = body("small", stream=True, max_tokens=STREAM_TOKENS)
+            mock += f" tokens={STREAM_TOKENS} token_ms=1"
+        statuses = Counter[int]()
+        with ExitStack() as stack:
+            # All connections are opened first, so that no handshake spreads the burst.
+            connections = list[HTTPConnection]()
+            for node in itertools.islice(itertools.cycle(nodes), count):
+                address = self.cluster.network.nodes[node]
+                connection = HTTPConnection(address, self.cluster.data, timeout=30)
+                stack.enter_context(closing(connection)).connect()
+                connections.append(connection)
+            for connection in connections:
+                connection.request("POST", PATH, request, HEADERS | {"x-mock": mock})
+            for connection in connections:
+                response = connection.getresponse()
+                response.read()
+                statuses[response.status] += 1
+        self.burst_statuses += statuses
         self.note(f"a burst of {count}, {statuses[200]} served")
         self.served()
 
@@ -93,8 +111,12 @@ class Trial:
     def served(self) -> int:
         """What the provider has served, by its own record."""
         stats = self.cluster.stats()
-        if self.in_dollars:
-            by_model: dict[str, int] = stats["by_model"]
+        by_model: dict[str, int] = stats["by_model"]
+        if self.in_dollars and len(by_model) == 1:
+            # The provider counts tokens only in total, so this needs a single price.
+            [model], tokens = by_model, stats["served"]
+            served = cost(model, tokens["input_tokens"], tokens["output_tokens"])
+        elif self.in_dollars:
             served = sum(cost(model) * count for model, count in by_model.items())
         else:
             served = stats["by_path"].get(PATH, 0)
@@ -133,8 +155,8 @@ class Trial:
 
     def answers(self) -> dict[int, int]:
         """How many answers had each status."""
-        clients = self.clients
-        return dict(Counter(status for one in clients for _, status in one.answers))
+        statuses = Counter(status for one in self.clients for _, status in one.answers)
+        return dict(statuses + self.burst_statuses)
 
     def lines(self) -> Iterable[list[object]]:
         """Returns the raw data: what clients, the provider and the cluster did in each second of a change."""
