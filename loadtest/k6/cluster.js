@@ -1,2 +1,2 @@
 // The former name of limits.js for several nodes.
-export { default, handleSummary, options, setup } from './limits.js';
+export { burst, default, handleSummary, options, setup } from './limits.js';

@@ -248,14 +248,39 @@ def test_the_cost_is_what_the_gateway_charges_and_stays_below_the_cap(
     "limits",
     [
         {"rate_limits": [{"requests": 20, "every": "1m"}]},
+        {"rate_limits": [{"tokens": 2000, "every": "1h"}]},
+        {"budgets": [{"limit_usd": 0.0008, "every": "1d"}]},
         {"rate_limits": [{"tokens": 2000, "every": "1h", "enforcement": "strict"}]},
         {"budgets": [{"limit_usd": 0.0008, "every": "1d", "enforcement": "strict"}]},
     ],
 )
 def test_a_shared_limit_holds(k6, new_key, limits):
     summary = k6("limits", API_KEY=new_key(**limits), REQUESTS=50)
-    assert " holds: " in summary
+    assert " holds: " in summary and "Of a burst of 90 requests" in summary
     assert re.search(r"refused: 429 \w+ virtual_key/", summary)
+
+
+@pytest.mark.parametrize(("variables", "most"), [({}, 19), ({"SLACK": 5}, 23)])
+def test_a_limit_holds_without_a_burst(k6, single_node, variables, most):
+    load = {"BASE_URL": single_node(), "BURST": 0, "RATE": 20, "REQUESTS": 40}
+    summary = k6("limits", API_KEY=harness.KEYS["limited"], **load, **variables)
+    assert f"of 18 that were left (at most {most} allowed)" in summary
+    assert "burst" not in summary
+
+
+def test_a_burst_that_is_refused_within_the_limit_fails(k6, new_key):
+    key = new_key(rate_limits=[{"requests": 30, "every": "1m"}, {"concurrent": 3}])
+    summary = k6("limits", THRESHOLD_FAILED, API_KEY=key, REQUESTS=50)
+    assert "was not usable in a burst" in summary
+    assert re.search("burst_served_of_minimum.* FAILED", summary)
+
+
+@pytest.mark.parametrize(("cap", "least", "most"), [(0.005, 0, 0), (0.0065, 90, 110)])
+def test_a_burst_counts_toward_the_spending_cap(k6, cap, least, most):
+    """Each request counts as about $0.00006."""
+    summary = k6("limits", ABORTED, MAX_USD=cap)
+    assert "raise MAX_USD" in summary
+    assert least <= figure(summary, "Served") <= most
 
 
 def test_nodes_that_each_grant_the_whole_limit_fail(k6, single_node):

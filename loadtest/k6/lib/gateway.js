@@ -42,15 +42,37 @@ const parameters = {
 /** @param {string} path */
 export const get = (path) => http.get(settings.nodes[0] + path, parameters);
 
+/** @param {Request} request */
+export function send(request, node = 0) {
+  const { url, body, params } = prepare(request, node);
+  return resultOf(http.post(url, body, params));
+}
+
+/**
+ * Sends the requests at once, to all nodes in turn. The options `batch` and `batchPerHost` must allow that many.
+ * @param {Request[]} requests
+ */
+export function sendAtOnce(requests) {
+  const batch = requests.map((request, index) => prepare(request, index % settings.nodes.length));
+  return http.batch(batch).map(resultOf);
+}
+
 /**
  * @param {Request} request
- * @returns {Result}
+ * @param {number} node
  */
-export function send({ path, body, key = settings.key }, node = 0) {
+function prepare({ path, body, key = settings.key }, node) {
   const version = path === '/v1/messages' ? { 'anthropic-version': '2023-06-01' } : undefined;
   const headers = { ...parameters.headers, ...version, authorization: `Bearer ${key}` };
   const text = JSON.stringify({ model: settings.model, ...body });
-  const response = http.post(settings.nodes[node] + path, text, { ...parameters, headers });
+  return { method: 'POST', url: settings.nodes[node] + path, body: text, params: { ...parameters, headers } };
+}
+
+/**
+ * @param {import('k6/http').Response} response
+ * @returns {Result}
+ */
+function resultOf(response) {
   const isStream = String(response.headers['Content-Type']).startsWith('text/event-stream');
   const parts = isStream ? significantEvents(String(response.body)) : [parse(String(response.body))];
   const tokens = tokensOf(parts);

@@ -2,7 +2,7 @@
 import { check } from 'k6';
 import exec from 'k6/execution';
 import { Counter, Rate, Trend } from 'k6/metrics';
-import { generationTime, send } from './gateway.js';
+import { generationTime, send, sendAtOnce } from './gateway.js';
 import { html } from './html.js';
 import { cost, reportedCost } from './probe.js';
 import { count, number, settings } from './settings.js';
@@ -18,6 +18,7 @@ import { summarize, text } from './summary.js';
  * @property {string} name
  * @property {import('k6/options').Scenario} load
  * @property {Axis} axis
+ * @property {number} [burst] the number of requests that the script's function `burst` sends before the load
  * @property {number} [largestBody] in bytes, if requests differ in size
  * @property {() => {bytes: number, output: number}} [sentSoFar] the sums up to and including this iteration, if they are known
  * @property {number} [maxResponseMs] the default of MAX_RESPONSE_MS
@@ -44,6 +45,8 @@ const capReached = new Counter('spending_cap_reached');
 const CHARTED = [...Object.values(outcomes), failedOver, cacheHits, cacheHitTime, firstToken, responseTime, overhead, tokenRate];
 // Prose has about four bytes per token, and source code about three.
 const BYTES_PER_TOKEN = 2.5;
+// The load starts this long after a burst, so that the two do not compete for admission.
+export const BURST_SECONDS = 2;
 
 export const elapsedSeconds = () => (Date.now() - exec.scenario.startTime) / 1000;
 export const currentNode = () => exec.scenario.iterationInTest % settings.nodes.length;
@@ -103,9 +106,19 @@ export function scenario(plan) {
     spending_cap_reached: ['count==0'],
     ...plan.thresholds,
   };
+  const { burst = 0 } = plan;
+  const load = { gracefulStop: settings.timeout, ...plan.load };
+  const withBurst = {
+    batch: burst,
+    batchPerHost: burst,
+    scenarios: {
+      burst: { executor: 'shared-iterations', exec: 'burst', maxDuration: settings.timeout },
+      [plan.name]: { ...load, startTime: `${BURST_SECONDS}s` },
+    },
+  };
   return {
     options: {
-      scenarios: { [plan.name]: { gracefulStop: settings.timeout, ...plan.load } },
+      ...(burst ? withBurst : { scenarios: { [plan.name]: load } }),
       setupTimeout: '10m',
       summaryTrendStats: ['count', 'med', 'p(95)', 'p(99)', 'max'],
       thresholds,
@@ -117,13 +130,26 @@ export function scenario(plan) {
      * @param {import('./gateway.js').Request} request
      */
     measure(model, request) {
-      enforceCap(model, plan.sentSoFar?.() ?? mostSoFar(plan.largestBody ?? JSON.stringify(request.body).length));
+      const requests = burst + exec.scenario.iterationInTest + 1;
+      enforceCap(model, plan.sentSoFar?.() ?? mostOf(requests, plan.largestBody ?? JSON.stringify(request.body).length));
       const step = Math.min(plan.axis.step(), plan.axis.labels.length - 1);
       const result = send(request, currentNode());
       const tags = { step: String(step) };
       record(model, result, tags);
       if (request.body.stream && result.outcome === 'served' && !result.isCacheHit) recordStream(result, tags);
       return result;
+    },
+
+    /**
+     * Sends the unary requests of the burst. The axis must be `byNode`.
+     * @param {Model} model
+     * @param {import('./gateway.js').Request[]} requests
+     */
+    measureBurst(model, requests) {
+      enforceCap(model, mostOf(requests.length, JSON.stringify(requests.at(-1)?.body).length));
+      const results = sendAtOnce(requests);
+      for (const [index, result] of results.entries()) record(model, result, { step: String(index % settings.nodes.length) });
+      return results;
     },
 
     /** @param {import('./summary.js').Data} data */
@@ -139,10 +165,10 @@ export function scenario(plan) {
 
 /**
  * Clients share nothing but the number of the iteration, so each request counts with its highest possible cost.
+ * @param {number} requests
  * @param {number} bytes
  */
-function mostSoFar(bytes) {
-  const requests = exec.scenario.iterationInTest + 1;
+function mostOf(requests, bytes) {
   return { bytes: requests * bytes, output: requests * settings.maxTokens };
 }
 
