@@ -93,6 +93,12 @@ FEATURES = {
     "strict limit": Feature(
         refuses_the_last_call, key={"budgets": [BUDGET]}, budget_of="key"
     ),
+    # A call is larger than a node's own part of this budget, so each needs a claim in a cluster.
+    "eventual limit": Feature(
+        refuses_the_last_call,
+        key={"budgets": [BUDGET | {"enforcement": "eventual"}]},
+        budget_of="key",
+    ),
     "limit by model": Feature(
         refuses_the_last_call,
         key={"budgets": [BUDGET | {"models": ["model"]}]},

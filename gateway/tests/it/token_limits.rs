@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::command::assert_contains;
-use crate::harness::conf::{ANTHROPIC_SECRET, KEY, OPENAI_SECRET, provider};
+use crate::harness::conf::{ANTHROPIC_SECRET, KEY, OPENAI_SECRET, model, provider};
 use crate::harness::node::number;
 use crate::harness::upstream::chat_completion;
 use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually};
@@ -182,6 +182,74 @@ fn a_long_conversation_goes_on_under_a_small_limit_and_another_one_does_not_star
         assert_eq!(answer.status(), status, "{}", answer.text());
         node.limits_at_rest();
     }
+}
+
+#[test]
+fn a_conversation_waits_for_its_cache_and_moves_when_the_wait_is_over() {
+    let (upstream, allow) = held(|exchange, wait| {
+        wait();
+        let usage =
+            json!({"input_tokens": 100, "cache_read_input_tokens": 9_900, "output_tokens": 1});
+        exchange.json(200, &json!({"type": "message", "usage": usage}));
+    });
+    let conf = |timeout: &str| {
+        let limit =
+            format!("rate_limits: [{{tokens: 12000, every: 1h, queue: {{timeout: {timeout}}}}}]");
+        let mut conf = Conf::for_upstream(upstream.address);
+        conf.providers = provider("home", "anthropic", upstream.address, "sk-home", &limit)
+            + &provider("other", "anthropic", upstream.address, "sk-other", "");
+        conf.models = model("m", "home", "free", 100)
+            + &model("m", "other", "free", 100)
+            + "  - {name: both, choices: [home/m, other/m]}\n";
+        conf.keys = format!(
+            "  - {{name: demo, value: {KEY}, providers: [{{name: home}}, {{name: other}}]}}\n"
+        );
+        conf
+    };
+    let node = Node::start(&conf("5m"));
+    let first_turn =
+        json!({"model": "both", "max_tokens": 100, "messages": long_turn(false)["messages"]});
+    let mut later_turn = first_turn.clone();
+    let answered = ["assistant", "user"].map(|role| json!({"role": role, "content": "ok"}));
+    later_turn["messages"]
+        .as_array_mut()
+        .unwrap()
+        .extend(answered);
+    // Returns a request that has reached the provider, and the secret of its account.
+    let start = |body: &Value| {
+        let before = upstream.count();
+        let connection = send(&node, MESSAGES, body);
+        eventually("it runs", || (upstream.count() > before).then_some(()));
+        let seen = upstream.seen().pop().unwrap();
+        (connection, seen.header("x-api-key").unwrap().to_owned())
+    };
+    let finish = |connections: Vec<Connection>| {
+        connections.iter().for_each(|_| allow.send(()).unwrap());
+        connections
+            .into_iter()
+            .for_each(|mut it| assert_eq!(it.answer().status(), 200));
+        node.limits_at_rest();
+    };
+    finish(vec![start(&later_turn).0]);
+
+    let (running, _) = start(&later_turn);
+    let (newcomer, account) = start(&first_turn);
+    assert_eq!(account, "sk-other");
+    let waiting = send(&node, MESSAGES, &later_turn);
+    eventually("it waits", || {
+        (node.metric("tyr_queued_requests", "") == 1.0).then_some(())
+    });
+    finish(vec![running, newcomer, waiting]);
+    assert_eq!(
+        upstream.seen().pop().unwrap().header("x-api-key"),
+        Some("sk-home")
+    );
+
+    node.write_conf(&conf("50ms"));
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    let [(running, first), (moved, second)] = [(); 2].map(|()| start(&later_turn));
+    assert_eq!([first, second], ["sk-home", "sk-other"]);
+    finish(vec![running, moved]);
 }
 
 #[test]

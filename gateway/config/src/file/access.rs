@@ -352,7 +352,8 @@ pub enum Window {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Enforcement {
-    /// A request reserves its predicted usage.
+    /// A request reserves its worst case less a discount. A budget can be exceeded by a tenth or by
+    /// one request, and a limit on tokens by a quarter.
     #[default]
     Eventual,
     /// A request reserves the most it can use, so the limit is a hard cap.

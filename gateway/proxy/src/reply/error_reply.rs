@@ -164,8 +164,8 @@ impl ErrorReply {
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
         };
-        // Eventual reservations of tokens are close to the real usage, so their time is usually
-        // right. With a shorter one, SDKs would use up their retries.
+        // Under steady load, new requests take what ending ones release of an eventual rate limit.
+        // With a shorter time than the window's, SDKs would use up their retries.
         let is_estimate = !budget && rejection.enforcement == Enforcement::Eventual;
         if rejection.is_due_to_reservations() && (!is_estimate || wait > WAIT_MAX) {
             reply.retry_after = Some(WAIT_FOR_RESERVATIONS);

@@ -318,13 +318,19 @@ fn judging_tells_every_limit_and_takes_nothing() {
         })
         .collect()
     };
+    // A request that runs alone needs only what the budget has left.
     let expected = |in_flight, cost_fits| {
+        let cost = if cost_fits {
+            1_000_000_000
+        } else {
+            1_500_000_000
+        };
         vec![
             (ScopeKind::VirtualKey, 1, true, false),
             (ScopeKind::VirtualKey, 1, in_flight, false),
             (ScopeKind::User, 500, false, false),
             (ScopeKind::Global, 150, cost_fits, true),
-            (ScopeKind::Provider, 1_500_000_000, cost_fits, false),
+            (ScopeKind::Provider, cost, cost_fits, false),
         ]
     };
     assert_eq!(look(), expected(true, true));

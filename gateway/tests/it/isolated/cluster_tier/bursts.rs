@@ -8,6 +8,7 @@ use super::{Check, scale};
 use crate::harness::client::chat;
 use crate::harness::conf::model;
 use crate::harness::node::number;
+use crate::harness::timing::{also_timed, assert_timing};
 use crate::harness::{Ask, Conf, Connection, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, counting};
 
@@ -89,7 +90,7 @@ fn a_burst_does_not_exceed_a_strict_budget() {
 }
 
 #[test]
-fn a_burst_exceeds_an_eventual_budget_by_the_reported_bound_at_most() {
+fn a_burst_gets_an_eventual_budget_and_at_most_the_reported_bound_more() {
     let check = Check::begin("budget in a burst");
     let (fleet, limit) = (fleet("eventual"), limit());
     let mut bound = 0;
@@ -106,4 +107,13 @@ fn a_burst_exceeds_an_eventual_budget_by_the_reported_bound_at_most() {
         format!("at most {limit} + {bound}"),
     );
     assert!(spent <= limit + bound, "{spent} of {limit} + {bound}");
+    let nodes = fleet.nodes.iter();
+    let claims: f64 = nodes
+        .map(|it| it.metric("tyr_cluster_claims_total", ""))
+        .sum();
+    assert!(claims > 0.0);
+    // A node that stalls is not waited for.
+    assert_timing!(spent == limit, "{spent} of {limit}");
 }
+
+also_timed!(a_burst_gets_an_eventual_budget_and_at_most_the_reported_bound_more);

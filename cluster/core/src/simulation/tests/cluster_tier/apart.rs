@@ -128,12 +128,16 @@ fn the_bound_covers_a_dead_node_until_it_is_forgotten() {
         };
         let bound = |world: &World| standing(world, 0).overshoot_bound.expect("a bound");
         world.run_until(UNTIL * 2);
-        let excess = standing(&world, 0).used + standing(&world, 2).used - 100;
-        let reported = bound(&world);
-        assert!(
-            (20..=reported).contains(&excess),
-            "{partition:?}: {excess} of {reported}"
-        );
+        // The usage drops whenever a part of the window expires, so a whole window is watched.
+        let mut worst = 0;
+        while world.now() < UNTIL * 2 + Duration::from_secs(5) {
+            world.run_until(world.now() + STEP);
+            let used = standing(&world, 0).used + standing(&world, 2).used;
+            let (excess, reported) = (used.saturating_sub(100), bound(&world));
+            assert!(excess <= reported, "{partition:?}: {excess} of {reported}");
+            worst = worst.max(excess);
+        }
+        assert!(worst >= 20, "{partition:?}: {worst}");
 
         world.run_until(forgotten);
         assert_eq!(world.violation, None);

@@ -72,14 +72,14 @@ fn traffic(seed: u64, step: Duration, lasts: Duration) -> Vec<(Duration, Request
     let mut rng = SimRng::new(seed);
     let (mut at, mut bursts) = (Duration::ZERO, Vec::new());
     while at < lasts {
-        at += step * rng.between(1, 3) as u32;
+        at += step * rng.between(1, 2) as u32;
         let tokens = *rng.pick(&[100, 100, 300, 1_000]);
         let request = Request {
             key: rng.index(2),
             predicted: tokens,
             most: tokens,
             used: rng.between(tokens / 2, tokens),
-            open_for: step * rng.between(1, 12) as u32 + step / 10,
+            open_for: step * rng.between(1, 12) as u32 + step * 2 / 5,
             ..REQUEST
         };
         bursts.push((at, request, *rng.pick(&[1, 1, 1, 2, 5, 30, 90])));
@@ -106,7 +106,7 @@ fn served(
     distance: Duration,
 ) -> Vec<u64> {
     let mut world = fleet(limits, nodes, |it| it.distances.fill(distance));
-    let (step, lasts) = (SECOND / 3, 30 * SECOND);
+    let (step, lasts) = (SECOND / 2, 36 * SECOND);
     // Windows also end between arrivals.
     let began = 10 * SECOND + step / 20;
     let mut number = 0;
@@ -149,17 +149,17 @@ fn simulation_of_eventual_limits_serves_what_one_node_serves() {
         ..limit
     };
     let cases = [
-        vec![requests("10s", WindowKind::Sliding, 1)],
-        vec![requests("10s", WindowKind::Sliding, 150)],
+        vec![requests("15s", WindowKind::Sliding, 1)],
+        vec![requests("15s", WindowKind::Sliding, 150)],
         vec![requests("5s", WindowKind::Fixed, 30)],
-        vec![tokens("10s", 40_000)],
+        vec![tokens("15s", 40_000)],
         vec![budget(100_000)],
         vec![slots(1)],
         vec![slots(40)],
         vec![
             of_key(0, requests("5s", WindowKind::Fixed, 40)),
             of_key(1, slots(25)),
-            tokens("10s", 50_000),
+            tokens("15s", 50_000),
             budget(110_000),
         ],
     ];
@@ -259,10 +259,9 @@ fn simulation_of_a_lost_claimant_delays_requests_once_and_takes_nothing() {
     ] {
         let mut world = fleet(&[per_minute(30)], 3, |it| it.distances.fill(FAR));
         world.send_burst(&[node], 30, REQUEST);
-        // Its claims are on their way to the others, whose answers it never reads.
-        world.pass(30 * MILLISECOND);
+        // The others have its claims, and their answers are on the way.
+        world.pass(60 * MILLISECOND);
         world.apply_operation(fault.clone());
-        world.pass(50 * MILLISECOND);
         assert_eq!(world.observations.admitted, 5, "{fault:?}");
         assert_eq!(world.burst(&[1, 2], 20), 20, "{fault:?}");
         assert!(
@@ -298,7 +297,8 @@ fn simulation_of_nodes_without_claims_keeps_the_reported_bound() {
             it.without_claims = without_claims
         });
         world.pass(10 * SECOND);
-        world.burst(&[0, 1, 2, 3], 200);
+        world.send_burst(&[0, 1, 2, 3], 200, REQUEST);
+        world.pass(SECOND / 2);
         let over = world.observations.admitted - 60;
         let bound = world.view_of(0).limits[0].overshoot_bound.expect("known");
         assert_eq!(
