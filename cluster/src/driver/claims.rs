@@ -131,7 +131,7 @@ mod tests {
         let cluster_thread = async {
             driver.next().await;
             tokio::time::advance(Duration::from_secs(5)).await;
-            tokio::time::sleep(GRACE).await;
+            tokio::time::advance(GRACE).await;
             driver.wake(0, ClaimOutcome::Confirmed);
         };
         let ((outcome, _), ()) = tokio::join!(client.wait(Vec::new(), TIMEOUT), cluster_thread);
