@@ -5,7 +5,7 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := list
 
-.PHONY: fuzz list run package cluster test test-cluster test-clients test-system test-full-length check lint doc fmt deny bench k6 soak setup prove-limits reference
+.PHONY: fuzz list run package cluster test test-cluster test-clients test-system test-full-length check lint doc fmt deny bench k6 setup prove-limits reference
 
 list: ## lists the targets
 	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -33,9 +33,6 @@ test-system: ## tests packages, images, releases, Kubernetes, Consul, k6, upgrad
 
 test-full-length: ## the tests of outages and fleets at full length, hours (result: target/full-length.md)
 	@exec scripts/test/full-length
-
-# The former name of that target. The soak test is loadtest/soak/run.
-soak: test-full-length
 
 check: fmt-check lint doc ## formatting, clippy and documentation, all without a warning
 

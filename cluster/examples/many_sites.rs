@@ -38,7 +38,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 async fn run(access: HubAccess, days: i64) -> Result<(), Status> {
     let mut client = access.connect().await?;
     let mut updates = client
-        .watch(wire::WatchRequest::default())
+        .watch(wire::WatchRequest {
+            protocol: cluster::site::BUNDLE_PROTOCOL,
+            ..Default::default()
+        })
         .await?
         .into_inner();
     let bundle = updates.message().await?.unwrap_or_default();

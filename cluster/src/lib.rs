@@ -67,10 +67,7 @@ pub use cluster_core::config::{
 pub use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 pub use cluster_core::key_id::KeyId;
 pub use cluster_core::lease::STRANDED_AFTER;
-pub use cluster_core::message::{
-    CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_RIGHTS, ConfigurationMark,
-    NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome, PROTOCOL_MAX,
-};
+pub use cluster_core::message::{ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome};
 pub use cluster_core::origin::{NodeKey, Origin};
 pub use cluster_core::view::{
     AppliedOn, ClusterView, DegradedReason, ForgottenLeases, LeaseView, LimitView, MemberView,

@@ -56,7 +56,6 @@ pub(crate) fn cluster_config(name: &str, gossip: SocketAddr, grpc: SocketAddr) -
         leases: cluster_core::config::LeaseConfig::default(),
         forget_after: Duration::from_secs(600),
         tls: None,
-        protocol_max: 2,
         build: "test".to_owned(),
         tasks: Vec::new(),
         fatal,

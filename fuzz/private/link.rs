@@ -5,13 +5,13 @@ use proto::{Message, v1 as wire};
 
 use crate::codec::{FrameDecoder, FrameEncoder};
 pub use crate::membership::fuzzing::gossip;
-use crate::message::{Frame, PROTOCOL_MAX};
+use crate::message::Frame;
 
 /// Reads `bytes` as the frames of one link, each behind its length. A frame that can be read is the
 /// same after another link has carried it.
 pub fn link(mut bytes: &[u8]) {
     let mut received = FrameDecoder::default();
-    let (mut outbound, mut inbound) = (FrameEncoder::new(PROTOCOL_MAX), FrameDecoder::default());
+    let (mut outbound, mut inbound) = (FrameEncoder::default(), FrameDecoder::default());
     while !bytes.is_empty()
         && let Ok(frame) = wire::Frame::decode_length_delimited(&mut bytes)
         && let Ok(frame) = received.decode(frame)

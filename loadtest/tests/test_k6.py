@@ -286,7 +286,7 @@ def test_a_burst_counts_toward_the_spending_cap(k6, cap, least, most):
 def test_nodes_that_each_grant_the_whole_limit_fail(k6, single_node):
     apart = f"{single_node()},{single_node()}"
     summary = k6(
-        "cluster",
+        "limits",
         THRESHOLD_FAILED,
         BASE_URL=apart,
         API_KEY=harness.KEYS["limited"],

@@ -55,8 +55,6 @@ pub struct ClusterConfig {
     pub forget_after: Duration,
     /// The operator's own certificates. `None`: certificates derived from the secret.
     pub tls: Option<TlsFiles>,
-    /// The newest protocol to speak; may be lowered for an upgrade. Default: the newest known.
-    pub protocol_max: u8,
     /// Version of this build, for display.
     pub build: String,
     /// Tasks for leaders.

@@ -14,34 +14,21 @@ use crate::entity::{Change, Entity};
 use crate::lease_message::LeaseMessage;
 use crate::origin::Origin;
 
-/// The oldest protocol that this build supports: cells without reservations.
-pub const PROTOCOL_MIN: u8 = 1;
+/// The protocol between nodes. Features that older nodes can ignore have a capability bit instead.
+pub const PROTOCOL: u8 = 2;
 
-/// The newest protocol that this build supports: cells with reservations.
-pub const PROTOCOL_MAX: u8 = 2;
+/// The capability of nodes that run version 0.5 or later. Links to other nodes are refused.
+pub const CAP_VERSION_0_5: u64 = 32;
 
-/// Capability: the reservations of other nodes count towards limits. It changes decisions, so it
-/// takes effect only once all live members have it.
-pub const CAP_HOLDS: u64 = 1;
-
-/// The node divides strict limits as version 0.2 does. Later versions must not set it, or such nodes
-/// would give them parts of limits and wait for their confirmations.
-pub const CAP_RIGHTS: u64 = 2;
-
-/// The node reads the entity fields that version 0.3 added.
-pub const CAP_ENTITIES_0_3: u64 = 4;
-
-/// The node leases strict limits.
-pub const CAP_LEASES: u64 = 8;
-
-/// The node reads the entity fields that version 0.4 added.
-pub const CAP_ENTITIES_0_4: u64 = 16;
-
-/// The node reads the entity fields that version 0.5 added.
-pub const CAP_ENTITIES_0_5: u64 = 32;
+/// Capabilities that every node has, but that version 0.5 still reads. The bit 2 must stay unused,
+/// because it stood for a feature that no longer exists.
+const CAPS_READ_BY_0_5: u64 = 1 | 4 | 8 | 16;
 
 /// The node confirms claims to eventual limits.
 pub const CAP_CLAIMS: u64 = 64;
+
+/// The capabilities of this version.
+pub const CAPABILITIES: u64 = CAPS_READ_BY_0_5 | CAP_VERSION_0_5 | CAP_CLAIMS;
 
 /// Most added claims in one frame.
 pub const BATCH_CLAIMS: usize = 128;
@@ -124,7 +111,7 @@ pub enum Frame {
     Configuration(ConfigurationMark),
     Notice(Notice),
     Lease(LeaseMessage),
-    /// The sender's demand for a fair limit. Nodes before version 0.4 skip it.
+    /// The sender's demand for a fair limit.
     Demand(DemandReport),
     Claims(ClaimUpdate),
 }
@@ -173,7 +160,7 @@ pub struct Hello {
     pub build: String,
     pub proto_min: u8,
     pub proto_max: u8,
-    /// Capability bits such as [`CAP_HOLDS`].
+    /// Capability bits such as [`CAP_CLAIMS`].
     pub caps: u64,
     pub grpc_port: u16,
 }
@@ -212,7 +199,7 @@ pub struct WireCell {
     pub ver: u64,
     /// The settled total. Never decreases.
     pub used: u64,
-    /// The amount reserved by requests in flight. 0 from a node with protocol 1.
+    /// The amount reserved by requests in flight.
     pub held: u64,
     /// When the cell stops counting.
     pub expires_at: Timestamp,
@@ -228,7 +215,7 @@ pub struct EntityBatch {
     pub(crate) after: u64,
     /// Ordered by revision. A revision is never split over two batches.
     pub(crate) entities: Vec<Entity>,
-    /// True if this is not the last page of requested changes. Nodes of version 0.3 never set it.
+    /// True if this is not the last page of requested changes.
     pub(crate) has_more: bool,
 }
 

@@ -109,6 +109,6 @@ pub fn bytes_of(entity: &Entity) -> usize {
 }
 
 /// Returns true if later changes may have been left out of this page for a peer.
-pub fn is_full_page(page: &[Entity]) -> bool {
+pub(crate) fn is_full_page(page: &[Entity]) -> bool {
     page.len() >= PEER_PAGE as usize || page.iter().map(bytes_of).sum::<usize>() > PEER_BYTES
 }

@@ -31,7 +31,7 @@ pub struct ClusterView {
     pub degraded: Vec<DegradedReason>,
     /// Features that are off because live members lack them.
     pub waiting: Vec<WaitingFeature>,
-    /// The newest protocol that all live members speak.
+    /// The protocol between the nodes.
     pub protocol: u8,
     /// Number of nodes that share strict limits. `None`: this node cannot get leases.
     pub divided_among: Option<u64>,
@@ -184,6 +184,8 @@ pub enum DegradedReason {
     Isolated,
     /// Nodes without the secret of this cluster use its store. Their heartbeats are ignored.
     ForeignHeartbeats { nodes: Vec<String> },
+    /// Members run a version before 0.5, so links to them are refused.
+    OutdatedNodes { nodes: Vec<String> },
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
     /// This node keeps no more cells: new ones of other nodes are ignored.
@@ -299,7 +301,7 @@ impl DegradedReason {
             | Self::ConfigurationMismatch { node, .. }
             | Self::ClockSkew { node, .. } => std::slice::from_ref(node),
             Self::Partition { missing } => missing,
-            Self::ForeignHeartbeats { nodes } => nodes,
+            Self::ForeignHeartbeats { nodes } | Self::OutdatedNodes { nodes } => nodes,
             Self::Peers
             | Self::Store
             | Self::NameTaken { .. }
@@ -325,6 +327,7 @@ impl DegradedReason {
             Self::Partition { .. } => "partition",
             Self::Isolated => "isolated",
             Self::ForeignHeartbeats { .. } => "foreign_heartbeats",
+            Self::OutdatedNodes { .. } => "outdated_nodes",
             Self::ClockSkew { .. } => "clock_skew",
             Self::TooManyCells => "too_many_cells",
             Self::Discovery => "discovery",

@@ -217,15 +217,6 @@ impl EntityLog {
                     self.read_to_end(seen.revision)?
                 }
             };
-            // A peer of version 0.3 does not say that more pages follow.
-            if is_offered
-                && peer_entity_changes::is_full_page(&page)
-                && let Some(last) = page.last()
-                && let Ok(rest) = self.read_to_end(last.revision)
-            {
-                page.extend(rest);
-                keep_newest(&mut page);
-            }
             let Some(last) = page.last() else {
                 return Ok(page);
             };

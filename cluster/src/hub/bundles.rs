@@ -3,8 +3,6 @@
 //! A site names the revision that it has when it connects. If that is the current one or a recent one,
 //! it receives only the difference. Otherwise it receives the whole bundle. Large updates are
 //! compressed, which matters on slow links.
-//!
-//! A site of 0.3.0 knows neither revisions nor compression, and gets a bundle in its own format.
 
 use std::sync::Arc;
 
@@ -15,7 +13,7 @@ use tonic::Status;
 
 use super::Hub;
 use super::session::Session;
-use crate::site::{BUNDLE_PROTOCOL, SiteEntities, compress_entities};
+use crate::site::{SiteEntities, compress_entities};
 
 /// The most earlier revisions that are kept for a site, and the most entities in them together.
 const MAX_EARLIER_REVISIONS: usize = 32;
@@ -30,8 +28,6 @@ static COMPRESSION_TURN: Semaphore = Semaphore::const_new(1);
 #[derive(Clone, Debug, Default)]
 pub struct SiteExport {
     pub(super) current: Arc<SiteEntities>,
-    /// The same in the format of 0.3.0.
-    legacy: Arc<SiteEntities>,
     /// Newest first.
     earlier: Vec<Arc<SiteEntities>>,
 }
@@ -44,9 +40,8 @@ pub(super) struct SentBundle {
 }
 
 impl SiteExport {
-    /// Replaces the bundles, and remembers the previous revision.
-    pub fn advance(&mut self, current: Arc<SiteEntities>, legacy: Arc<SiteEntities>) {
-        self.legacy = legacy;
+    /// Replaces the bundle, and remembers the previous revision.
+    pub fn advance(&mut self, current: Arc<SiteEntities>) {
         if current.revision() == self.current.revision() {
             return;
         }
@@ -91,13 +86,7 @@ impl Session {
 
     pub(super) async fn send_changes(&self, sent: &mut SentBundle) -> Result<(), Status> {
         let terms = Some(self.hub.site(&self.caller.token)?.terms.clone());
-        let export = self.export()?;
-        let is_legacy = self.request.protocol < BUNDLE_PROTOCOL;
-        let entities = if is_legacy {
-            export.legacy
-        } else {
-            export.current
-        };
+        let entities = self.export()?.current;
         if terms == sent.terms && entities.revision() == sent.entities.revision() {
             return Ok(());
         }
@@ -109,9 +98,7 @@ impl Session {
             ..wire::Update::default()
         };
         *sent = SentBundle { terms, entities };
-        if !is_legacy {
-            compress(&mut update).await?;
-        }
+        compress(&mut update).await?;
         self.send(update).await
     }
 }

@@ -23,10 +23,6 @@ impl Hub {
         request: &wire::LeaseRequest,
     ) -> Result<Vec<wire::Grant>, StoreError> {
         let holder = site.origin(request.installation);
-        // An empty call renews the allowance of a site of 0.3.0, but only while the store can take usage.
-        if request.claims.is_empty() {
-            self.store.lease_limits(&Default::default())?;
-        }
         let mut grants = Vec::new();
         for claims in request.claims.chunks(CLAIMS_PER_ROUND) {
             grants.extend(self.lease_batch(site, holder, claims)?);

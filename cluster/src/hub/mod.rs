@@ -19,6 +19,7 @@ mod bundles;
 pub mod fuzzing;
 mod leases;
 mod listener;
+mod outdated;
 mod overview;
 mod records;
 mod service;
@@ -107,6 +108,8 @@ struct Callers {
     calls: HashMap<KeyHash, TokenCalls>,
     /// The installations that the store has accepted.
     registered: HashSet<Origin>,
+    /// The installations that have reported a version before 0.5.
+    outdated: HashSet<Origin>,
     /// The latest reports, which the store has yet to get.
     reports: BTreeMap<Origin, Report>,
 }

@@ -225,7 +225,9 @@ impl wire::hub_server::Hub for HubService {
             )));
         }
         let grants = self.0.with_store(caller, move |hub, site| {
-            hub.register(&site, site.origin(request.installation))?;
+            let origin = site.origin(request.installation);
+            hub.refuse_outdated(origin)?;
+            hub.register(&site, origin)?;
             hub.lease(&site, &request).map_err(unavailable)
         });
         Ok(Response::new(wire::LeaseResponse {
@@ -249,6 +251,7 @@ impl wire::hub_server::Hub for HubService {
         let token = caller.token;
         let usage = self.0.with_store(caller, move |hub, site| {
             let mut report = Report::new(&request, site, &token);
+            hub.check_version(&report.site.terms.name, report.origin, &request.version)?;
             hub.register(&report.site, report.origin)?;
             let usage = hub.store_records(&mut report, &request.records)?;
             hub.store_refusals(&report, request.refusals)

@@ -9,10 +9,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::Hub;
 use super::service::Caller;
+use super::{Hub, outdated};
 use crate::Origin;
-use crate::site::{HEARTBEAT_INTERVAL, SiteEntities};
+use crate::site::{BUNDLE_PROTOCOL, HEARTBEAT_INTERVAL, SiteEntities};
 
 pub(super) struct Session {
     pub(super) hub: Arc<Hub>,
@@ -28,6 +28,10 @@ pub(super) fn start(
     request: wire::WatchRequest,
 ) -> Result<ReceiverStream<Result<wire::Update, Status>>, Status> {
     let origin = hub.site(&caller.token)?.origin(request.installation);
+    if request.protocol < BUNDLE_PROTOCOL {
+        return Err(outdated::refusal());
+    }
+    hub.refuse_outdated(origin)?;
     let (updates, stream) = mpsc::channel(1);
     let session = Session {
         hub,
@@ -114,6 +118,7 @@ impl Session {
                     }
                 }
             }
+            self.hub.refuse_outdated(self.origin)?;
             self.send(update).await?;
         }
     }

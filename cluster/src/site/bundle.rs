@@ -42,7 +42,6 @@ pub trait SiteConfig: Send + Sync + Debug {
 pub struct BundleUpdate {
     /// The revision that `entities` change; `None` if they are the whole bundle.
     pub base_revision: Option<u64>,
-    /// 0 from a hub of 0.3.0.
     pub revision: u64,
     pub entities: Vec<wire::Entity>,
 }

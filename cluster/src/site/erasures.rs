@@ -27,7 +27,7 @@ impl UserErasure {
 
     #[must_use]
     pub fn new(user: ErasedUser<'_>, at: Timestamp) -> Self {
-        // Sites of 0.3.0 ignore the scope. With another hash, they erase nobody instead of too many.
+        // The separator is part of the hash, which hubs and sites of version 0.5 compare.
         let separator = if user.scope.is_some() { ':' } else { '/' };
         let salted = format!("{}{separator}{}", at.0, user.name);
         Self {

@@ -160,11 +160,8 @@ impl LeaseDriver {
     fn on_response(&mut self, response: Option<wire::LeaseResponse>) {
         if let Some(response) = &response {
             self.has_hub_time = true;
-            // A hub of 0.3.0 does not tell its time.
-            if response.now_ms != 0 {
-                self.context
-                    .set_time(Timestamp(response.now_ms), self.called_at.elapsed());
-            }
+            self.context
+                .set_time(Timestamp(response.now_ms), self.called_at.elapsed());
             self.fleet_usage.expire(self.now().wall);
         }
         self.leases.finish_round(response, self.now());

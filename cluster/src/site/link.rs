@@ -27,7 +27,7 @@ use super::reporter::Reporter;
 use super::{BearerToken, Contact, Context, UNKNOWN_TOKEN, wire};
 
 const COUNT_UNSENT_EVERY: Duration = Duration::from_secs(1);
-/// A stream moves no more often, because a hub of 0.3.0 begins each one with all entities.
+/// A stream moves no more often, because the hub begins each one with the usage of all limits.
 const STREAM_AGE_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Link {

@@ -36,16 +36,6 @@ const LEAVES_SOON: Duration = Duration::from_secs(15);
 /// Longest counter name that every store keeps in full, in bytes.
 const COUNTER_BYTES: usize = 1_024;
 
-/// Prefix of cells in which a node reports the rights that it gave to another one. Only version 0.2
-/// writes them.
-const GIVEN: &str = "rights/given/";
-
-/// The same for what it took back, because the other one was lost.
-const TAKEN_BACK: &str = "rights/taken_back/";
-
-/// The same for what it returned to the node that gave it.
-const RETURNED: &str = "rights/returned/";
-
 /// Which counters to reconcile, and for which time.
 #[derive(Clone, Debug)]
 pub struct ReconciliationQuery {
@@ -106,10 +96,6 @@ pub struct CounterUsage {
     pub sealed: Option<u64>,
     /// The part of the stored totals that leaves a sliding window within seconds.
     pub leaving: u64,
-    /// Rights that nodes have given to others, by term, giver and receiver.
-    given: BTreeMap<(i64, NodeKey, NodeKey), u64>,
-    /// The part that the givers have again.
-    recovered: BTreeMap<(i64, NodeKey, NodeKey), u64>,
 }
 
 /// The time in which usage counts.
@@ -272,24 +258,8 @@ impl StoredUsage {
         )
     }
 
-    /// Adds a total, or the rights that a node has given away.
+    /// Adds the total of one process.
     pub(super) fn add_cell(&mut self, row: CellRow<'_>) {
-        for prefix in [GIVEN, TAKEN_BACK, RETURNED] {
-            let Some((other, counter)) = row.counter.strip_prefix(prefix).and_then(other_node)
-            else {
-                continue;
-            };
-            if let Some(usage) = self.counter(counter) {
-                let amount = match prefix {
-                    GIVEN => usage.given.entry((row.epoch, row.node, other)),
-                    TAKEN_BACK => usage.recovered.entry((row.epoch, row.node, other)),
-                    _ => usage.recovered.entry((row.epoch, other, row.node)),
-                };
-                let amount = amount.or_default();
-                *amount = amount.saturating_add(row.live.max(row.amount));
-            }
-            return;
-        }
         let soon = self.query.at.plus(LEAVES_SOON);
         let Some(usage) = self.counted_in(row.counter, row.epoch) else {
             return;
@@ -382,13 +352,6 @@ fn add(sums: &mut BTreeMap<NodeKey, u64>, node: NodeKey, amount: u64) {
     *sum = sum.saturating_add(amount).min(i64::MAX as u64);
 }
 
-/// Splits `NODE/COUNTER`.
-fn other_node(text: &str) -> Option<(NodeKey, &str)> {
-    let (node, counter) = text.split_once('/')?;
-    let node = u128::from_str_radix(node, 16).ok()?;
-    Some((NodeKey(node), counter))
-}
-
 impl CounterUsage {
     /// A counter without any usage.
     #[must_use]
@@ -403,22 +366,6 @@ impl CounterUsage {
             unstored: BTreeMap::new(),
             sealed: None,
             leaving: 0,
-            given: BTreeMap::new(),
-            recovered: BTreeMap::new(),
         }
-    }
-
-    /// Returns the rights that nodes have given to others, by giver and receiver. Rights that were
-    /// given for two terms are the same ones.
-    #[must_use]
-    pub fn given_rights(&self) -> BTreeMap<(NodeKey, NodeKey), u64> {
-        let mut rights: BTreeMap<(NodeKey, NodeKey), u64> = BTreeMap::new();
-        for (key, amount) in &self.given {
-            let (_, from, to) = key;
-            let recovered = self.recovered.get(key).copied().unwrap_or_default();
-            let given = rights.entry((*from, *to)).or_default();
-            *given = (*given).max(amount.saturating_sub(recovered));
-        }
-        rights
     }
 }

@@ -73,7 +73,7 @@ impl TokenId {
     }
 }
 
-/// What an installation says about itself. Sites of 0.3.0 do not send it.
+/// What an installation says about itself.
 #[derive(Clone, Debug, Default)]
 pub struct ReportedHealth {
     /// The bundle that it serves; 0 if it has none.
@@ -90,7 +90,7 @@ pub struct ReportedHealth {
 pub struct Findings {
     pub rejection: Option<Rejection>,
     pub warnings: Vec<String>,
-    /// All that a site of 0.4.0 reports of its conditions, and a node of 0.4.0 reads.
+    /// The reasons of `conditions`.
     pub degraded: Vec<String>,
     pub missing_leases: u64,
     pub conditions: Vec<SiteCondition>,

@@ -140,7 +140,6 @@ pub enum SiteProblem<'a> {
     TokenEnded,
     TokenRetiring { until: Timestamp },
     Condition(&'a SiteCondition),
-    Degraded(&'a [String]),
     BundleWarning(&'a str),
     ClockOffset { millis: i64 },
     LeasesMissing(u64),
@@ -158,7 +157,6 @@ impl<'a> SiteProblem<'a> {
             Self::TokenEnded => "token_ended",
             Self::TokenRetiring { .. } => "token_retiring",
             Self::Condition(condition) => &condition.reason,
-            Self::Degraded(_) => "site_degraded",
             Self::BundleWarning(_) => "bundle_warning",
             Self::ClockOffset { .. } => "site_clock",
             Self::LeasesMissing(_) => "leases_missing",
@@ -207,7 +205,6 @@ impl fmt::Display for SiteProblem<'_> {
             Self::Condition(condition) => {
                 write!(f, "reports: {}", condition.text.trim_end_matches('.'))
             }
-            Self::Degraded(parts) => write!(f, "is degraded: {}", parts.join(", ")),
             Self::BundleWarning(warning) => write!(f, "warns: {warning}"),
             Self::ClockOffset { millis } => {
                 write!(f, "has a clock that is off by {:+} s", millis / 1_000)
@@ -296,9 +293,6 @@ impl SiteOverview {
         let conditions = findings.conditions.iter();
         let conditions = conditions.filter(|it| rejection.is_none() || it.reason != "entities");
         problems.extend(conditions.map(SiteProblem::Condition));
-        if findings.conditions.is_empty() && !findings.degraded.is_empty() {
-            problems.push(SiteProblem::Degraded(&findings.degraded));
-        }
         problems.extend(
             findings
                 .warnings

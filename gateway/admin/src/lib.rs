@@ -92,7 +92,7 @@ use gateway_telemetry::metrics::UsageStatus;
 pub use gateway_telemetry::readiness::{Degraded, Readiness};
 use http::{HeaderName, HeaderValue, header};
 use policy::{Clock, UsagePredictor};
-pub use reconciliation::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};
+pub use reconciliation::{AuditResponse, AuditedDifference, AuditedLimit};
 use response::ApiError;
 pub use server::{AdminServer, ServeError, serve};
 pub use session::SessionSigner;

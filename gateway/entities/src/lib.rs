@@ -30,8 +30,6 @@ mod keys;
 mod lead_edits;
 mod limits;
 mod many_keys;
-mod new_fields;
-mod new_names;
 mod notifier;
 mod opening_balance;
 pub mod preview;

@@ -24,11 +24,6 @@ pub trait ClusterNotifier: Send + Sync + Debug {
     /// Sets the hashes of the file, which the nodes compare.
     fn set_configuration(&self, mark: ConfigurationMark);
 
-    /// Returns the names of the live nodes that have none of these capabilities.
-    fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
-        Vec::new()
-    }
-
     /// Replaces the cluster secrets after a reload. The first one seals
     /// messages.
     fn set_secrets(&self, secrets: &[SecretText]);

@@ -44,7 +44,6 @@ impl EntityService {
         let (action, value) = match step {
             SiteRotation::Begin { grace } => {
                 let token = replace_token(&mut body, grace, self.running.parts.clock.now())?;
-                self.refuse_for_outdated_nodes(EntityKind::Site, &body)?;
                 ("rotate", Some(token))
             }
             SiteRotation::Finish => {

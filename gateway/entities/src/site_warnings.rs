@@ -1,4 +1,4 @@
-//! Warns of edge sites that cannot follow a change, because they are offline or too old for it.
+//! Warns of edge sites that cannot follow a change, because they are offline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,6 @@ use cluster_store::site_overview::SiteOverview;
 use policy::{CounterId, ScopeKind};
 use serde_json::Value;
 
-use super::new_fields::RELEASES;
 use super::{EntityKind, shown};
 use gateway_config::live::LiveConfig;
 
@@ -33,61 +32,32 @@ impl<'a> SiteChange<'a> {
         }
     }
 
-    /// Returns a warning for the sites that are offline, and one for each release that sites lack.
+    /// Returns a warning if the change concerns sites that are offline.
     pub fn warnings(&self, sites: &[SiteOverview], shows_names: bool) -> Vec<String> {
         let scopes = self.before.sites.0.values();
         let scopes = BTreeMap::from_iter(scopes.map(|scope| (&scope.terms.name, scope)));
-        let latest = RELEASES.last().map(|release| version(release.version));
         // Its latest installation speaks for a site, because a replaced one stays in the list.
-        let behind = Vec::from_iter(sites.iter().filter_map(|site| {
+        let offline = Vec::from_iter(sites.iter().filter_map(|site| {
             let status = &site.installations.first()?.status;
-            let is_behind = !status.is_connected || Some(version(&status.version)) < latest;
-            is_behind.then_some((status, scopes.get(&status.name)?))
+            scopes.get(&status.name).filter(|_| !status.is_connected)
         }));
-        if behind.is_empty() {
+        if offline.is_empty() {
             return Vec::new();
         }
-        let (mut offline, mut outdated) = (BTreeSet::new(), BTreeMap::new());
+        let mut concerned = BTreeSet::new();
         for (kind, name) in self.entities() {
-            let states = [self.before, self.after].map(|live| (live, body_of(live, kind, &name)));
-            let body = &states[1].1;
-            let mut releases = RELEASES.iter().rev();
-            // Sites of every release know these limits, as a part of `governance`.
-            let sent_as = if kind.is_governance() {
-                EntityKind::Provider
-            } else {
-                kind
-            };
-            let needs =
-                releases.find_map(|it| Some((it.version, it.first_new_field(sent_as, body)?)));
-            for (status, site) in &behind {
-                if !states
+            for live in [self.before, self.after] {
+                let body = body_of(live, kind, &name);
+                let reached = offline
                     .iter()
-                    .any(|(live, body)| reaches(site, live, kind, &name, body))
-                {
-                    continue;
-                }
-                if !status.is_connected {
-                    offline.insert(&*status.name);
-                }
-                if let Some((release, field)) = &needs
-                    && version(&status.version) < version(release)
-                {
-                    let example = || (format!("{}/{name}{field}", kind.path()), BTreeSet::new());
-                    let (_, names) = outdated.entry(*release).or_insert_with(example);
-                    names.insert(&*status.name);
-                }
+                    .filter(|site| reaches(site, live, kind, &name, &body));
+                concerned.extend(reached.map(|site| &*site.terms.name));
             }
         }
-        let offline = (!offline.is_empty()).then(|| {
-            let sites = list(&offline, shows_names);
+        Vec::from_iter((!concerned.is_empty()).then(|| {
+            let sites = list(&concerned, shows_names);
             format!("offline sites do not apply this change until they connect again: {sites}")
-        });
-        let outdated = outdated.iter().map(|(release, (field, names))| {
-            let sites = list(names, shows_names);
-            format!("sites before version {release} cannot apply {field}; upgrade them: {sites}")
-        });
-        offline.into_iter().chain(outdated).collect()
+        }))
     }
 
     fn entities(&self) -> Vec<(EntityKind, String)> {
@@ -113,7 +83,6 @@ impl<'a> SiteChange<'a> {
 
 /// Null if there is no such entity.
 fn body_of(live: &LiveConfig, kind: EntityKind, name: &str) -> Value {
-    // Without the defaults, which include the fields of the latest release.
     match live.entries.stored(kind, name) {
         Some(stored) => stored.value(),
         None => shown(live, kind, name).map_or(Value::Null, |view| view.body),
@@ -159,11 +128,6 @@ fn reaches(
         | EntityKind::McpServer
         | EntityKind::McpToolGroup => false,
     }
-}
-
-/// The major and minor number. A site that has reported none is older than all.
-fn version(text: &str) -> Vec<u64> {
-    text.split('.').take(2).flat_map(str::parse).collect()
 }
 
 fn list(names: &BTreeSet<&str>, shows_names: bool) -> String {

@@ -7,13 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::{CAP_ENTITIES_0_4, Change};
+use cluster::Change;
 use policy::KeyHash;
 use serde_json::Value;
 
 use super::body::{EntityDraft, invalid, validate};
 use super::limits::{key_of_limit, rebuild_key};
-use super::new_fields::RELEASES;
 use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
@@ -149,47 +148,12 @@ impl EntityService {
         stored: Option<&Value>,
     ) -> Result<EntityDraft, EntityWriteError> {
         let draft = validate(kind, body, stored, &state.ring)?;
-        self.refuse_for_outdated_nodes(kind, &draft.body)?;
         match kind {
             EntityKind::LimitOverride => {
                 super::limits::validate_override(live, draft, self.running.parts.clock.now())
             }
             _ => Ok(draft),
         }
-    }
-
-    /// Refuses a field while nodes run that cannot read it.
-    pub(super) fn refuse_for_outdated_nodes(
-        &self,
-        kind: EntityKind,
-        body: &Value,
-    ) -> Result<(), EntityWriteError> {
-        let Some(notifier) = self.running.notifier.get() else {
-            return Ok(());
-        };
-        for release in &RELEASES {
-            let Some(pointer) = release.first_new_field(kind, body) else {
-                continue;
-            };
-            let outdated = notifier.nodes_lacking(release.capability);
-            if !outdated.is_empty() {
-                let message = format!(
-                    "cannot be set until these nodes run version {} or later: {}",
-                    release.version,
-                    outdated.join(", ")
-                );
-                return Err(invalid(&pointer, &message));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the live nodes that refuse a name which both their file and the store have.
-    pub(super) fn nodes_before_0_4(&self) -> Vec<String> {
-        let notifier = self.running.notifier.get();
-        notifier.map_or_else(Vec::new, |notifier| {
-            notifier.nodes_lacking(CAP_ENTITIES_0_4)
-        })
     }
 
     fn put(

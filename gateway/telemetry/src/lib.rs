@@ -139,71 +139,8 @@ fn env_filter(given: Option<&str>) -> Result<EnvFilter, InitError> {
         .map(str::trim)
         .filter(|text| !text.is_empty())
         .unwrap_or(DEFAULT_FILTER);
-    EnvFilter::try_new(with_current_targets(text)).map_err(|source| InitError::Filter {
+    EnvFilter::try_new(text).map_err(|source| InitError::Filter {
         filter: text.to_owned(),
         source,
     })
-}
-
-/// Log targets of releases, and where their code is now. `gateway` and `cluster` need no entry, because a
-/// directive matches all targets that start with it.
-const MOVED_TARGETS: &[(&str, &str)] = &[
-    ("gateway::", "gateway_"),
-    ("gateway::", "gateway_admin::"),
-    ("gateway::", "gateway_config::"),
-    ("gateway::", "gateway_entities::"),
-    ("gateway::", "gateway_net::"),
-    ("gateway::", "gateway_telemetry::"),
-    ("gateway::objects", "gateway_proxy::object_directory"),
-    ("gateway::proxy::pipeline", "gateway_proxy::service"),
-    ("gateway_config", "gateway_entities"),
-    ("gateway_config::entities", "gateway_entities"),
-    ("gateway_config::users", "gateway_identity"),
-    ("gateway_config::prices", "gateway_prices"),
-    ("cluster::", "cluster_core::"),
-    ("cluster::", "cluster_store::"),
-    ("cluster::store", "cluster_store"),
-];
-
-/// The modules of `gateway_proxy` that log, and the directories that they have moved to since 0.3.0.
-const MOVED_PROXY_MODULES: &[(&str, &str)] = &[
-    ("account", "settlement"),
-    ("attempt", "provider"),
-    ("body", "intake"),
-    ("content_log", "content"),
-    ("encoding", "intake"),
-    ("failure", "reply"),
-    ("guard", "settlement"),
-    ("guardrails", "content"),
-    ("inspection", "content"),
-    ("jobs", "settlement"),
-    ("mcp", "endpoints"),
-    ("object_directory", "endpoints"),
-    ("relay", "reply"),
-    ("route_lookup", "routing"),
-];
-
-/// Repeats each directive of a filter for the targets that its code may have moved to.
-fn with_current_targets(filter: &str) -> String {
-    let mut directives = vec![filter.to_owned()];
-    for directive in filter.split(',').filter(|it| !it.contains('[')) {
-        directives.extend(MOVED_TARGETS.iter().filter_map(|(old, new)| {
-            let rest = directive.trim().strip_prefix(old)?;
-            Some(format!("{new}{rest}"))
-        }));
-    }
-    let in_proxy: Vec<_> = directives
-        .iter()
-        .flat_map(|directives| directives.split(','))
-        .filter_map(|directive| directive.trim().strip_prefix("gateway_proxy::"))
-        .filter(|rest| !rest.contains('['))
-        .flat_map(|rest| {
-            MOVED_PROXY_MODULES
-                .iter()
-                .filter(move |(module, _)| rest.starts_with(module))
-                .map(move |(_, directory)| format!("gateway_proxy::{directory}::{rest}"))
-        })
-        .collect();
-    directives.extend(in_proxy);
-    directives.join(",")
 }

@@ -70,35 +70,6 @@ fn the_access_log_has_the_format_of_all_lines() {
 }
 
 #[test]
-fn filters_of_earlier_versions_select_the_same_code() {
-    for (filter, expected) in [
-        ("gateway=debug", &["proxy", "upstream", "keys"][..]),
-        ("gateway_config=debug", &["keys"]),
-        ("gateway_config::entities::keys=debug", &["keys"]),
-        ("gateway::proxy=debug", &["proxy"]),
-        ("gateway::proxy::attempt=debug", &["proxy"]),
-        ("info,gateway_proxy::attempt=debug", &["proxy"]),
-        ("info,gateway::upstream::health=debug", &["upstream"]),
-        (
-            "debug,gateway::proxy=off",
-            &["upstream", "keys", "core", "store"],
-        ),
-        ("cluster::core=debug", &["core"]),
-        ("cluster::store::postgres=debug", &["store"]),
-    ] {
-        let lines = logged(filter, || {
-            tracing::debug!(target: "gateway_proxy::provider::attempt", "proxy");
-            tracing::debug!(target: "gateway_net::upstream::health", "upstream");
-            tracing::debug!(target: "gateway_entities::keys", "keys");
-            tracing::debug!(target: "cluster_core::core", "core");
-            tracing::debug!(target: "cluster_store::postgres::link", "store");
-        });
-        let messages: Vec<_> = lines.iter().map(|line| line["message"].clone()).collect();
-        assert_eq!(messages, expected, "{filter}");
-    }
-}
-
-#[test]
 fn no_level_of_detail_shows_heads() {
     let lines = logged("trace,pingora_core=trace,h2=trace", || {
         tracing::trace!(target: "pingora_core", "Request header: canary");

@@ -38,6 +38,8 @@ pub enum Degraded {
     Isolated,
     /// Nodes without the secret of the cluster use its store.
     ForeignHeartbeats,
+    /// Other nodes run a version before 0.5.
+    OutdatedNodes,
     /// The clock of a node is off.
     ClockSkew,
     /// The other nodes have more counters than this node can keep.
@@ -56,7 +58,7 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 21] = [
+    pub const ALL: [Degraded; 22] = [
         Degraded::Store,
         Degraded::StoreDamaged,
         Degraded::UsageFile,
@@ -71,6 +73,7 @@ impl Degraded {
         Degraded::Partition,
         Degraded::Isolated,
         Degraded::ForeignHeartbeats,
+        Degraded::OutdatedNodes,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -81,7 +84,7 @@ impl Degraded {
     ];
 
     /// Reasons that the view of the cluster contains.
-    pub const OF_CLUSTER: [Degraded; 12] = [
+    pub const OF_CLUSTER: [Degraded; 13] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
         Degraded::NameTaken,
@@ -91,6 +94,7 @@ impl Degraded {
         Degraded::Partition,
         Degraded::Isolated,
         Degraded::ForeignHeartbeats,
+        Degraded::OutdatedNodes,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -113,6 +117,7 @@ impl Degraded {
             Degraded::Partition => "partition",
             Degraded::Isolated => "isolated",
             Degraded::ForeignHeartbeats => "foreign_heartbeats",
+            Degraded::OutdatedNodes => "outdated_nodes",
             Degraded::ClockSkew => "clock_skew",
             Degraded::TooManyCells => "too_many_cells",
             Degraded::Discovery => "discovery",

@@ -386,7 +386,6 @@ pub struct LeasePollReply {
     /// the nodes that may be alive; empty if the sender does not know
     #[prost(string, repeated, tag = "3")]
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// absent from a node of 0.3.0
     #[prost(message, optional, tag = "4")]
     pub ledger: ::core::option::Option<LedgerView>,
 }

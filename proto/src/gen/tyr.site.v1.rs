@@ -4,7 +4,7 @@ pub struct WatchRequest {
     /// A random number that identifies the database of the site.
     #[prost(fixed64, tag = "1")]
     pub installation: u64,
-    /// 0 from a site of 0.3.0, and 1 from one that acknowledges bundles.
+    /// 1 from a site that acknowledges bundles. The hub refuses other sites.
     #[prost(uint32, tag = "2")]
     pub protocol: u32,
     /// The revision of the bundle that the site has; 0 if it needs all entities.
@@ -16,7 +16,7 @@ pub struct Update {
     /// Present if the configuration has changed.
     #[prost(message, optional, tag = "1")]
     pub terms: ::core::option::Option<Terms>,
-    /// Those that differ from `base_revision`. A hub of 0.3.0 sends all in its first update.
+    /// Those that differ from `base_revision`.
     #[prost(message, repeated, tag = "2")]
     pub entities: ::prost::alloc::vec::Vec<Entity>,
     #[prost(message, repeated, tag = "3")]
@@ -27,7 +27,7 @@ pub struct Update {
     /// Only in heartbeats. If it changes, the site requests all its leases again.
     #[prost(fixed64, tag = "5")]
     pub lease_generation: u64,
-    /// With `terms`: the revision of the bundle after this update. 0 from a hub of 0.3.0.
+    /// With `terms`: the revision of the bundle after this update.
     #[prost(fixed64, tag = "6")]
     pub revision: u64,
     /// With `terms`: the revision that the entities change. 0 if they are the whole bundle.
@@ -110,7 +110,7 @@ pub struct LeaseResponse {
     /// One for each claim.
     #[prost(message, repeated, tag = "1")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
-    /// The time of the hub, in milliseconds since 1970. 0 from a hub of 0.3.0.
+    /// The time of the hub, in milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub now_ms: u64,
 }
@@ -149,10 +149,9 @@ pub struct ReportRequest {
     /// The version of Tyr.
     #[prost(string, tag = "4")]
     pub version: ::prost::alloc::string::String,
-    /// Absent from a site of 0.3.0.
     #[prost(message, optional, tag = "5")]
     pub health: ::core::option::Option<Health>,
-    /// Those that have changed since the last report. None from a site of 0.3.0.
+    /// Those that have changed since the last report.
     #[prost(message, repeated, tag = "6")]
     pub refusals: ::prost::alloc::vec::Vec<RefusalTotal>,
 }
@@ -182,7 +181,7 @@ pub struct Health {
     /// What the site cannot apply of its bundle.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The reasons of `conditions`, for a hub of 0.4.0. From a site of 0.4.0, `degraded` of `/readyz`.
+    /// The reasons of `conditions`.
     #[prost(string, repeated, tag = "5")]
     pub degraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "6")]
@@ -193,7 +192,7 @@ pub struct Health {
     /// The number of leases that `offline_for` needs beyond the most that a site keeps.
     #[prost(uint64, tag = "8")]
     pub missing_leases: u64,
-    /// What needs attention, and only the site can know. None from a site of 0.4.0.
+    /// What needs attention, and only the site can know.
     #[prost(message, repeated, tag = "9")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
 }

@@ -33,9 +33,6 @@ const PART_BYTES: usize = 1 << 20;
 /// Most bytes that a cell's numbers take on the wire.
 const CELL_BYTES: usize = 64;
 
-/// The first protocol whose cells contain reservations.
-const HOLDS_SINCE: u8 = 2;
-
 /// The sender's table: names that the receiver knows, with their numbers.
 #[derive(Debug, Default)]
 pub(super) struct CounterTextEncoder {
@@ -55,7 +52,7 @@ pub(super) struct CounterTextDecoder {
 impl CounterTextEncoder {
     /// Splits the batch into one or more parts of a bounded size. Cells are ordered by version, so
     /// each part claims the versions up to its last cell, but never more than the batch does.
-    pub(super) fn encode(&mut self, mut batch: CellBatch, protocol: u8) -> Vec<wire::CellBatch> {
+    pub(super) fn encode(&mut self, mut batch: CellBatch) -> Vec<wire::CellBatch> {
         batch.cells.retain(|cell| is_sendable(&cell.counter));
         let more: usize = batch.cells.iter().map(|cell| cell.counter.len()).sum();
         let full = self.numbers.len() + batch.cells.len() > MAX_COUNTER_NAMES
@@ -79,7 +76,7 @@ impl CounterTextEncoder {
                 parts.push(std::mem::replace(&mut part, next));
                 bytes = 0;
             }
-            bytes += CELL_BYTES + self.add(&mut part, cell, protocol);
+            bytes += CELL_BYTES + self.add(&mut part, cell);
             part.to_ver = has;
         }
         part.to_ver = batch.to_ver;
@@ -100,7 +97,7 @@ impl CounterTextEncoder {
     }
 
     /// Adds a cell. Returns the bytes of its counter's name if that was added too.
-    fn add(&mut self, part: &mut wire::CellBatch, cell: WireCell, protocol: u8) -> usize {
+    fn add(&mut self, part: &mut wire::CellBatch, cell: WireCell) -> usize {
         let known = self.numbers.get(&cell.counter).copied();
         let (counter, took) = match known {
             Some(number) => (number, 0),
@@ -120,7 +117,7 @@ impl CounterTextEncoder {
             epoch: cell.epoch,
             ver: cell.ver,
             used: cell.used,
-            held: if protocol < HOLDS_SINCE { 0 } else { cell.held },
+            held: cell.held,
             expires_at: cell.expires_at.0,
         });
         took

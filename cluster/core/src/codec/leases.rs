@@ -143,7 +143,6 @@ fn ledger_to(ledger: &LedgerView) -> wire::LedgerView {
     }
 }
 
-/// The default stands for 0.3.0, which has the leases of sites among its claims.
 fn ledger_from(ledger: wire::LedgerView) -> LedgerView {
     let site_totals = ledger.site_totals.into_iter().flat_map(|totals| {
         let counter: Arc<str> = totals.counter.into();
@@ -275,7 +274,7 @@ fn grant_from(grant: wire::LeaseGrant) -> Result<LeaseGrant, FrameError> {
 mod tests {
     use super::*;
     use crate::codec::{FrameDecoder, FrameEncoder};
-    use crate::message::{Frame, PROTOCOL_MAX};
+    use crate::message::Frame;
     use crate::simulation::lease_table::lease_request;
 
     #[test]
@@ -340,9 +339,7 @@ mod tests {
             },
         ] {
             let frame = Frame::Lease(message);
-            let sent = FrameEncoder::new(PROTOCOL_MAX)
-                .encode(frame.clone())
-                .remove(0);
+            let sent = FrameEncoder::default().encode(frame.clone()).remove(0);
             let received = wire::Frame::decode(&*sent.encode_to_vec()).unwrap();
             assert_eq!(FrameDecoder::default().decode(received), Ok(Some(frame)));
         }

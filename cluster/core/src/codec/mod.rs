@@ -62,9 +62,8 @@ pub enum FrameError {
 }
 
 /// The sending half of a link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FrameEncoder {
-    protocol: u8,
     texts: CounterTextEncoder,
 }
 
@@ -106,21 +105,13 @@ fn few<T>(list: Vec<T>, most: usize, what: &'static str) -> Result<Vec<T>, Frame
 }
 
 impl FrameEncoder {
-    /// Creates an encoder for a link that uses `protocol`.
-    pub fn new(protocol: u8) -> Self {
-        Self {
-            protocol,
-            texts: CounterTextEncoder::default(),
-        }
-    }
-
     /// Encodes a frame. A large batch of cells gives several wire frames.
     pub fn encode(&mut self, frame: Frame) -> Vec<wire::Frame> {
         let frame_of = |body| wire::Frame { body: Some(body) };
         match body_of(frame) {
             Ok(body) => vec![frame_of(body)],
             Err(batch) => {
-                let parts = self.texts.encode(batch, self.protocol);
+                let parts = self.texts.encode(batch);
                 parts.into_iter().map(Body::Cells).map(frame_of).collect()
             }
         }

@@ -10,11 +10,9 @@ use crate::entity::{Change, Entity};
 use crate::message::{BATCH_CELLS, Revocation, WireCell};
 use crate::origin::{NodeKey, Origin};
 
-const NEWEST: u8 = 2;
-
 /// Encodes and decodes `frames`. Returns the result and the number of wire frames.
-fn through(frames: Vec<Frame>, protocol: u8) -> (Vec<Frame>, usize) {
-    let (mut outbound, mut inbound) = (FrameEncoder::new(protocol), FrameDecoder::default());
+fn through(frames: Vec<Frame>) -> (Vec<Frame>, usize) {
+    let (mut outbound, mut inbound) = (FrameEncoder::default(), FrameDecoder::default());
     let mut read = Vec::new();
     let mut count = 0;
     for frame in frames {
@@ -217,7 +215,7 @@ fn frame() -> impl Strategy<Value = Frame> {
 proptest! {
     #[test]
     fn frames_come_back_as_they_were(frames in vec(frame(), 0..6)) {
-        let (read, _) = through(frames.clone(), NEWEST);
+        let (read, _) = through(frames.clone());
         prop_assert_eq!(read, frames);
     }
 
@@ -237,7 +235,7 @@ proptest! {
         frames in vec(frame(), 1..4),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let (mut outbound, mut inbound) = (FrameEncoder::new(NEWEST), FrameDecoder::default());
+        let (mut outbound, mut inbound) = (FrameEncoder::default(), FrameDecoder::default());
         for written in frames.into_iter().flat_map(|frame| outbound.encode(frame)) {
             let mut bytes = written.encode_to_vec();
             for (at, value) in &damage {
@@ -262,7 +260,7 @@ fn a_frame_of_a_newer_node_is_skipped() {
 #[test]
 fn a_counters_text_is_sent_once() {
     let long = "key:".repeat(100);
-    let (mut outbound, mut inbound) = (FrameEncoder::new(NEWEST), FrameDecoder::default());
+    let (mut outbound, mut inbound) = (FrameEncoder::default(), FrameDecoder::default());
     let mut sizes = Vec::new();
     for ver in 1..=2 {
         let frames = outbound.encode(Frame::Cells(batch(vec![
@@ -289,7 +287,7 @@ fn texts_begin_anew_when_there_are_too_many() {
             Frame::Cells(batch(cells.collect()))
         })
         .collect();
-    let (read, _) = through(batches.clone(), NEWEST);
+    let (read, _) = through(batches.clone());
     assert_eq!(read, batches);
 }
 
@@ -303,7 +301,7 @@ fn texts_begin_anew_when_they_are_too_long() {
             Frame::Cells(batch(cells.collect()))
         })
         .collect();
-    let (read, _) = through(batches.clone(), NEWEST);
+    let (read, _) = through(batches.clone());
     assert_eq!(read, batches);
 }
 
@@ -318,7 +316,7 @@ fn a_large_batch_goes_in_parts_that_follow_each_other() {
         head: 9_000,
         ..batch(cells.clone())
     };
-    let (parts, count) = through(vec![Frame::Cells(whole)], NEWEST);
+    let (parts, count) = through(vec![Frame::Cells(whole)]);
     assert!(count > 3);
     let mut up_to = 0;
     let mut got: Vec<WireCell> = Vec::new();
@@ -350,7 +348,7 @@ fn no_part_but_the_last_claims_as_much_as_the_batch() {
             head: 700,
             ..batch(cells(from))
         };
-        let (parts, count) = through(vec![Frame::Cells(whole)], NEWEST);
+        let (parts, count) = through(vec![Frame::Cells(whole)]);
         assert!(count > 3, "{from_ver} {to_ver} {from}");
         let mut up_to = from_ver;
         for (at, part) in parts.into_iter().enumerate() {
@@ -365,15 +363,6 @@ fn no_part_but_the_last_claims_as_much_as_the_batch() {
 }
 
 #[test]
-fn an_older_protocol_has_no_holds() {
-    let (read, _) = through(vec![Frame::Cells(batch(vec![cell("a", 1)]))], 1);
-    let [Frame::Cells(read)] = read.as_slice() else {
-        panic!()
-    };
-    assert_eq!((read.cells[0].used, read.cells[0].held), (10, 0));
-}
-
-#[test]
 fn the_largest_outcome_fits_a_frame_and_a_larger_one_is_refused() {
     let outcome = |length: usize| Outcome {
         task: "t".repeat(100),
@@ -384,8 +373,8 @@ fn the_largest_outcome_fits_a_frame_and_a_larger_one_is_refused() {
         body: Arc::from(vec![0; length]),
     };
     let largest = Frame::Outcome(outcome(OUTCOME_BYTES));
-    assert_eq!(through(vec![largest.clone()], NEWEST).0, [largest]);
-    let [larger] = FrameEncoder::new(NEWEST)
+    assert_eq!(through(vec![largest.clone()]).0, [largest]);
+    let [larger] = FrameEncoder::default()
         .encode(Frame::Outcome(outcome(OUTCOME_BYTES + 1)))
         .try_into()
         .unwrap();
@@ -395,7 +384,7 @@ fn the_largest_outcome_fits_a_frame_and_a_larger_one_is_refused() {
 
 /// Decodes a batch with one counter name and one cell, after `change` has modified it.
 fn read_of(change: impl FnOnce(&mut wire::CellBatch)) -> Result<Option<Frame>, FrameError> {
-    let [frame] = FrameEncoder::new(NEWEST)
+    let [frame] = FrameEncoder::default()
         .encode(Frame::Cells(batch(vec![cell("a", 1)])))
         .try_into()
         .unwrap();
@@ -448,7 +437,7 @@ fn what_no_node_would_send_is_refused() {
 fn a_text_that_is_too_long_is_neither_sent_nor_taken() {
     let long = "x".repeat(cells::LONGEST_TEXT + 1);
     let sent = batch(vec![cell(&long, 1), cell("a", 2)]);
-    let (read, _) = through(vec![Frame::Cells(sent)], NEWEST);
+    let (read, _) = through(vec![Frame::Cells(sent)]);
     let Frame::Cells(read) = &read[0] else {
         panic!("{read:?}");
     };

@@ -87,7 +87,7 @@ impl Core {
         find(
             "protocol",
             true,
-            format!("version {}", link.protocol()),
+            format!("version {}", crate::message::PROTOCOL),
             None,
         );
         match mismatch(peer.entities.configuration(), &self.entity_sync) {

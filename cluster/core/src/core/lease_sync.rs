@@ -7,7 +7,7 @@ use crate::core::{Core, Effect, HeartbeatTable, LocalNode, Now};
 use crate::lease::{Fleet, LeaseEffect, LeaseInput};
 use crate::lease_message::SavedLeases;
 use crate::membership::Member;
-use crate::message::{CAP_LEASES, Frame};
+use crate::message::Frame;
 use crate::reachability::MemberState;
 
 /// The age up to which leases go by an earlier view of the members, while they are used and while not.
@@ -79,7 +79,7 @@ fn fleet(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> Fleet {
     };
     for link in local.peers.values().filter_map(Peer::link) {
         let hello = link.hello();
-        if hello.caps & CAP_LEASES != 0 && !link.is_quiet(now.mono) {
+        if !link.is_quiet(now.mono) {
             fleet.reachable.insert(hello.origin, hello.name.clone());
             let round_trip = link.best_sample().map(|sample| sample.rtt);
             fleet.round_trip = fleet.round_trip.max(round_trip.unwrap_or_default());
@@ -90,7 +90,6 @@ fn fleet(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> Fleet {
         if member.state == MemberState::Left {
             fleet.departed.insert(name);
         } else if may_hold_leases(member, heartbeats, local) {
-            fleet.has_old_nodes |= member.identity.caps & CAP_LEASES == 0;
             fleet.members.insert(name);
         }
     }

@@ -65,7 +65,7 @@ use crate::config::{LeaseConfig, PartitionPolicy, Task};
 use crate::core::entity_sync::announce;
 use crate::lease::{LeaseInput, Leases};
 use crate::membership::{Identity, Membership, MembershipConfig};
-use crate::message::{CAP_HOLDS, Frame, Hello, PROTOCOL_MIN};
+use crate::message::{Frame, Hello, PROTOCOL};
 use crate::origin::{NodeKey, Origin};
 pub use crate::time::Now;
 use crate::view::ClusterStats;
@@ -86,8 +86,7 @@ pub struct CoreConfig {
     pub gossip: SocketAddr,
     pub grpc_port: u16,
     pub build: String,
-    pub proto_max: u8,
-    /// Capability bits, such as `CAP_HOLDS`.
+    /// Capability bits, such as `CAP_CLAIMS`.
     pub caps: u64,
     pub suspicion: Duration,
     pub failure_threshold: u32,
@@ -323,9 +322,6 @@ impl Core {
         self.counter_sync.watch_predecessors(&[], &self.local);
         self.update_readiness(now);
         self.maintain_quota_record(now);
-        let holds = self.local.lacking(CAP_HOLDS).is_empty();
-        self.counter_sync
-            .set_holds(holds, self.local.config.me, now.wall);
         self.maintain_links(now);
         self.entity_sync
             .request_missing_entities(now, &mut self.local);
@@ -362,8 +358,8 @@ impl Core {
             region: self.local.config.region.clone(),
             zone: self.local.config.zone.clone(),
             build: self.local.config.build.clone(),
-            proto_min: PROTOCOL_MIN,
-            proto_max: self.local.config.proto_max,
+            proto_min: PROTOCOL,
+            proto_max: PROTOCOL,
             caps: self.local.config.caps,
             grpc_port: self.local.config.grpc_port,
         }
@@ -440,8 +436,8 @@ impl CoreConfig {
             boot: self.me.boot,
             name: self.name.clone(),
             grpc_port: self.grpc_port,
-            proto_min: PROTOCOL_MIN,
-            proto_max: self.proto_max,
+            proto_min: PROTOCOL,
+            proto_max: PROTOCOL,
             caps: self.caps,
             region: self.region.clone(),
             zone: self.zone.clone(),

@@ -10,7 +10,7 @@ use super::limits::timing;
 use super::peer_links::peer::Peer;
 use super::{Core, CounterSync, EntitySync, LeaderTasks, Leases, LocalNode, Now};
 use crate::membership::{Identity, Member};
-use crate::message::{CAP_HOLDS, ConfigurationMark};
+use crate::message::{CAP_CLAIMS, CAP_VERSION_0_5, ConfigurationMark, PROTOCOL};
 use crate::origin::NodeKey;
 #[cfg(test)]
 use crate::origin::Origin;
@@ -47,7 +47,7 @@ impl Core {
             caught_up: self.ready.is_caught_up(),
             degraded: self.degraded(),
             waiting: waiting_features(&self.local),
-            protocol: common_protocol(&self.local),
+            protocol: PROTOCOL,
             divided_among: self
                 .leases
                 .is_available(now)
@@ -219,6 +219,10 @@ impl Core {
             let nodes = self.heartbeats.foreign().cloned().collect();
             reasons.push(DegradedReason::ForeignHeartbeats { nodes });
         }
+        let nodes = self.local.lacking(CAP_VERSION_0_5);
+        if !nodes.is_empty() {
+            reasons.push(DegradedReason::OutdatedNodes { nodes });
+        }
         if self.counter_sync.is_full() {
             reasons.push(DegradedReason::TooManyCells);
         }
@@ -387,21 +391,14 @@ pub(super) fn mismatch(
 }
 
 fn waiting_features(local: &LocalNode) -> Vec<WaitingFeature> {
-    let nodes = local.lacking(CAP_HOLDS);
+    let nodes = local.lacking(CAP_CLAIMS);
     if nodes.is_empty() {
         return Vec::new();
     }
     vec![WaitingFeature {
-        feature: "holds".to_owned(),
+        feature: "claims".to_owned(),
         nodes,
     }]
-}
-
-fn common_protocol(local: &LocalNode) -> u8 {
-    local
-        .live_peers()
-        .map(|member| member.identity.proto_max)
-        .fold(local.config.proto_max, u8::min)
 }
 
 fn lease_views(

@@ -515,9 +515,9 @@ impl Leases {
         self.router.choose(now.mono).is_some()
     }
 
-    /// Returns true if this node or a live peer uses strict limits without leases.
+    /// Returns true if this node uses strict limits without leases.
     pub(crate) fn are_bypassed(&self) -> bool {
-        self.is_suspended || self.router.fleet.has_old_nodes
+        self.is_suspended
     }
 
     /// Returns what was leased, at the last refill, to processes from which it cannot be recalled.

@@ -25,8 +25,6 @@ pub struct Fleet {
     pub(crate) departed: BTreeSet<String>,
     /// The number of nodes that the configuration or discovery names.
     pub(crate) configured: u64,
-    /// True if nodes of an earlier version run, which use strict limits without leases.
-    pub(crate) has_old_nodes: bool,
     /// The longest round trip to a peer.
     pub(crate) round_trip: Duration,
 }
@@ -116,7 +114,7 @@ impl Router {
         let is_majority =
             self.fleet.is_complete || (names.len() as u64 + 1) * 2 > self.fleet.configured;
         // This node is the one that remains.
-        others.len() == 1 && is_majority && !self.fleet.has_old_nodes
+        others.len() == 1 && is_majority
     }
 
     /// Returns true if the peers that have answered a poll may grant leases. `named`: the members
@@ -141,7 +139,7 @@ impl Router {
     /// Returns true if the store may lack claims, so that peers have to be asked for theirs first.
     pub(super) fn must_verify(&self, now: Duration) -> bool {
         let is_unsure = self.store_is_away || self.store_id.is_none();
-        is_unsure || now < self.verify_until || self.fleet.has_old_nodes
+        is_unsure || now < self.verify_until
     }
 
     /// Returns true if peers may have confirmed leases before this process began, and not stored them.

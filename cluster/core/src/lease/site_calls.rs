@@ -73,7 +73,7 @@ impl Leases {
         else {
             return request.decide(usage, claims);
         };
-        // The total includes the usage of each site, and the claims that nodes of 0.3.0 pass on.
+        // The total includes the usage of each site.
         let of_sites = usage.extract_if(.., |holder, _| holder.boot == SITE_BOOT);
         let used = sum(of_sites.map(|(_, amount)| amount));
         usage.insert(sites.holder, used);

@@ -55,7 +55,6 @@ struct Heartbeat {
     origin: Origin,
     name: String,
     region: String,
-    is_authentic: bool,
     at: Duration,
 }
 
@@ -72,8 +71,6 @@ pub(super) struct Client {
     pub(super) origin: Origin,
     pub(super) name: String,
     pub(super) region: String,
-    /// Earlier versions do not authenticate their heartbeats.
-    pub(super) is_old: bool,
 }
 
 impl Database {
@@ -252,7 +249,6 @@ impl Database {
             origin: client.origin,
             name: client.name.clone(),
             region: client.region.clone(),
-            is_authentic: !client.is_old,
             at: now,
         };
         let older = self.heartbeats.get(&client.origin.node);
@@ -269,7 +265,7 @@ impl Database {
             region: row.region.clone(),
             stale_for: now.saturating_sub(row.at),
             tag: Vec::new(),
-            is_authentic: row.is_authentic,
+            is_authentic: true,
         })
         .collect()
     }

@@ -18,7 +18,7 @@ use super::world::{Admission, SimEvent};
 use crate::config::{LeaseConfig, PartitionPolicy, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
 use crate::lease_message::SavedLeases;
-use crate::message::{CAP_CLAIMS, CAP_HOLDS, CAP_LEASES, PROTOCOL_MAX, WireCell};
+use crate::message::{CAP_VERSION_0_5, CAPABILITIES, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// How long a change of a counter waits to be sent at most, near its limit.
@@ -41,7 +41,6 @@ pub(super) struct SimNode {
     pub(super) region: String,
     pub(super) addr: SocketAddr,
     pub(super) clock: NodeClock,
-    pub(super) old: bool,
     /// False for a node of version 0.5.
     pub(super) confirms_claims: bool,
     pub(super) partition: PartitionPolicy,
@@ -119,7 +118,7 @@ pub(super) struct OpenRequest {
 }
 
 impl SimNode {
-    pub(super) fn new(number: usize, clock: NodeClock, old: bool, key: NodeKey) -> Self {
+    pub(super) fn new(number: usize, clock: NodeClock, key: NodeKey) -> Self {
         Self {
             partition: PartitionPolicy::default(),
             leases: LeaseConfig::default(),
@@ -129,7 +128,6 @@ impl SimNode {
             region: ["east", "west"][number % 2].to_owned(),
             addr: address(number),
             clock,
-            old,
             confirms_claims: true,
             host_gone: false,
             last_process_id: 0,
@@ -213,17 +211,10 @@ impl SimNode {
             gossip: self.addr,
             grpc_port: LINK_PORT,
             build: "simulated".to_owned(),
-            proto_max: if self.old {
-                PROTOCOL_MAX - 1
+            caps: if self.confirms_claims {
+                CAPABILITIES
             } else {
-                PROTOCOL_MAX
-            },
-            caps: if self.old {
-                CAP_LEASES
-            } else if self.confirms_claims {
-                CAP_HOLDS | CAP_LEASES | CAP_CLAIMS
-            } else {
-                CAP_HOLDS | CAP_LEASES
+                CAP_VERSION_0_5
             },
             suspicion: Duration::from_secs(10),
             failure_threshold: 3,
@@ -247,7 +238,6 @@ impl SimNode {
             origin: process.origin,
             name: self.name.clone(),
             region: self.region.clone(),
-            is_old: self.old,
         })
     }
 

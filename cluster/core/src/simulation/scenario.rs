@@ -20,8 +20,6 @@ pub(super) struct Scenario {
     /// How far away from the others, by node.
     pub(super) distances: Vec<Duration>,
     pub(super) network_conditions: NetworkConditions,
-    /// Nodes of the build before this one.
-    pub(super) old: Vec<bool>,
     /// So many nodes, the last ones, confirm no claims, like those of version 0.5.
     pub(super) without_claims: usize,
     /// When each node starts for the first time, after those of the beginning.
@@ -187,7 +185,6 @@ impl Scenario {
             clocks: (0..nodes).map(|_| random_clock(&mut rng)).collect(),
             distances: random_distances(&mut rng, nodes),
             network_conditions,
-            old: random_builds(&mut rng, nodes),
             without_claims: if seed % 7 == 3 { nodes / 2 } else { 0 },
             joins_at: vec![Duration::ZERO; nodes],
             partition: match seed % 2 {
@@ -358,7 +355,6 @@ impl Scenario {
             clocks: vec![(0, 0); nodes],
             distances: vec![Duration::ZERO; nodes],
             network_conditions: NetworkConditions::LOCAL,
-            old: vec![false; nodes],
             without_claims: 0,
             joins_at: vec![Duration::ZERO; nodes],
             partition: PartitionPolicy::Share,
@@ -432,11 +428,6 @@ fn random_distances(rng: &mut SimRng, nodes: usize) -> Vec<Duration> {
             false => Duration::ZERO,
         })
         .collect()
-}
-
-fn random_builds(rng: &mut SimRng, nodes: usize) -> Vec<bool> {
-    let mixed = rng.gen_bool(0.2);
-    (0..nodes).map(|_| mixed && rng.gen_bool(0.5)).collect()
 }
 
 fn random_operations(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proto::Message as _;
 
 use crate::codec::FrameEncoder;
-use crate::message::{Frame, PROTOCOL_MAX};
+use crate::message::Frame;
 
 /// Around a sealed datagram's payload: version, key number, nonce, tag, and the sender with its
 /// sequence.
@@ -101,7 +101,7 @@ impl Traffic {
         }
         if let Some(outbound) = &mut self.outbound {
             let end = outbound.entry((link, node)).or_insert_with(|| End {
-                outbound: FrameEncoder::new(PROTOCOL_MAX),
+                outbound: FrameEncoder::default(),
                 wrote: None,
             });
             let written = end.outbound.encode(frame.clone());

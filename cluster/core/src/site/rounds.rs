@@ -8,7 +8,7 @@ use policy::{CounterId, Timestamp};
 use proto::site as wire;
 
 use super::lease::LeaseKey;
-use super::{ALLOWANCE_LIMIT, REFRESH_MAX, SiteLeases, allowance_id};
+use super::{REFRESH_MAX, SiteLeases, allowance_id};
 use crate::time::Now;
 use crate::wait_list::NOBODY;
 
@@ -126,15 +126,7 @@ impl SiteLeases {
     pub fn finish_round(&mut self, response: Option<wire::LeaseResponse>, now: Now) {
         if let Some(response) = &response {
             self.finished_rounds += 1;
-            // A hub of 0.3.0 does not tell its time.
-            self.confirm_time(
-                if response.now_ms == 0 {
-                    now.wall
-                } else {
-                    Timestamp(response.now_ms)
-                },
-                now,
-            );
+            self.confirm_time(Timestamp(response.now_ms), now);
         }
         let allowance_before = self.allowance_share();
         let mut grants = response.into_iter().flat_map(|response| response.grants);
@@ -172,15 +164,6 @@ impl SiteLeases {
 }
 
 fn allowance_grant(claim: &wire::Claim, mut grant: wire::Grant) -> wire::Grant {
-    // A hub of 0.3.0 knows no such budget, and leaves the allowance to the site.
-    if grant.limit == 0 {
-        grant = wire::Grant {
-            amount: claim.wanted,
-            limit: ALLOWANCE_LIMIT,
-            share: claim.wanted,
-            ..grant
-        };
-    }
     // The allowance does not restrict the requests that have waited for the hub.
     grant.amount = grant.amount.max(claim.needed);
     grant

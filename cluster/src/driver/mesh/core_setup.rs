@@ -4,10 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_core::config::ClusterConfig;
-use cluster_core::message::{
-    CAP_CLAIMS, CAP_ENTITIES_0_3, CAP_ENTITIES_0_4, CAP_ENTITIES_0_5, CAP_HOLDS, CAP_LEASES,
-    WireCell,
-};
+use cluster_core::message::{CAPABILITIES, WireCell};
 use cluster_core::origin::Origin;
 use cluster_core::{Core, CoreConfig};
 
@@ -56,17 +53,7 @@ fn core_config(
         gossip,
         grpc_port,
         build: config.build.clone(),
-        proto_max: config.protocol_max,
-        caps: if config.protocol_max >= 2 {
-            CAP_HOLDS
-                | CAP_ENTITIES_0_3
-                | CAP_ENTITIES_0_4
-                | CAP_ENTITIES_0_5
-                | CAP_LEASES
-                | CAP_CLAIMS
-        } else {
-            CAP_LEASES
-        },
+        caps: CAPABILITIES,
         suspicion: config.suspicion,
         failure_threshold: config.failure_threshold,
         sync_interval: config.sync_interval,

@@ -436,6 +436,11 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
              `cluster.type`: correct them, or give them a database of their own"
                 .to_owned()
         }
+        DegradedReason::OutdatedNodes { .. } => {
+            "they run a version before 0.5, or with `cluster.protocol_max`, and share no limits \
+             with this node: upgrade all nodes to 0.5 first, without that field"
+                .to_owned()
+        }
         DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
         DegradedReason::Discovery => {
             "discovery does not return even this node: check cluster.discovery".to_owned()

@@ -14,7 +14,7 @@ use gateway_config::file::AlertKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::node::{LEASES_STRANDED, NODE_DOWN, NodeConditions, shares_conditions};
+pub use self::node::{LEASES_STRANDED, NODE_DOWN, NodeConditions};
 use crate::AdminContext;
 use crate::cluster::ClusterResponse;
 

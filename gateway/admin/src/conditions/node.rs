@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use cluster::MemberView;
 use cluster::view::MemberState;
-use cluster::{CAP_ENTITIES_0_4, MemberView};
 use gateway_config::file::AlertKind;
 
 use super::Condition;
@@ -49,11 +49,6 @@ impl fmt::Debug for NodeConditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeConditions").finish_non_exhaustive()
     }
-}
-
-/// Returns true if a member exchanges its conditions with the others, which began with version 0.4.
-pub fn shares_conditions(member: &MemberView) -> bool {
-    member.is_self || member.capabilities & CAP_ENTITIES_0_4 != 0
 }
 
 impl AdminContext {
@@ -153,7 +148,6 @@ impl AdminContext {
                 .iter()
                 .filter(|member| member.state == MemberState::Down);
             conditions.extend(down.map(node_down));
-            conditions.extend(earlier_versions(&view.members));
         }
         conditions
     }
@@ -202,24 +196,4 @@ fn stranded_leases(node: &str) -> Condition {
         format!("leases {node}"),
         text,
     )
-}
-
-fn earlier_versions(members: &[MemberView]) -> Option<Condition> {
-    let earlier = members
-        .iter()
-        .filter(|member| member.state == MemberState::Up && !shares_conditions(member));
-    let nodes: Vec<String> = earlier.map(|member| member.node.clone()).collect();
-    let reason = "conditions_unknown";
-    let text = "Nodes of an earlier version do not report the failures that they see.";
-    (!nodes.is_empty()).then(|| Condition {
-        nodes,
-        is_silent: true,
-        ..Condition::new(
-            AlertKind::Node,
-            reason,
-            "",
-            reason.to_owned(),
-            text.to_owned(),
-        )
-    })
 }

@@ -85,16 +85,11 @@ fn warnings(shared: &AdminContext, name: &str, step: SiteRotation) -> Vec<String
         .find(|site| site.terms.name == name);
     let installations = site.iter().flat_map(|site| &site.installations);
     let warnings = installations.filter_map(|installation| {
-        let warning = match (step, installation.token) {
-            (SiteRotation::Begin { .. }, _) if installation.health.is_none() => {
-                "may run version 0.3.0, which cannot read its stored content with another token: upgrade and start it first"
-            }
-            (SiteRotation::Finish, TokenState::ValidUntil(_)) => {
-                "last used a former token: unless it has the new one, it stops serving at its next contact"
-            }
-            _ => return None,
-        };
-        Some(format!("installation {} {warning}", installation.id_text()))
+        let is_former = matches!((step, installation.token), (SiteRotation::Finish, TokenState::ValidUntil(_)));
+        is_former.then(|| format!(
+            "installation {} last used a former token: unless it has the new one, it stops serving at its next contact",
+            installation.id_text()
+        ))
     });
     warnings.collect()
 }

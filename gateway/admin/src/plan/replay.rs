@@ -58,13 +58,7 @@ pub struct Replay {
     pub proposed_cost_nano_usd: u64,
     /// The fields, limits and models whose effect the figures lack, each with the reason. Unless this is
     /// empty, the figures are no prediction.
-    #[serde(default = "gaps_of_older_node")]
     pub not_predicted: BTreeMap<String, String>,
-}
-
-fn gaps_of_older_node() -> BTreeMap<String, String> {
-    let reason = "nodes before 0.4.0 do not report what they cannot predict";
-    BTreeMap::from([("any change".to_owned(), reason.to_owned())])
 }
 
 /// A replay in progress.

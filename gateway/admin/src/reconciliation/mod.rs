@@ -21,7 +21,7 @@ use cluster::{ClusterView, DegradedReason, NodeKey};
 use cluster_store::{CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage};
 use gateway_proxy::limit_status::amount;
 use policy::{CounterId, Timestamp, WindowKind};
-pub use response::{AuditResponse, AuditedDifference, AuditedLimit, RightsTransfer};
+pub use response::{AuditResponse, AuditedDifference, AuditedLimit};
 use serde::Deserialize;
 
 use self::live::LiveUsage;
@@ -329,7 +329,6 @@ impl Comparison<'_> {
         let unit = usage.id.unit;
         let live = self.live.get(name);
         let is_present = self.is_present(usage);
-        let rights = usage.given_rights().into_iter().filter(|_| is_present);
         AuditedLimit {
             id: usage.id.without_generation().to_string(),
             unit: unit.as_str().to_owned(),
@@ -357,13 +356,6 @@ impl Comparison<'_> {
                         }
                         reason => reason.message().to_owned(),
                     },
-                })
-                .collect(),
-            rights: rights
-                .map(|((from, to), given)| RightsTransfer {
-                    from: self.nodes.name(from),
-                    to: self.nodes.name(to),
-                    amount: amount(unit, given),
                 })
                 .collect(),
         }

@@ -52,8 +52,6 @@ pub struct AuditedLimit {
     pub explained: bool,
     /// The differences between these amounts, and what is known of them.
     pub differences: Vec<AuditedDifference>,
-    /// The allowances that nodes have given each other to a strict limit.
-    pub rights: Vec<RightsTransfer>,
 }
 
 /// A difference and its reason.
@@ -67,15 +65,4 @@ pub struct AuditedDifference {
     pub amount: Amount,
     /// A description.
     pub message: String,
-}
-
-/// Allowances that one node has given to another.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct RightsTransfer {
-    /// The node that gave them.
-    pub from: String,
-    /// The node that may use them.
-    pub to: String,
-    /// How much.
-    pub amount: Amount,
 }

@@ -5,12 +5,9 @@ mod csv_download;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster::MemberView;
-use cluster::view::MemberState;
 use cluster_store::{SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
-use crate::conditions::shares_conditions;
 use crate::input::ApiQuery;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
@@ -96,16 +93,6 @@ async fn refusals(
     let mut refusals = ReportRefusals::new(query, zone, summary);
     if shared.state.hub.as_ref().is_some_and(|hub| hub.has_port()) {
         refusals.gaps.push("at edge sites".to_owned());
-    }
-    if let Some(cluster) = &shared.state.cluster {
-        // Both came with version 0.4.
-        let is_earlier =
-            |member: &MemberView| member.state == MemberState::Up && !shares_conditions(member);
-        if cluster.view().members.iter().any(is_earlier) {
-            refusals
-                .gaps
-                .push("on nodes of an earlier version".to_owned());
-        }
     }
     Ok(Some(refusals))
 }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use cluster::view::MemberState;
-use cluster::{CAP_ENTITIES_0_5, MemberView};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -29,9 +28,10 @@ impl Reporters {
         let mut nodes = BTreeSet::from([state.node.to_string()]);
         if let Some(cluster) = &state.cluster {
             let view = cluster.view();
-            let able = view.members.iter().filter(|member| {
-                !matches!(member.state, MemberState::Down | MemberState::Left) && confirms(member)
-            });
+            let able = view
+                .members
+                .iter()
+                .filter(|member| !matches!(member.state, MemberState::Down | MemberState::Left));
             nodes.extend(able.map(|member| member.node.clone()));
         }
         Self {
@@ -61,11 +61,6 @@ impl Reporters {
             .chain(sites.iter().map(|name| format!("site {name}")))
             .collect()
     }
-}
-
-/// Returns false for a node before version 0.5.
-pub(super) fn confirms(member: &MemberView) -> bool {
-    member.is_self || member.capabilities & CAP_ENTITIES_0_5 != 0
 }
 
 /// Returns true if the store has this node's traffic of a period. Blocks on the store.

@@ -2,7 +2,7 @@
 //!
 //! The task keeps nothing that the store does not have, and its writes are conditional, so any number
 //! of nodes may run it. The leader looks often and the others seldom. They thus take over from a leader
-//! that has died, runs an earlier version or cannot reach the store, without an election.
+//! that has died or cannot reach the store, without an election.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::decision::{Verdict, judge};
 use super::reach::owners_of;
-use super::reporters::{confirms, has_stored};
+use super::reporters::has_stored;
 use super::{Watch, WatchState};
 use crate::display::counted;
 use crate::{AdminState, UsageReader, UsageUnavailable};
@@ -281,14 +281,6 @@ impl Round<'_> {
                 counted(quiet_keys, "key")
             ));
         }
-        if self
-            .state
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| !cluster.view().members.iter().all(confirms))
-        {
-            parts.push("nodes of an earlier version do not confirm their counts".to_owned());
-        }
         let sites = self.state.hub.iter().flat_map(|hub| hub.overview());
         let unseen = sites
             .filter(|site| {
@@ -300,7 +292,7 @@ impl Round<'_> {
         if unseen > 0 {
             parts.push(format!(
                 "cannot tell for {}",
-                counted(unseen as u64, "offline or outdated site")
+                counted(unseen as u64, "offline site")
             ));
         }
         parts.join("; ")

@@ -11,7 +11,6 @@ use std::time::Duration;
 use cluster::ClusterView;
 use cluster::view::MemberState;
 use gateway_admin::AdminState;
-use gateway_admin::conditions::shares_conditions;
 use gateway_config::live::AlertChannel;
 use gateway_net::clock;
 use policy::Timestamp;
@@ -110,11 +109,10 @@ impl IncidentReporter {
 }
 
 /// Returns true if this node reports for a region or, without one, for the cluster. If there is no
-/// leader, or it has an earlier version, the first node by name stands in.
+/// leader, the first node by name stands in.
 fn is_reporter(view: &ClusterView, region: Option<&str>) -> bool {
     let candidates = view.members.iter().filter(|member| {
         !matches!(member.state, MemberState::Down | MemberState::Left)
-            && shares_conditions(member)
             && region.is_none_or(|region| member.region == region)
     });
     let reporter = candidates.min_by_key(|member| {

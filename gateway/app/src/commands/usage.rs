@@ -169,10 +169,8 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
 fn print_csv(client: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
     let headers = client.download(path, std::io::stdout().lock())?;
     let header = |name: &str| headers.get(name)?.to_str().ok();
-    match header(COMPLETE_HEADER) {
-        Some("true") => {}
-        Some(_) => warn_incomplete(header(GAPS_HEADER)),
-        None => print_error("tyr: this node is older than 0.4.0 and sends at most 10,000 rows"),
+    if header(COMPLETE_HEADER) != Some("true") {
+        warn_incomplete(header(GAPS_HEADER));
     }
     Ok(())
 }

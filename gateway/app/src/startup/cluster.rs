@@ -5,10 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Weak;
 use std::time::Duration;
 
-use ::cluster::view::MemberState;
 use ::cluster::{
-    Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError, PROTOCOL_MAX,
-    PartitionPolicy, Task, TlsFiles,
+    Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError, PartitionPolicy,
+    Task, TlsFiles,
 };
 use anyhow::Context;
 use arc_swap::ArcSwap;
@@ -60,7 +59,6 @@ pub(super) fn cluster_config(
             cert: tls.cert.clone(),
             key: tls.key.clone(),
         }),
-        protocol_max: settings.protocol_max.unwrap_or(PROTOCOL_MAX),
         build: env!("CARGO_PKG_VERSION").to_owned(),
         tasks,
         fatal,
@@ -174,14 +172,6 @@ impl ClusterNotifier for ClusterHandleNotifier {
 
     fn set_configuration(&self, mark: ConfigurationMark) {
         self.handle.set_configuration(mark);
-    }
-
-    fn nodes_lacking(&self, capability: u64) -> Vec<String> {
-        let view = self.handle.view();
-        let gone = |state| matches!(state, MemberState::Down | MemberState::Left);
-        let live = view.members.iter().filter(|member| !gone(member.state));
-        let outdated = live.filter(|member| member.capabilities & capability == 0);
-        outdated.map(|member| member.node.clone()).collect()
     }
 
     fn set_secrets(&self, secrets: &[SecretText]) {

@@ -55,10 +55,6 @@ pub struct Cluster {
     /// A node that is unreachable for this long is declared dead, and its quota goes to the others.
     /// This happens sooner if the store shows that the node has gone. At least `10s`.
     pub forget_after: DurationText,
-    /// The highest protocol version to use with other nodes; default: the highest
-    /// supported one. Pins the old version during a rolling upgrade.
-    #[schemars(range(min = 1, max = 255))]
-    pub protocol_max: Option<u8>,
     /// Certificates for connections between nodes; default: derived from `secret`.
     pub tls: Option<ClusterTls>,
     /// Finds further nodes in a registry or on the local network.
@@ -86,7 +82,6 @@ impl Default for Cluster {
             lease_timeout: DurationText::seconds(1),
             strict_fallback: StrictFallback::Refuse,
             forget_after: DurationText::seconds(600),
-            protocol_max: None,
             tls: None,
             discovery: Discovery::default(),
             broker: None,

@@ -59,8 +59,6 @@ pub struct ClusterSettings {
     pub leases: LeaseConfig,
     /// An unreachable node is declared dead after this time.
     pub forget_after: Duration,
-    /// The highest protocol version to use; `None`: the highest supported.
-    pub protocol_max: Option<u8>,
     /// The operator's certificates; `None`: derived from the secret.
     pub tls: Option<ClusterTlsFiles>,
     /// Gossip addresses (`host:port`) of other nodes.
@@ -164,11 +162,6 @@ fn settings(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster) -> Clust
         let message = "must be 10s or more, so that a restarting node is not declared dead";
         checks.problem(&at.key("forget_after"), message);
     }
-    let newest = ::cluster::PROTOCOL_MAX;
-    if cluster.protocol_max.is_some_and(|pinned| pinned > newest) {
-        let message = format!("must be {newest} or less: this node supports no higher version");
-        checks.problem(&at.key("protocol_max"), message);
-    }
     let tls = cluster.tls.as_ref();
     ClusterSettings {
         name: cluster.name.clone(),
@@ -184,7 +177,6 @@ fn settings(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster) -> Clust
         partition: cluster.partition,
         leases: leases(cluster, at, checks),
         forget_after: cluster.forget_after.get(),
-        protocol_max: cluster.protocol_max,
         tls: tls.map(|tls| tls_files(checks, &at.key("tls"), tls)),
         peers: peers(checks, &at.key("peers"), cluster),
         discovery: None,

@@ -46,10 +46,6 @@ const REFUSED: &[[&str; 2]] = &[
         "t.yaml:13: cluster.forget_after: must be 10s or more, so that a restarting node is not declared dead",
     ],
     [
-        "protocol_max: 200",
-        "t.yaml:13: cluster.protocol_max: must be 2 or less: this node supports no higher version",
-    ],
-    [
         "gossip: {port: 10102}",
         "t.yaml:13: cluster.grpc.port: is already used by `gossip.port`",
     ],
@@ -180,7 +176,7 @@ fn everything_is_taken_over() {
          peers: ['b:1'], gossip: {{bind: 0.0.0.0, advertise: 10.0.0.9, port: 7, \
          config: {{timeout_seconds: 4, failure_threshold: 5}}}}, grpc: {{port: 8, \
          dial_timeout_seconds: 2}}, sync_interval: 50ms, partition: available, \
-         forget_after: 1m, protocol_max: 1"
+         forget_after: 1m"
     ));
     assert_eq!(settings.name, "prod");
     assert_eq!(
@@ -195,7 +191,6 @@ fn everything_is_taken_over() {
     assert_eq!(settings.dial_timeout, Duration::from_secs(2));
     assert_eq!(settings.sync_interval, Duration::from_millis(50));
     assert_eq!(settings.forget_after, Duration::from_secs(60));
-    assert_eq!(settings.protocol_max, Some(1));
     let secrets = settings.secrets.iter().map(|secret| secret.0.as_str());
     assert_eq!(secrets.collect::<Vec<_>>(), [SECRET, &format!("{SECRET}x")]);
     assert_eq!(settings.peers, ["b:1"]);

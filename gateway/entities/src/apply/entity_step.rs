@@ -89,7 +89,6 @@ impl Planner<'_> {
         remove_field(&mut wanted, "retiring");
         if let Some(retiring) = retiring {
             wanted["retiring"] = retiring;
-            self.service.refuse_for_outdated_nodes(kind, &wanted)?;
         }
         let merged = merge(
             kind,
@@ -266,16 +265,10 @@ impl Planner<'_> {
     }
 
     fn check_move_from_file(&self) -> Result<(), EntityWriteError> {
-        let outdated = self.service.nodes_before_0_4();
         let obstacle = if self.state.startup.site.is_some() {
-            "an edge site cannot move it to the store".to_owned()
+            "an edge site cannot move it to the store"
         } else if !self.authority.may_replace_files() {
-            "only an admin can move it to the store".to_owned()
-        } else if !outdated.is_empty() {
-            format!(
-                "it cannot move until these nodes run version 0.4 or later: {}",
-                outdated.join(", ")
-            )
+            "only an admin can move it to the store"
         } else {
             return Ok(());
         };

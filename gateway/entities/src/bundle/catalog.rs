@@ -11,7 +11,7 @@ use cluster::site::BundleEntity;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{PRICE_SETTINGS, legacy};
+use super::PRICE_SETTINGS;
 use crate::EntityKind;
 use crate::active_config::ActiveConfigState;
 use crate::body::{reference_fields, remove_field};
@@ -42,15 +42,11 @@ pub(super) struct BaseEntity {
     pub(super) name: Arc<str>,
     /// As the hub has it.
     pub(super) body: Value,
-    pub(super) current: Arc<BundleEntity>,
-    /// For sites of 0.3.0, if they know its kind.
-    pub(super) legacy: Option<Arc<BundleEntity>>,
+    pub(super) for_sites: Arc<BundleEntity>,
 }
 
 pub(super) struct CatalogKey {
     pub(super) entity: Arc<BundleEntity>,
-    /// For sites of 0.3.0, if the key has `identities`. They still accept its value.
-    pub(super) legacy: Option<Arc<BundleEntity>>,
     /// True if an administrator has locked its guardrails, and so approved those that a lead chose.
     pub(super) has_locked_guardrails: bool,
 }
@@ -142,14 +138,10 @@ impl Catalog {
             return;
         };
         let mut body: Value = serde_json::from_str(body).unwrap_or_default();
-        // Nobody edits keys at a site, and one of 0.3.0 would refuse the field.
+        // Nobody edits keys at a site.
         let locked = remove_field(&mut body, "locked");
-        let encode = |body: &Value| bundle_entity(EntityKind::VirtualKey, name, &body.to_string());
-        let entity = encode(&body);
-        let has_identities = !remove_field(&mut body, "identities").is_null();
         let key = CatalogKey {
-            entity,
-            legacy: has_identities.then(|| encode(&body)),
+            entity: bundle_entity(EntityKind::VirtualKey, name, &body.to_string()),
             has_locked_guardrails: locked
                 .as_array()
                 .is_some_and(|fields| fields.contains(&json!("guardrails"))),
@@ -193,37 +185,20 @@ impl Catalog {
 }
 
 impl BaseEntity {
-    fn new(kind: EntityKind, body: Value, live: &LiveConfig) -> Self {
+    fn new(kind: EntityKind, body: Value) -> Self {
         let name = kind.name_of(&body);
-        let encode = |body: &Value| bundle_entity(kind.kind_in_bundle(), &name, &body.to_string());
         let mut sent = body.clone();
         remove_field(&mut sent, "site_local");
-        let mut current = encode(&sent);
-        let mut legacy = Some(Arc::clone(&current));
-        match (kind, body["subject"].as_str()) {
-            (EntityKind::Prompt | EntityKind::PromptDeployment, _) => legacy = None,
-            (EntityKind::Provider, _) if sent.get("price_multiplier").is_some() => {
-                remove_field(&mut sent, "price_multiplier");
-                legacy = Some(encode(&sent));
-            }
-            (EntityKind::Model, _) => {
-                legacy = legacy::with_hub_price(&body, live)
-                    .as_ref()
-                    .map(encode)
-                    .or(legacy);
-            }
-            (EntityKind::RoutingRule, Some(user)) if body["scope"] == "user" => {
-                sent["subject"] = policy::hashed_user(user).into();
-                current = encode(&sent);
-            }
-            _ => {}
+        if let (EntityKind::RoutingRule, Some(user)) = (kind, body["subject"].as_str())
+            && body["scope"] == "user"
+        {
+            sent["subject"] = policy::hashed_user(user).into();
         }
         Self {
             kind,
+            for_sites: bundle_entity(kind.kind_in_bundle(), &name, &sent.to_string()),
             name: name.into(),
             body,
-            current,
-            legacy,
         }
     }
 }
@@ -250,7 +225,7 @@ fn read_base(
         });
         for body in of_file.chain(of_api) {
             match body {
-                Ok(body) => base.push(BaseEntity::new(kind, body, live)),
+                Ok(body) => base.push(BaseEntity::new(kind, body)),
                 Err(error) => tracing::error!(error, "cannot read an entity for sites"),
             }
         }

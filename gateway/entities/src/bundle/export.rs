@@ -46,12 +46,7 @@ struct LastExport {
 #[derive(Default)]
 struct PartPool(HashMap<[u8; 32], Weak<BundlePart>>);
 
-/// Entities in the current format, and in that of 0.3.0.
-#[derive(Default)]
-struct Selection {
-    current: Vec<Arc<BundleEntity>>,
-    legacy: Vec<Arc<BundleEntity>>,
-}
+type Selection = Vec<Arc<BundleEntity>>;
 
 /// The overrides and resets of limits, except those of end users.
 #[derive(Default)]
@@ -63,7 +58,6 @@ struct LimitAdjustments {
 /// The keys of a team with their records, and what they refer to.
 struct TeamExport {
     part: Arc<BundlePart>,
-    legacy_part: Arc<BundlePart>,
     references: BTreeSet<(EntityKind, Arc<str>)>,
     /// The guardrails that may bring credentials of their providers along.
     approved_guardrails: BTreeSet<Arc<str>>,
@@ -131,8 +125,7 @@ impl LastExport {
         let Self { exports, parts, .. } = self;
         let live = &*catalog.live;
         let (shared, adjustments) = select_for_all_sites(catalog);
-        let shared_current = parts.intern(shared.current);
-        let shared_legacy = parts.intern(shared.legacy);
+        let shared = parts.intern(shared);
         let teams: BTreeMap<_, _> = catalog
             .keys
             .iter()
@@ -142,7 +135,7 @@ impl LastExport {
         let mut earlier = std::mem::take(exports);
         for site in live.sites.0.values() {
             let scope = by_scope.entry((&site.teams, &site.providers));
-            let [current, legacy] = scope.or_insert_with(|| {
+            let bundle = scope.or_insert_with(|| {
                 let teams: Vec<_> = site
                     .teams
                     .iter()
@@ -150,20 +143,12 @@ impl LastExport {
                     .collect();
                 let own = select_for_site(catalog, site, &teams, &adjustments);
                 let prices = Vec::from_iter(catalog.prices.get(&site.providers).cloned());
-                let mut current = vec![
-                    Arc::clone(&shared_current),
-                    parts.intern(own.current),
-                    parts.intern(prices),
-                ];
-                let mut legacy = vec![Arc::clone(&shared_legacy), parts.intern(own.legacy)];
-                for team in teams {
-                    current.push(Arc::clone(&team.part));
-                    legacy.push(Arc::clone(&team.legacy_part));
-                }
-                [current, legacy].map(|bundle| Arc::new(SiteEntities::new(bundle)))
+                let mut bundle = vec![Arc::clone(&shared), parts.intern(own), parts.intern(prices)];
+                bundle.extend(teams.iter().map(|team| Arc::clone(&team.part)));
+                Arc::new(SiteEntities::new(bundle))
             });
             let mut export = earlier.remove(&site.terms.name).unwrap_or_default();
-            export.advance(Arc::clone(current), Arc::clone(legacy));
+            export.advance(Arc::clone(bundle));
             exports.insert(site.terms.name.clone(), export);
         }
         parts.0.retain(|_, part| part.strong_count() > 0);
@@ -180,13 +165,6 @@ impl PartPool {
     }
 }
 
-impl Selection {
-    fn add(&mut self, entity: Arc<BundleEntity>) {
-        self.legacy.push(Arc::clone(&entity));
-        self.current.push(entity);
-    }
-}
-
 fn stored_record(live: &LiveConfig, kind: RecordKind, name: &str) -> Option<Arc<BundleEntity>> {
     Some(bundle_entity(
         kind,
@@ -199,12 +177,12 @@ fn stored_record(live: &LiveConfig, kind: RecordKind, name: &str) -> Option<Arc<
 fn select_for_all_sites(catalog: &Catalog) -> (Selection, LimitAdjustments) {
     let live = &*catalog.live;
     let mut shared = Selection::default();
-    shared.add(Arc::clone(&catalog.governance));
+    shared.push(Arc::clone(&catalog.governance));
     if let Some(purge) = stored_record(live, RecordKind::CachePurge, &purge_name(None)) {
-        shared.add(purge);
+        shared.push(purge);
     }
     for (slot, stored) in live.entries.all_stored(RecordKind::UserErasure) {
-        shared.add(bundle_entity(RecordKind::UserErasure, slot, &stored.body));
+        shared.push(bundle_entity(RecordKind::UserErasure, slot, &stored.body));
     }
     let mut adjustments = LimitAdjustments::default();
     for kind in [EntityKind::LimitOverride.into(), RecordKind::LimitReset] {
@@ -225,10 +203,7 @@ fn select_for_all_sites(catalog: &Catalog) -> (Selection, LimitAdjustments) {
                 if let Some(limit) = body.get_mut("limit") {
                     *limit = id.to_string().into();
                 }
-                shared
-                    .current
-                    .push(bundle_entity(kind, &id.to_string(), &body.to_string()));
-                shared.legacy.push(entity);
+                shared.push(bundle_entity(kind, &id.to_string(), &body.to_string()));
             } else {
                 adjustments.of_base.push((id, entity));
             }
@@ -244,14 +219,12 @@ fn select_for_team(
     parts: &mut PartPool,
 ) -> TeamExport {
     let mut entities = Vec::with_capacity(keys.len());
-    let mut legacy_keys = Vec::new();
     let mut references = BTreeSet::new();
     let mut approved_guardrails = BTreeSet::new();
     for (name, listed) in keys {
         let Some(key) = live.policy.seen_key(name) else {
             continue;
         };
-        legacy_keys.extend(listed.legacy.clone().map(|legacy| (entities.len(), legacy)));
         entities.push(Arc::clone(&listed.entity));
         entities.extend(stored_record(live, RecordKind::KeyGenerations, name));
         entities.extend(stored_record(
@@ -293,17 +266,8 @@ fn select_for_team(
             references.insert((EntityKind::Guardrail, guardrail));
         }
     }
-    let legacy_part = (!legacy_keys.is_empty()).then(|| {
-        let mut entities = entities.clone();
-        for (position, legacy) in legacy_keys {
-            entities[position] = legacy;
-        }
-        parts.intern(entities)
-    });
-    let part = parts.intern(entities);
     TeamExport {
-        legacy_part: legacy_part.unwrap_or_else(|| Arc::clone(&part)),
-        part,
+        part: parts.intern(entities),
         references,
         approved_guardrails,
     }
@@ -322,8 +286,7 @@ fn select_for_site(
         let id = (entity.kind, Arc::clone(&entity.name));
         if is_in_scope(entity, site, live) || teams.iter().any(|team| team.references.contains(&id))
         {
-            selection.current.push(without_other_teams(entity, site));
-            selection.legacy.extend(entity.legacy.clone());
+            selection.push(without_other_teams(entity, site));
             if entity.body["site_local"] == true {
                 settings
                     .site_local_providers
@@ -332,17 +295,17 @@ fn select_for_site(
         } else if entity.kind == EntityKind::Provider
             && let Some(provider) = provider_for_guardrails(live, entity, teams)
         {
-            selection.current.push(provider);
+            selection.push(provider);
             settings.guardrail_providers.insert(entity.name.to_string());
         }
     }
     for (id, entity) in &adjustments.of_base {
         if site.covers(&live.policy, id.scope, &id.entity) {
-            selection.add(Arc::clone(entity));
+            selection.push(Arc::clone(entity));
         }
     }
     let settings = json!(settings).to_string();
-    selection.current.push(bundle_entity(
+    selection.push(bundle_entity(
         RecordKind::HubSettings,
         GENERAL_SETTINGS,
         &settings,
@@ -392,7 +355,7 @@ fn without_other_teams(entity: &BaseEntity, site: &SiteScope) -> Arc<BundleEntit
     let teams = entity.body["teams"].as_array().into_iter().flatten();
     let (own, others): (Vec<_>, Vec<_>) = teams.partition(|team| site.has_team(team.as_str()));
     if others.is_empty() {
-        return Arc::clone(&entity.current);
+        return Arc::clone(&entity.for_sites);
     }
     let mut body = entity.body.clone();
     body["teams"] = json!(own);

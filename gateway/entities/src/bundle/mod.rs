@@ -4,15 +4,14 @@
 //! else. So its bundle has its teams and providers with everything that these refer to. The site stores
 //! the bundle like entities of the admin API, and resolves it with the same code as any node.
 //!
-//! At the hub, `catalog` reads the configuration once for all sites, `export` selects the bundle of
-//! each, and `legacy` has the format of 0.3.0. At a site, `import` stores and activates a bundle,
+//! At the hub, `catalog` reads the configuration once for all sites, and `export` selects the bundle of
+//! each. At a site, `import` stores and activates a bundle,
 //! `validation` finds what it cannot apply, and `status` reports it. The result is the `BundleState`
 //! of the entity index.
 
 mod catalog;
 mod export;
 mod import;
-mod legacy;
 mod status;
 mod validation;
 

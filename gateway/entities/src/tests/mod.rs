@@ -5,6 +5,7 @@ mod file_hashes;
 mod keys;
 mod limits;
 mod peers;
+mod released_fields;
 mod reload;
 mod sources;
 mod world;

@@ -269,7 +269,6 @@ pub(super) struct Told {
     said: Mutex<Vec<String>>,
     applied: Mutex<Vec<u64>>,
     marks: Mutex<Vec<ConfigurationMark>>,
-    outdated: Mutex<Vec<String>>,
 }
 
 impl Told {
@@ -310,10 +309,6 @@ impl ClusterNotifier for Told {
 
     fn set_configuration(&self, mark: ConfigurationMark) {
         self.marks.lock().expect("no panic").push(mark);
-    }
-
-    fn nodes_lacking(&self, _capability: u64) -> Vec<String> {
-        self.outdated.lock().expect("no panic").clone()
     }
 
     fn set_secrets(&self, _secrets: &[SecretText]) {}
@@ -364,41 +359,6 @@ fn others_are_told_of_a_write_once_it_runs_and_of_the_file() {
     let marks = fleet.marks.lock().expect("no panic");
     assert_eq!(marks.len(), 2);
     assert_ne!(marks[0].hash, marks[1].hash);
-}
-
-/// Version 0.1 refuses a provider with a field that it does not know, and then all other changes.
-#[test]
-fn a_new_field_waits_for_the_last_old_node() {
-    let (world, fleet) = in_cluster();
-    let groq = |models: &str| {
-        json(&format!(
-            r#"{{"name": "groq", "models": {models}, "keys": [{{"value": "sk-groq"}}]}}"#
-        ))
-    };
-    let create = |body| {
-        world
-            .entity_service()
-            .create(EntityKind::Provider, body, &actor())
-    };
-    *fleet.outdated.lock().expect("no panic") = vec!["n1".to_owned()];
-    let refused = create(groq(r#"["*"]"#)).expect_err("n1 cannot read it");
-    let refused = format!("{refused:?}");
-    assert!(
-        refused.contains("/models") && refused.contains("n1"),
-        "{refused}"
-    );
-    create(groq("[]")).expect("n1 can read it");
-    let stored = world.shelf.entities().pop().and_then(|entity| entity.body);
-    assert!(stored.is_some_and(|body| !body.contains(r#""models":[]"#)));
-    fleet.outdated.lock().expect("no panic").clear();
-    let replaced = world.entity_service().replace(
-        EntityKind::Provider,
-        "groq",
-        groq(r#"["*"]"#),
-        None,
-        &actor(),
-    );
-    replaced.expect("all nodes can read it");
 }
 
 #[test]

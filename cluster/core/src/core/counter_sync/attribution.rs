@@ -72,7 +72,7 @@ impl CounterSync {
     }
 
     pub(in crate::core) fn holds_count(&self, origin: Origin) -> bool {
-        self.holds && !self.gone.contains(&origin)
+        !self.gone.contains(&origin)
     }
 
     /// Includes or excludes the reservations of a process.
@@ -96,32 +96,12 @@ impl CounterSync {
             return;
         }
         let before = std::mem::replace(&mut self.gone, gone);
-        if !self.holds {
-            return;
-        }
         let after = self.gone.clone();
         for origin in after.difference(&before) {
             self.switch_holds(*origin, false, now);
         }
         for origin in before.difference(&after) {
             self.switch_holds(*origin, true, now);
-        }
-    }
-
-    /// Includes or excludes the reservations of all other nodes.
-    pub(in crate::core) fn set_holds(&mut self, on: bool, me: Origin, now: Timestamp) {
-        if on == self.holds {
-            return;
-        }
-        self.holds = on;
-        let others: Vec<Origin> = self
-            .store
-            .origins()
-            .map(|(origin, _)| origin)
-            .filter(|origin| *origin != me && !self.gone.contains(origin))
-            .collect();
-        for origin in others {
-            self.switch_holds(origin, on, now);
         }
     }
 }

@@ -145,10 +145,7 @@ impl CounterSync {
             if !batches.is_empty() {
                 link.note_sent();
             }
-            for mut batch in batches {
-                if link.protocol() < 2 {
-                    batch.cells.iter_mut().for_each(|cell| cell.held = 0);
-                }
+            for batch in batches {
                 local.figures.cells_sent += batch.cells.len() as u64;
                 local.effects.push(Effect::Frame {
                     link: link.id(),

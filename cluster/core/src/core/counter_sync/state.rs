@@ -49,8 +49,6 @@ pub(crate) struct CounterSync {
     unlogged: BTreeSet<(Origin, CellKey)>,
     /// Counters of strict limits that changed on this node, for their leases.
     changed_strict: Vec<Arc<Counter>>,
-    /// True if all live members publish their reservations.
-    pub(super) holds: bool,
     pub(super) next_sync: Duration,
     pub(super) unacknowledged: Unacknowledged,
     pub(super) refused: bool,
@@ -71,7 +69,6 @@ impl CounterSync {
             predecessors: BTreeSet::new(),
             unlogged: BTreeSet::new(),
             changed_strict: Vec::new(),
-            holds: true,
             next_sync: now,
             unacknowledged: Unacknowledged::default(),
             refused: false,
@@ -193,11 +190,6 @@ impl CounterSync {
     /// Returns true if cells of other nodes were rejected because there are too many.
     pub(crate) fn is_full(&self) -> bool {
         self.refused
-    }
-
-    /// Returns true if the reservations of other nodes count.
-    pub(crate) fn counts_holds(&self) -> bool {
-        self.holds
     }
 
     pub(super) fn slot(&mut self, text: &Arc<str>) -> Slot {

@@ -83,7 +83,6 @@ impl Core {
 
     fn evaluate_limit(&mut self, slot: Slot, timing: &ClusterTiming, live: &[NodeKey], now: Now) {
         let staleness = timing.staleness();
-        let counted = self.counter_sync.counts_holds();
         self.partition
             .load_limit_of_used_quota(slot, now.wall, &self.counter_sync);
         let Some(tracked) = self.counter_sync.counter_mut(slot) else {
@@ -127,7 +126,7 @@ impl Core {
         let fleet = NodeAllowance {
             quota: decision.quota,
             mode: decision.mode,
-            overshoot_bound: decision.bound.filter(|_| counted || timing.nodes <= 1),
+            overshoot_bound: decision.bound,
             trigger: enforcement::trigger(limited.limit, seen, timing.nodes),
         };
         if limited.fleet != Some(fleet) {

@@ -17,7 +17,7 @@ use crate::core::{
     Core, CounterSync, Effect, LocalNode, MAINTENANCE_INTERVAL, Now, PartitionState, StartupState,
 };
 use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
-use crate::message::{Frame, Hello, PROTOCOL_MIN};
+use crate::message::{Frame, Hello};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::replication::MAX_RELAYED_ORIGINS;
@@ -50,20 +50,17 @@ const FAST_DIGEST_COUNT: u32 = 8;
 impl Core {
     pub(super) fn on_link_up(&mut self, id: u64, hello: Hello, now: Now) {
         let node = hello.origin.node;
-        let protocol = hello.proto_max.min(self.local.config.proto_max);
-        let fits = hello.proto_min <= protocol && PROTOCOL_MIN <= protocol;
         let older = self
             .local
             .link(node)
             .is_some_and(|link| link.hello.origin.boot > hello.origin.boot);
         let foreign =
             node == self.local.config.me.node || hello.cluster != self.local.config.cluster;
-        if foreign || !fits || older || self.local.is_named_otherwise(&hello) {
+        if foreign || older || self.local.is_named_otherwise(&hello) {
             tracing::warn!(
                 node = hello.name,
                 cluster = hello.cluster,
-                protocols = %format_args!("{}-{}", hello.proto_min, hello.proto_max),
-                "link rejected: the peer's cluster, protocol or identity does not match"
+                "link rejected: the peer's cluster or identity does not match"
             );
             self.local.effects.push(Effect::CloseLink { link: id });
             if let Some(peer) = self.local.peers.get_mut(&node) {
@@ -86,7 +83,7 @@ impl Core {
         peer.dial = Default::default();
         peer.entities.on_link_up();
         peer.store_away = false;
-        let link = PeerLink::new(id, me, hello, protocol, now.mono);
+        let link = PeerLink::new(id, me, hello, now.mono);
         peer.set_link(link);
         self.local.membership.on_link_up(origin, now.mono);
         self.send_initial_state(node, now);

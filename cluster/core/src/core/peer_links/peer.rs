@@ -59,8 +59,6 @@ pub(crate) struct PeerLink {
     pub(in crate::core) sync: LinkSync,
     /// The peer has sent everything that the first digest requested.
     pub(super) caught_up: bool,
-    /// The newest protocol that both sides speak.
-    pub(super) protocol: u8,
     pub(super) next_ping: Duration,
     pub(super) pings: u64,
     /// Round trips, and the clock offsets that they give.
@@ -118,7 +116,7 @@ impl Peer {
 }
 
 impl PeerLink {
-    pub(crate) fn new(id: u64, me: Origin, hello: Hello, protocol: u8, now: Duration) -> Self {
+    pub(crate) fn new(id: u64, me: Origin, hello: Hello, now: Duration) -> Self {
         Self {
             id,
             sync: LinkSync::new(me, hello.origin),
@@ -130,7 +128,6 @@ impl PeerLink {
             resumed: None,
             silence_timeout: MAX_LINK_SILENCE,
             caught_up: false,
-            protocol,
             next_ping: now,
             pings: 0,
             samples: VecDeque::new(),
@@ -148,11 +145,6 @@ impl PeerLink {
     /// Returns the process at the other end.
     pub(crate) fn origin(&self) -> Origin {
         self.hello.origin
-    }
-
-    /// Returns the newest protocol that both sides speak.
-    pub(crate) fn protocol(&self) -> u8 {
-        self.protocol
     }
 
     pub(crate) fn up_for(&self, now: Duration) -> Duration {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::core::peer_links::peer::{Peer, PeerLink};
 use crate::core::{Core, EntitySync, HeartbeatTable, LocalNode, Now, PartitionState, StartupState};
+use crate::message::CAP_VERSION_0_5;
 use crate::time::CLOCK_TOLERANCE_MS;
 
 /// Longest wait for the first measurement of another clock.
@@ -94,6 +95,10 @@ impl Core {
 
     pub(super) fn update_readiness(&mut self, now: Now) {
         if self.ready.caught_up || self.heartbeats.is_locked_out(&self.ready, &self.local) {
+            return;
+        }
+        // Such nodes have no link to this one, so each side would spend the whole of every limit.
+        if !self.local.lacking(CAP_VERSION_0_5).is_empty() {
             return;
         }
         let alone = self.ready.is_alone(&self.local)

@@ -4,7 +4,7 @@ use super::*;
 
 fn peer_link(now: Duration) -> crate::core::peer_links::peer::PeerLink {
     let hello = Bench::new().core.hello();
-    crate::core::peer_links::peer::PeerLink::new(1, origin(1, 10), hello, PROTOCOL_MAX, now)
+    crate::core::peer_links::peer::PeerLink::new(1, origin(1, 10), hello, now)
 }
 
 #[test]

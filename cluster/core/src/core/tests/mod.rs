@@ -17,7 +17,7 @@ use policy::{CounterId, Timestamp};
 use super::*;
 use crate::config::TaskScope;
 use crate::entity::Change;
-use crate::message::{CellBatch, Frame, MessageId, Outcome, PROTOCOL_MAX, Revocation, WireCell};
+use crate::message::{CAP_VERSION_0_5, CellBatch, Frame, MessageId, Outcome, Revocation, WireCell};
 use crate::origin::NodeKey;
 use crate::view::DegradedReason;
 
@@ -92,8 +92,7 @@ impl Bench {
             gossip: SocketAddr::from(([127, 0, 0, 1], 1)),
             grpc_port: 2,
             build: "0".to_owned(),
-            proto_max: PROTOCOL_MAX,
-            caps: CAP_HOLDS,
+            caps: CAP_VERSION_0_5,
             suspicion: Duration::from_secs(10),
             failure_threshold: 3,
             sync_interval: Duration::from_millis(100),

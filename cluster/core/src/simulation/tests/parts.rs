@@ -100,7 +100,6 @@ fn simulation_links_keep_order_and_are_bounded() {
 
 fn client(node: u128) -> Client {
     Client {
-        is_old: false,
         origin: Origin {
             node: NodeKey(node),
             boot: 1,

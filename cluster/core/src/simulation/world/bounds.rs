@@ -117,10 +117,6 @@ impl World {
                 continue;
             }
             let standing = process.gateway.limits[account].standing(node.time(self.now()).wall);
-            let unknown = standing.overshoot_bound.is_none() && self.scenario.old.contains(&true);
-            if unknown {
-                return None;
-            }
             most = most.max(standing.overshoot_bound.unwrap_or(0));
         }
         match self.scenario.injected_bug {

@@ -216,14 +216,14 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(scenario: Scenario) -> Self {
         let mut rng = SimRng::new(scenario.seed ^ 0x5eed);
-        let clocks = scenario.clocks.iter().zip(&scenario.old).enumerate();
+        let clocks = scenario.clocks.iter().enumerate();
         let nodes: Vec<SimNode> = clocks
-            .map(|(number, ((drift, ahead), old))| {
+            .map(|(number, (drift, ahead))| {
                 let clock = NodeClock::new(*drift, *ahead);
-                let mut node = SimNode::new(number, clock, *old, random_key(&mut rng));
+                let mut node = SimNode::new(number, clock, random_key(&mut rng));
                 node.partition = scenario.partition;
                 node.leases = scenario.leases;
-                node.confirms_claims = number + scenario.without_claims < scenario.old.len();
+                node.confirms_claims = number + scenario.without_claims < scenario.clocks.len();
                 node
             })
             .collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use policy::{Timestamp, Unit};
+use policy::Timestamp;
 
 use super::super::clock::true_time;
 use super::super::database::Client;
@@ -262,14 +262,7 @@ impl World {
         if over <= self.ledger.accounts[account].worst {
             return;
         }
-        // Beside a build that does not tell its holds, nobody's holds count elsewhere: they are seen
-        // when they are settled, and what only holds make up never is.
-        let untold = self.scenario.old.contains(&true);
-        if untold && self.scenario.load.limits[account].unit == Unit::Concurrent {
-            return;
-        }
-        let unsettled = self.scenario.load.open_for * if untold { 6 } else { 0 };
-        let lag = self.lag(node) + unsettled;
+        let lag = self.lag(node);
         let skew = Duration::from_millis(self.observations.skew_ms);
         let lost = self.lost(account);
         // Rates are no whole numbers, requests are: a usual one of each node.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cluster_core::codec::{FRAME_BYTES, FrameDecoder, FrameEncoder, FrameError, weight};
-use cluster_core::message::{Frame, Hello};
+use cluster_core::message::{CAP_VERSION_0_5, Frame, Hello, PROTOCOL};
 use cluster_core::origin::NodeKey;
 use proto::Message;
 use proto::v1 as wire;
@@ -66,6 +66,10 @@ pub(super) enum LinkError {
     TooMany,
     #[error("the peer's certificate is no longer trusted")]
     Distrusted,
+    #[error(
+        "node '{0}' runs a version before 0.5, or with cluster.protocol_max: upgrade all nodes to 0.5 first, without that field"
+    )]
+    Outdated(String),
     #[error("node '{name}' supports only protocols {min} to {max}; upgrade the older node")]
     Protocol { name: String, min: u8, max: u8 },
 }
@@ -182,7 +186,7 @@ async fn exchange_hellos(
     stop: oneshot::Sender<()>,
 ) -> Result<(Hello, LinkSender), LinkError> {
     let own = &links.hello;
-    for frame in FrameEncoder::new(own.proto_max).encode(Frame::Hello(own.clone())) {
+    for frame in FrameEncoder::default().encode(Frame::Hello(own.clone())) {
         queue
             .put(frame)
             .map_err(|LinkUnavailable| LinkError::NoHello)?;
@@ -193,22 +197,22 @@ async fn exchange_hellos(
     let Some(Frame::Hello(hello)) = FrameDecoder::default().decode(first)? else {
         return Err(LinkError::NoHello);
     };
-    let protocol = negotiate_protocol(own, peer, dialled, &hello)?;
+    check_hello(own, peer, dialled, &hello)?;
     let out = LinkSender {
-        outbound: FrameEncoder::new(protocol),
+        outbound: FrameEncoder::default(),
         queue: queue.clone(),
         _stop: stop,
     };
     Ok((hello, out))
 }
 
-/// Checks the peer's hello and returns the newest protocol that both nodes support.
-fn negotiate_protocol(
+/// Refuses a peer whose identity or version does not fit.
+fn check_hello(
     own: &Hello,
     peer: &PeerIdentity,
     dialled: Option<NodeKey>,
     hello: &Hello,
-) -> Result<u8, LinkError> {
+) -> Result<(), LinkError> {
     let name = || hello.name.clone();
     if hello.cluster != own.cluster {
         return Err(LinkError::Cluster(name()));
@@ -222,15 +226,17 @@ fn negotiate_protocol(
     if dialled.is_some_and(|node| node != hello.origin.node) {
         return Err(LinkError::OtherNode(name()));
     }
-    let common = own.proto_max.min(hello.proto_max);
-    if common < own.proto_min.max(hello.proto_min) {
+    if hello.caps & CAP_VERSION_0_5 == 0 {
+        return Err(LinkError::Outdated(name()));
+    }
+    if !(hello.proto_min..=hello.proto_max).contains(&PROTOCOL) {
         return Err(LinkError::Protocol {
             name: name(),
             min: hello.proto_min,
             max: hello.proto_max,
         });
     }
-    Ok(common)
+    Ok(())
 }
 
 async fn read(

@@ -1,7 +1,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cluster_core::codec::FRAME_BYTES;
-use cluster_core::message::{CAP_HOLDS, OUTCOME_BYTES, Outcome, PROTOCOL_MAX, PROTOCOL_MIN};
+use cluster_core::message::{CAPABILITIES, OUTCOME_BYTES, Outcome, PROTOCOL};
 use cluster_core::origin::Origin;
 use policy::Timestamp;
 use proto::v1 as wire;
@@ -44,9 +44,9 @@ fn end_of(name: &str, node: u128, cluster: &str, secrets: &[u8]) -> (ClusterKeys
         region: text(),
         zone: text(),
         build: text(),
-        proto_min: PROTOCOL_MIN,
-        proto_max: PROTOCOL_MAX,
-        caps: CAP_HOLDS,
+        proto_min: PROTOCOL,
+        proto_max: PROTOCOL,
+        caps: CAPABILITIES,
         grpc_port: 0,
     };
     let links = LinkContext {
@@ -261,7 +261,7 @@ impl<F: FnMut() -> Io> tower_service::Service<http::Uri> for Connector<F> {
 }
 
 fn greeting(hello: Hello) -> wire::Frame {
-    let mut outbound = cluster_core::codec::FrameEncoder::new(PROTOCOL_MAX);
+    let mut outbound = cluster_core::codec::FrameEncoder::default();
     outbound.encode(Frame::Hello(hello)).remove(0)
 }
 
@@ -270,7 +270,9 @@ async fn a_hello_that_is_not_that_of_the_certificate_ends_the_link() {
     let (a, mut b) = (end("a", 1), end("b", 2));
     let (address, _serving) = b.serves().await;
     let right = a.links.hello.clone();
-    let wrong: [fn(&mut Hello); 4] = [
+    let wrong: [fn(&mut Hello); 5] = [
+        // The capabilities of version 0.4.
+        |hello| hello.caps = 1 | 4 | 8 | 16,
         |hello| hello.name = "c".to_owned(),
         |hello| hello.cluster = "other".to_owned(),
         |hello| hello.origin.node = NodeKey(2),
@@ -283,7 +285,7 @@ async fn a_hello_that_is_not_that_of_the_certificate_ends_the_link() {
         assert_eq!(heard.len(), 1, "its own hello and then the end");
         assert!(b.is_quiet());
     }
-    let drain = cluster_core::codec::FrameEncoder::new(1).encode(Frame::Drain);
+    let drain = cluster_core::codec::FrameEncoder::default().encode(Frame::Drain);
     let heard = says(&a, address, drain).await;
     assert_eq!(heard.len(), 1, "no hello at all");
     assert!(b.is_quiet());

@@ -89,15 +89,7 @@ pub(crate) fn records_and_totals_are_read_by_node(stores: Factory<'_>) {
     store.record_usage(ONE, &first).unwrap();
     let second = [request(2, Basis::PartialEstimate, vec![today(5)])];
     store.record_usage(TWO, &second).unwrap();
-    let rights = format!("rights/given/{}/{BUDGET}", ONE.node);
-    let taken_back = format!("rights/taken_back/{}/{BUDGET}", ONE.node);
-    let returned = format!("rights/returned/{}/{BUDGET}", TWO.node);
-    let cells = [
-        reported(ONE, &returned, &today(0), 1),
-        reported(TWO, BUDGET, &today(0), 8),
-        reported(TWO, &rights, &today(0), 6),
-        reported(TWO, &taken_back, &today(0), 2),
-    ];
+    let cells = [reported(TWO, BUDGET, &today(0), 8)];
     store.flush_cells(&cells).unwrap();
 
     let usage = budget(&*other);
@@ -105,8 +97,6 @@ pub(crate) fn records_and_totals_are_read_by_node(stores: Factory<'_>) {
     assert_eq!((&usage.recorded, &usage.stored), (&sums, &sums));
     assert_eq!((usage.requests, usage.estimated), (2, (1, 5)));
     assert_eq!(usage.unstored, BTreeMap::from([(TWO.node, 3)]));
-    let given = BTreeMap::from([((TWO.node, ONE.node), 3)]);
-    assert_eq!(usage.given_rights(), given);
     assert_eq!(usage.sealed, None);
 
     let all = read(&*other, CounterFilter::All, AT);

@@ -18,8 +18,7 @@ pub enum CooldownReason {
     RateLimited,
     /// The provider refuses the credential.
     CredentialRefused,
-    /// The account has no credit or quota left. Nodes of 0.3.0 know only the broader reason.
-    #[serde(rename(serialize = "credential_refused"))]
+    /// The account has no credit or quota left.
     QuotaExhausted,
     /// The provider does not offer the model to the credential.
     ModelNotFound,

@@ -11,7 +11,7 @@ use crate::harness::conf::OTHER_KEY;
 use crate::harness::wait::{SOON, within};
 use crate::harness::{Conf, eventually, previous_binary};
 use crate::isolated::harness::balanced::Balanced;
-use crate::isolated::harness::fleet::{Fleet, Plan, counting, members};
+use crate::isolated::harness::fleet::{Fleet, Plan, counting};
 
 /// Requests of the demo key in all.
 const LIMIT: u64 = 300;
@@ -108,52 +108,8 @@ fn roll_under_load(check: &Check, name: &str, fleet: &mut Fleet) {
 #[test]
 fn a_rolling_restart_hands_out_no_fresh_budget_and_fails_no_request() {
     let check = Check::begin("rolling restart");
-    let mut fleet = Fleet::start(3, plan());
+    // With `TYR_PREVIOUS_BIN`, the restart is an upgrade.
+    let program = previous_binary();
+    let mut fleet = Fleet::start(3, Plan { program, ..plan() });
     roll_under_load(&check, "rolling restart", &mut fleet);
-}
-
-#[test]
-fn nodes_of_an_older_version_are_replaced_one_by_one() {
-    let check = Check::begin("rolling restart");
-    let mut plan = plan();
-    plan.program = previous_binary();
-    let name = match &plan.program {
-        Some(_) => "upgrade from TYR_PREVIOUS_BIN",
-        None => {
-            plan.cluster = vec!["protocol_max: 1".into()];
-            "upgrade from protocol 1"
-        }
-    };
-    let pinned = plan.program.is_none();
-    let conf = std::mem::replace(&mut plan.conf, self::plan().conf);
-    if !pinned {
-        plan.conf = Box::new(move |provider| {
-            let mut conf = conf(provider);
-            // Fields that 0.1.0 does not have.
-            for field in ["shutdown_delay", "max_thread_delay"] {
-                conf.server.retain(|line| !line.starts_with(field));
-            }
-            conf
-        });
-    }
-    let mut fleet = Fleet::start(3, plan);
-    fleet.plan.conf = self::plan().conf;
-    let protocols = |fleet: &Fleet| -> Vec<u64> {
-        members(&fleet.nodes[0])
-            .iter()
-            .filter_map(|member| member["protocol"].as_u64())
-            .collect()
-    };
-    if pinned {
-        eventually("all speak the older one", || {
-            (protocols(&fleet) == [1, 1, 1]).then_some(())
-        });
-    }
-    fleet.plan.cluster.clear();
-    for index in 0..3 {
-        fleet.nodes[index].write_conf(&fleet.conf_of(index));
-    }
-    roll_under_load(&check, name, &mut fleet);
-    let newest = protocols(&fleet);
-    assert_eq!(newest, [2, 2, 2]);
 }

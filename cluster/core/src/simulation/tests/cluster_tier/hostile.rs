@@ -41,7 +41,7 @@ fn world(seed: u64) -> World {
 
 /// Frames as bytes: what links carried.
 fn heard(world: &World) -> Vec<Vec<u8>> {
-    let mut outbound = FrameEncoder::new(2);
+    let mut outbound = FrameEncoder::default();
     let frames = world.links.carried.iter().cloned();
     frames
         .flat_map(|frame| outbound.encode(frame))

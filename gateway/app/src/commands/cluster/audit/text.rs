@@ -65,10 +65,6 @@ fn write_details(text: &mut String, limit: &AuditedLimit) -> std::fmt::Result {
         }
         writeln!(text, "{amount} {}", difference.message)?;
     }
-    for rights in &limit.rights {
-        let (from, to, amount) = (&rights.from, &rights.to, &rights.amount);
-        writeln!(text, "  rights           {from} gave {amount} to {to}")?;
-    }
     Ok(())
 }
 
@@ -164,12 +160,11 @@ mod tests {
                 "differences": [{
                     "reason": "unexplained", "node": "n2", "amount": "0.1", "message": "missing",
                 }],
-                "rights": [{"from": "n1", "to": "n2", "amount": "2"}],
             }, {
                 "id": "team/b/requests/1h/sliding", "unit": "requests", "generation": 2,
                 "from": "2026-11-30T11:00:00Z", "until": "2026-11-30T13:00:00Z", "limit": null,
                 "requests": 9, "recorded": 9, "stored": 9, "counted": null, "explained": true,
-                "differences": [], "rights": [],
+                "differences": [],
             }],
         });
         let audit = serde_json::from_value(audit).expect("the shape of the API");
@@ -177,7 +172,6 @@ mod tests {
 LIMIT                                  UNIT      SINCE                 REQUESTS  RECORDS  STORED  COUNTED  OF
 team/a/usd/1d/calendar                 usd       2026-11-30T00:00:00Z  9         $1.5     $1.6    $1.6     $10
   unexplained      n2: $0.1 missing
-  rights           n1 gave $2 to n2
 team/b/requests/1h/sliding (reset #2)  requests  2026-11-30T11:00:00Z  9         9        9       -        -
 1 more limits are explained
 3 limits and 9 usage records compared: 1 with an unexplained difference

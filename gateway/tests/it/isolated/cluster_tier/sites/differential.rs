@@ -5,12 +5,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use gateway_config::EntityKind;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::bundle::{bare_site, bundle_text, first_update};
+use super::bundle::{bare_site, bundle_text};
 use super::*;
 use crate::harness::issuer::Issuer;
 
@@ -208,15 +207,4 @@ fn a_site_decides_and_charges_like_its_hub() {
     for foreign in ["annika", "boris", "office", "confidential", "unrelated"] {
         assert!(!sent.contains(foreign), "{foreign}");
     }
-
-    // A site of 0.3.0 gets the price in the entry of the model.
-    let legacy = first_update(&hub, &token, 0, 0).entities;
-    let entry = legacy
-        .iter()
-        .find(|entity| entity.name == "openai/borrower")
-        .unwrap();
-    let entry: Value = serde_json::from_str(entry.body.as_ref().unwrap()).unwrap();
-    EntityKind::Model.validate(&entry).unwrap();
-    assert_eq!(entry["price"]["output"], "1000.00");
-    assert_eq!(entry["price"]["tiers"]["priority"]["output"], "4000.00");
 }

@@ -29,7 +29,10 @@ impl Caller {
     }
 
     pub(super) fn watch(&mut self) -> Streaming<wire::Update> {
-        let call = self.0.watch(wire::WatchRequest::default());
+        let call = self.0.watch(wire::WatchRequest {
+            protocol: cluster::site::BUNDLE_PROTOCOL,
+            ..Default::default()
+        });
         self.1.block_on(call).unwrap().into_inner()
     }
 
@@ -66,6 +69,40 @@ impl Caller {
             .block_on(self.0.report(request))
             .map(drop)
             .map_err(|it| it.code())
+    }
+}
+
+#[test]
+fn a_site_before_version_0_5_is_refused_until_it_is_upgraded() {
+    let hub = Hub::start(1);
+    let mut caller = Caller::new(&hub, &hub.create("--offline-allowance 10"));
+    let Caller(client, runtime) = &mut caller;
+    let oldest = runtime.block_on(client.watch(wire::WatchRequest::default()));
+    assert_eq!(oldest.unwrap_err().code(), Code::FailedPrecondition);
+    for (version, is_refused) in [("0.4.0", true), ("0.5.0", false)] {
+        let installation = 1;
+        let report = wire::ReportRequest {
+            installation,
+            version: version.to_owned(),
+            ..Default::default()
+        };
+        let watch = wire::WatchRequest {
+            installation,
+            protocol: cluster::site::BUNDLE_PROTOCOL,
+            revision: 0,
+        };
+        let lease = wire::LeaseRequest {
+            installation,
+            claims: Vec::new(),
+        };
+        for refusal in [
+            runtime.block_on(client.report(report)).err(),
+            runtime.block_on(client.watch(watch)).err(),
+            runtime.block_on(client.lease(lease)).err(),
+        ] {
+            let names_remedy = refusal.map(|it| it.message().contains("upgrade this site to 0.5"));
+            assert_eq!(names_remedy, is_refused.then_some(true), "{version}");
+        }
     }
 }
 

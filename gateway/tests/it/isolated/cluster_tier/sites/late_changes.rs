@@ -1,6 +1,5 @@
 //! Changes that a site cannot follow, because it is offline or too old.
 
-use super::operations::{await_installation, report};
 use super::*;
 use crate::harness::command::assert_contains;
 use crate::isolated::harness::cable::State;
@@ -159,27 +158,4 @@ fn a_broken_attempt_at_a_site_counts_once_in_known_and_new_budgets() {
         ));
         assert_eq!(&charged, expected, "{budget}");
     }
-}
-
-#[test]
-fn a_write_warns_of_a_site_that_is_too_old_for_one_of_its_fields() {
-    let hub = Hub::start(1);
-    report(&hub, &hub.create("--offline-allowance 10"), 1, None).unwrap();
-    await_installation(&hub, "it has reported", |shown| shown["id"].is_string());
-    let write = |budget: Value| {
-        warnings(
-            hub.node(),
-            "PUT",
-            "/api/virtual-keys/a",
-            &key("a", "factory", &json!([budget])),
-        )
-    };
-    assert!(!write(json!({"limit_usd": 1, "every": "1M"})).contains("version"));
-    assert_contains(
-        &write(json!({"limit_usd": 1, "every": "1M", "models": ["cent"]})),
-        &[
-            "before version 0.4 cannot apply virtual-keys/a/budgets/0/models",
-            "plant-7",
-        ],
-    );
 }

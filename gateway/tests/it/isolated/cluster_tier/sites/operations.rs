@@ -10,7 +10,7 @@ use crate::harness::{client, tls};
 const USD: u64 = 1_000_000_000;
 const MARKUP: &str = "<!channel> <b>'\"\\\0\u{1b}[2J\n";
 
-/// Reports for an installation that has $10 left. Without `health`, it is like a site of 0.3.0.
+/// Reports for an installation that has $10 left.
 pub(super) fn report(
     hub: &Hub,
     token: &str,
@@ -168,7 +168,7 @@ fn reports_are_bounded_text_and_what_they_lack_is_unknown() {
         );
     }
 
-    // As a node of 0.3.0 notes a later contact.
+    // A contact without a report.
     hub.rows("UPDATE site_node SET seen_at = now() + interval '1 minute'");
     eventually("the report is outdated", || {
         (status(node)["health"] == "unknown").then_some(())

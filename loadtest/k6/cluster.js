@@ -1,2 +1,0 @@
-// The former name of limits.js for several nodes.
-export { burst, default, handleSummary, options, setup } from './limits.js';
