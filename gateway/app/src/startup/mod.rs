@@ -25,6 +25,7 @@ mod sites;
 mod store;
 mod upstreams;
 mod users;
+mod working_directory;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -369,6 +370,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         counters,
         readiness,
     } = load_config(conf)?;
+    working_directory::check(conf, &started.startup)?;
     let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time.clone();
