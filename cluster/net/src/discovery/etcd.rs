@@ -147,10 +147,11 @@ async fn register(
     let key = BASE64.encode(format!("{folder}{}", own.id));
     let value = BASE64.encode(own.gossip.to_string());
     let entry = json!({"key": key, "value": value, "lease": id});
-    let _: Value = client
-        .post(&format!("{endpoint}/v3/kv/put"), &entry)
-        .await?;
     loop {
+        // The key is written again at each renewal, because it can be deleted while its lease lives.
+        let _: Value = client
+            .post(&format!("{endpoint}/v3/kv/put"), &entry)
+            .await?;
         tokio::time::sleep(RENEW).await;
         let uri = format!("{endpoint}/v3/lease/keepalive");
         let Renewal { result } = client.post(&uri, &json!({"ID": id})).await?;
