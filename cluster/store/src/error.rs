@@ -34,19 +34,13 @@ pub enum StoreError {
         /// The statement that creates a suitable database.
         create: String,
     },
-    /// A connection pooler in transaction mode loses prepared statements. The pooler needs other
+    /// A connection pooler in transaction mode loses the session. The pooler needs other
     /// settings, or the node connects to Postgres directly.
     #[error(
-        "a connection pooler in transaction mode loses prepared statements ({reason}): connect to \
+        "a connection pooler in transaction mode loses the settings of sessions ({reason}): connect to \
          Postgres directly, or set `pool_mode = session` in PgBouncer"
     )]
     TransactionPooler { reason: String },
-    /// A connection pooler in transaction mode cannot keep the schema. Nothing was changed.
-    #[error(
-        "a connection pooler in transaction mode cannot keep the schema of a connection: connect to \
-         Postgres directly, use session mode, or make the schema the `search_path` of the role"
-    )]
-    SchemaBehindPooler,
     /// Objects of another application have names that a migration needs. Nothing was changed.
     #[error(
         "the database already has {}, which Tyr did not create: set `store.schema` to give Tyr a \

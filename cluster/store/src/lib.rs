@@ -77,9 +77,7 @@ pub use self::key_usage::{KeyMeasure, KeyUsageQuery};
 pub use self::memory::MemoryStore;
 pub use self::objects::ObjectQuery;
 use self::origin_id::UNKNOWN_NODE;
-pub use self::postgres::{
-    PasswordSource, PostgresConfig, PostgresStore, PostgresUrlError, TlsMode,
-};
+pub use self::postgres::{ConfigSource, PostgresConfig, PostgresStore, PostgresUrlError, TlsMode};
 use self::reconciliation::first_request_id;
 pub use self::reconciliation::{
     CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,

@@ -27,7 +27,7 @@ pub struct PostgresConfig {
     /// Command-line options for the server, such as Neon's `endpoint=…`.
     pub(super) options: Option<String>,
     /// `None` if the server requires no password.
-    pub password: Option<PasswordSource>,
+    pub password: Option<String>,
     /// Default: `VerifyFull`, and `Disable` for the same machine (see [`TlsMode::default_for`]).
     pub tls: TlsMode,
     /// Certificate authorities (PEM) for the server, instead of the public ones.
@@ -42,6 +42,8 @@ pub struct PostgresConfig {
     pub pool: usize,
     /// Migrates an older schema at the start (default). If false, an older schema is an error.
     pub migrate: bool,
+    /// Replaces the hosts, the login and the TLS settings for each new connection.
+    pub source: Option<ConfigSource>,
 }
 
 /// The PEM files with which the node authenticates.
@@ -51,9 +53,9 @@ pub(super) struct ClientCertificate {
     pub(super) key: PathBuf,
 }
 
-/// Provides the password for each new connection, so that it may change while the node runs.
+/// Reads the settings again, so that URL, password and CA may change while the node runs.
 #[derive(Clone)]
-pub struct PasswordSource(Arc<dyn Fn() -> Result<String, String> + Send + Sync>);
+pub struct ConfigSource(Arc<dyn Fn() -> Result<PostgresConfig, String> + Send + Sync>);
 
 /// The encryption and verification of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +129,7 @@ impl PostgresConfig {
             channel_binding: ChannelBinding::Prefer,
             pool: DEFAULT_POOL,
             migrate: true,
+            source: None,
         }
     }
 
@@ -155,10 +158,7 @@ impl PostgresConfig {
             ports,
             ..Self::new("", DEFAULT_PORT, user, unescaped(database)?)
         };
-        config.password = match password {
-            Some(password) => Some(PasswordSource::fixed(unescaped(password)?)),
-            None => None,
-        };
+        config.password = password.map(unescaped).transpose()?;
         url_parameters::apply(options, &mut config)?;
         if config.database.is_empty() {
             config.database.clone_from(&config.user);
@@ -193,7 +193,7 @@ impl fmt::Debug for PostgresConfig {
             .field("user", &self.user)
             .field("database", &self.database)
             .field("schema", &self.schema)
-            .field("password", &self.password)
+            .field("password", &self.password.is_some())
             .field("tls", &self.tls)
             .field("ca_pem", &self.ca_pem.is_some())
             .field("pool", &self.pool)
@@ -247,26 +247,21 @@ pub(super) fn unescaped(text: &str) -> Result<String, PostgresUrlError> {
     valid.map(String::from).ok_or(PostgresUrlError::Escape)
 }
 
-impl PasswordSource {
+impl ConfigSource {
     /// Calls `read` for each connection, on a thread that may block. Its errors must not contain
-    /// the secret.
-    pub fn new(read: impl Fn() -> Result<String, String> + Send + Sync + 'static) -> Self {
+    /// a secret.
+    pub fn new(read: impl Fn() -> Result<PostgresConfig, String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
 
-    /// Always provides the same password.
-    pub fn fixed(password: String) -> Self {
-        Self::new(move || Ok(password.clone()))
-    }
-
-    pub(super) fn read(&self) -> Result<String, String> {
+    pub(super) fn read(&self) -> Result<PostgresConfig, String> {
         (self.0)()
     }
 }
 
-impl fmt::Debug for PasswordSource {
+impl fmt::Debug for ConfigSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
+        f.debug_struct("ConfigSource").finish_non_exhaustive()
     }
 }
 
@@ -311,7 +306,7 @@ mod tests {
         let place = (config.hosts[0].as_str(), config.ports[0]);
         assert_eq!(place, ("db.example", 6432));
         assert_eq!((&*config.user, &*config.database), ("ty@r", "gate"));
-        assert_eq!(config.password.as_ref().unwrap().read().unwrap(), "p/w");
+        assert_eq!(config.password.as_deref(), Some("p/w"));
         assert_eq!(
             (config.tls, config.pool, config.migrate),
             (TlsMode::VerifyCa, 4, true)

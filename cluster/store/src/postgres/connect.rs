@@ -1,6 +1,7 @@
 //! Opens connections to Postgres: password, TLS and session settings.
 //!
-//! The password is read for each connection and not kept. Every connection has the settings of
+//! URL, password and certificates are read again for each connection, as in libpq, because secret
+//! managers replace them while the node runs. Every connection has the settings of
 //! [`SESSION`] and is to a server that accepts writes. Errors never contain the password.
 //!
 //! Several hosts are tried one after the other, beginning with the last one that accepted writes. A
@@ -17,26 +18,20 @@ use std::time::Duration;
 use outbound::with_tls_advice;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
-use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::config::{PasswordSource, PostgresConfig, TlsMode};
-use super::{pooler, tls};
+use super::config::PostgresConfig;
+use super::login::{Login, Server};
+use super::pooler;
 use crate::error::StoreError;
 use crate::{EntityChangeNotifier, damage};
 
 /// Time limit for a complete connection to one host: address, TLS, password, session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Time limit for the TCP handshake. The system sends the first packet again after a second, so
-/// there are two attempts.
-const TCP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time limit for the acknowledgement of sent data.
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The timeouts release callers and locks when a statement hangs or its caller is gone. Commits must
 // be durable, because usage files are removed after them.
@@ -53,25 +48,17 @@ const USE_SCHEMA: &str = "
 
 /// Opens connections.
 pub(super) struct Connector {
-    servers: Vec<Server>,
+    config: Arc<PostgresConfig>,
+    /// The last settings that could be read.
+    login: Mutex<Arc<Login>>,
+    accepts_standbys: bool,
     /// The index of the last server that accepted writes.
     primary: AtomicUsize,
     /// Why each of several servers failed in the last attempt.
     failures: Mutex<Vec<String>>,
     pub(super) schema: Option<String>,
-    password: Option<PasswordSource>,
-    tls: Option<MakeRustlsConnect>,
-    /// The error of the last attempt to read the password.
+    /// The error of the last attempt to read the settings.
     unread: Mutex<Option<String>>,
-}
-
-/// One of the hosts of the database.
-#[derive(Debug)]
-struct Server {
-    /// Host and port, for messages.
-    address: String,
-    /// Without the password.
-    settings: Config,
 }
 
 /// A connection outside of the pool, closed when dropped.
@@ -89,66 +76,26 @@ pub(super) struct DatabaseError(#[from] tokio_postgres::Error);
 
 impl Connector {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
-        let tls = tls::client_config(config)?.map(MakeRustlsConnect::new);
-        if tls.is_some() && config.has_only_sockets() {
-            let reason = "a Unix socket does not support TLS: set `tls.mode: disable`";
-            return Err(StoreError::failed("configure TLS for Postgres", reason));
-        }
-        let mut server = Config::new();
-        server
-            .user(&config.user)
-            .dbname(&config.database)
-            .application_name("tyr")
-            .connect_timeout(TCP_TIMEOUT)
-            .tcp_user_timeout(TCP_USER_TIMEOUT)
-            .keepalives_idle(Duration::from_secs(30))
-            .keepalives_interval(Duration::from_secs(5))
-            .keepalives_retries(3)
-            .target_session_attrs(TargetSessionAttrs::ReadWrite)
-            .channel_binding(config.channel_binding)
-            .ssl_mode(match tls {
-                Some(_) if config.tls == TlsMode::Prefer => SslMode::Prefer,
-                Some(_) => SslMode::Require,
-                None => SslMode::Disable,
-            });
-        if let Some(options) = &config.options {
-            server.options(options);
-        }
-        let servers = config.servers().map(|(host, port)| {
-            let mut settings = server.clone();
-            settings.host(host).port(port);
-            if host.starts_with('/') {
-                settings.ssl_mode(SslMode::Disable);
-            }
-            Server {
-                address: format!("{host}:{port}"),
-                settings,
-            }
-        });
         Ok(Self {
-            servers: servers.collect(),
+            login: Mutex::new(Arc::new(Login::new(config)?)),
+            config: Arc::new(config.clone()),
+            accepts_standbys: false,
             primary: AtomicUsize::new(0),
             failures: Mutex::default(),
             schema: config.schema.clone(),
-            password: config.password.clone(),
-            tls,
             unread: Mutex::default(),
         })
     }
 
     /// Also accepts servers and roles that cannot write.
     pub(super) fn accepting_standbys(mut self) -> Self {
-        for server in &mut self.servers {
-            server
-                .settings
-                .target_session_attrs(TargetSessionAttrs::Any);
-        }
+        self.accepts_standbys = true;
         self
     }
 
     /// Returns the time limit that callers must apply to a connection attempt.
     pub(super) fn time_limit(&self) -> Duration {
-        self.servers.iter().map(|_| CONNECT_TIMEOUT).sum()
+        self.config.servers().map(|_| CONNECT_TIMEOUT).sum()
     }
 
     /// Opens a connection outside of the pool within the time limit. Calls `notifier` for each
@@ -178,7 +125,7 @@ impl Connector {
             DatabaseError(error).to_string()
         };
         match &*self.unread.lock() {
-            Some(unread) => format!("{fault}; cannot read the password: {unread}"),
+            Some(unread) => format!("{fault}; cannot read the settings of `store`: {unread}"),
             None => fault,
         }
     }
@@ -205,17 +152,18 @@ impl Connector {
         &self,
         notifier: Option<EntityChangeNotifier>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
-        let password = self.password().await;
-        let first = self.primary.load(Ordering::Relaxed);
+        let login = self.current_login().await;
+        let Login { servers, tls } = &*login;
+        let first = self.primary.load(Ordering::Relaxed).min(servers.len());
         let mut first_error = None;
         let mut failures = Vec::new();
-        for index in (first..self.servers.len()).chain(0..first) {
-            let Server { address, settings } = &self.servers[index];
+        for index in (first..servers.len()).chain(0..first) {
+            let Server { address, settings } = &servers[index];
             let mut settings = settings.clone();
-            if let Some(password) = &password {
-                settings.password(password);
+            if self.accepts_standbys {
+                settings.target_session_attrs(TargetSessionAttrs::Any);
             }
-            let login = Box::pin(self.log_in_at(&settings, notifier.clone()));
+            let login = Box::pin(Self::log_in_at(&settings, tls.as_ref(), notifier.clone()));
             match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
                 Ok(Ok(connection)) => {
                     if index != first && self.primary.swap(index, Ordering::Relaxed) != index {
@@ -241,11 +189,11 @@ impl Connector {
     }
 
     async fn log_in_at(
-        &self,
         server: &Config,
+        tls: Option<&MakeRustlsConnect>,
         notifier: Option<EntityChangeNotifier>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
-        Ok(match &self.tls {
+        Ok(match tls {
             Some(tls) => {
                 let (client, connection) = server.connect(tls.clone()).await?;
                 (client, serve(connection, notifier))
@@ -257,23 +205,14 @@ impl Connector {
         })
     }
 
-    /// Reads the password. If that fails, connects without one: the server refuses if it requires
-    /// one.
-    async fn password(&self) -> Option<String> {
-        let source = self.password.clone()?;
-        let read = tokio::task::spawn_blocking(move || source.read()).await;
+    /// Reads the settings. If that fails, as while a file is being replaced, the last ones apply.
+    async fn current_login(&self) -> Arc<Login> {
+        let config = Arc::clone(&self.config);
+        let read = tokio::task::spawn_blocking(move || Login::reload(&config)).await;
         let read = read.unwrap_or_else(|_| Err("the reader panicked".to_owned()));
-        let mut unread = self.unread.lock();
-        match read {
-            Ok(password) => {
-                *unread = None;
-                Some(password)
-            }
-            Err(reason) => {
-                *unread = Some(reason);
-                None
-            }
-        }
+        let mut login = self.login.lock();
+        *self.unread.lock() = read.map(|read| *login = Arc::new(read)).err();
+        Arc::clone(&login)
     }
 }
 
@@ -307,8 +246,7 @@ where
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connector")
-            .field("servers", &self.servers)
-            .field("tls", &self.tls.is_some())
+            .field("config", &self.config)
             .finish_non_exhaustive()
     }
 }

@@ -5,7 +5,8 @@
 //! after an error, so none is reused in an unknown state. If the server accepts no further
 //! connection, calls share the existing ones.
 //!
-//! Every connection of the process has a permit, so there are never more than configured.
+//! Every connection of the process has a permit, so there are never more than configured. Only the
+//! check for a pooler needs two for a moment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -209,7 +210,7 @@ impl PostgresPool {
         }
     }
 
-    /// Checks that the database is reachable, keeps prepared statements and has a valid schema.
+    /// Checks that the database is reachable, keeps the settings of sessions and has a valid schema.
     async fn probe(&self) -> Result<(), StoreError> {
         let away = |error| StoreError::Unavailable {
             reason: self.reason(error),
@@ -222,21 +223,9 @@ impl PostgresPool {
         };
         let time_limit = self.connector.time_limit() + CALL_TIMEOUT;
         let own_schema = self.connector.schema.as_deref();
-        if let Some(schema) = own_schema
-            && let Ok(_second) = self.permits.try_acquire()
-        {
-            let checked = timeout(time_limit, pooler::check_schema(&self.connector, schema));
-            checked.await.map_err(|_| late())??;
-        }
+        pooler::check(&self.connector).await?;
         let mut client = self.pool.get().await.map_err(away)?;
-        let looked = async {
-            if let Ok(_second) = self.permits.try_acquire()
-                && let Ok(mut other) = self.pool.get().await
-            {
-                pooler::check(&client, &mut other).await?;
-            }
-            schema::needs_migration(&client, self.migrate).await
-        };
+        let looked = schema::needs_migration(&client, self.migrate);
         let looked = match timeout(time_limit, looked).await {
             // The migration of a large table takes long, so it has no time limit.
             Ok(Ok(true)) => schema::migrate(&mut client, own_schema).await,

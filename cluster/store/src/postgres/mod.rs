@@ -17,6 +17,7 @@ mod leases;
 mod link;
 mod listener;
 mod load;
+mod login;
 mod objects;
 mod pooler;
 mod query;
@@ -54,7 +55,7 @@ use policy::Timestamp;
 use tokio::runtime::{Handle, Runtime};
 
 use self::cells::Old;
-pub use self::config::{PasswordSource, PostgresConfig, PostgresUrlError, TlsMode};
+pub use self::config::{ConfigSource, PostgresConfig, PostgresUrlError, TlsMode};
 use self::link::{CALL_TIMEOUT, PostgresPool};
 use self::query::{Client, QueryResult};
 use super::sqlite::SqliteSnapshot;

@@ -1,8 +1,8 @@
-//! Detects a connection pooler that loses prepared statements or the schema.
+//! Refuses a connection pooler in transaction mode.
 //!
-//! In transaction mode a pooler assigns any free server connection to each transaction. Unless it
-//! prepares statements again there, any call may fail at any time. So this is checked before the
-//! first one.
+//! Such a pooler assigns any free server connection to each transaction. The node would lose its
+//! timeouts, durable commits, schema and notifications, and other applications would get its settings.
+//! Keeping prepared statements, as PgBouncer does since version 1.21, mends none of that.
 
 use std::time::Duration;
 
@@ -13,54 +13,39 @@ use tokio_postgres::error::SqlState;
 use super::connect::{Connector, DatabaseError};
 use crate::error::StoreError;
 
-/// Longest wait of the first connection while the second one is in a transaction. A pooler with a
-/// single server connection blocks it until the end.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// A pooler in session mode with a single server connection blocks the second client. In transaction
+/// mode, it responds at once.
+const PATIENCE: Duration = Duration::from_secs(2);
 
-const PROBE: &str = "SELECT 1";
+/// Changes nothing, but makes a proxy such as RDS Proxy pin the client to one server connection, as
+/// the settings of every real session do.
+const PIN: &str = "SET lock_timeout = DEFAULT";
 
-const SELECT_SESSION: &str = "SELECT pg_backend_pid(), current_schema()";
-
-/// Prepares a statement on the first connection, occupies its server connection with a transaction
-/// on the second one, and executes the statement.
-pub(super) async fn check(first: &Client, second: &mut Client) -> Result<(), StoreError> {
-    let failed = |error| classify(error).unwrap_or_else(|error| away(&error));
-    let statement = first.prepare(PROBE).await.map_err(failed)?;
-    let transaction = second.transaction().await.map_err(failed)?;
-    transaction.batch_execute(PROBE).await.map_err(failed)?;
-    let executed = timeout(PATIENCE, first.query(&statement, &[])).await;
-    transaction.rollback().await.map_err(failed)?;
-    match executed {
-        Ok(Err(error)) => Err(failed(error)),
-        Ok(Ok(_)) | Err(_) => Ok(()),
-    }
-}
-
-/// Checks that a connection may set its `search_path`, before any does. In transaction mode the node
-/// would lose the setting, and other applications would get it.
-pub(super) async fn check_schema(connector: &Connector, schema: &str) -> Result<(), StoreError> {
+/// Fails if two clients share server connections. Their session settings are left as they are.
+pub(super) async fn check(connector: &Connector) -> Result<(), StoreError> {
     let first = connector.unconfigured().await?;
-    // A server that accepts only one connection is still usable.
-    let Ok(mut second) = connector.unconfigured().await else {
-        return Ok(());
-    };
-    match loses_schema(&first.client, &mut second.client, schema).await {
-        Ok(false) => Ok(()),
-        Ok(true) => Err(StoreError::SchemaBehindPooler),
-        Err(error) => Err(away(&error)),
+    let compared = timeout(PATIENCE, async {
+        // A server that accepts only one connection is still usable.
+        let mut second = connector.unconfigured().await.ok()?;
+        Some(share_server_process(&first.client, &mut second.client).await)
+    });
+    match compared.await {
+        Ok(Some(Ok(true))) => Err(StoreError::TransactionPooler {
+            reason: "two clients got the same server process".to_owned(),
+        }),
+        Ok(Some(Err(error))) => Err(away(&error)),
+        Ok(Some(Ok(false)) | None) | Err(_) => Ok(()),
     }
 }
 
-async fn loses_schema(
+/// A pooler in transaction mode gives the server process of the first client to the second one, or
+/// moves the first client to another process.
+async fn share_server_process(
     first: &Client,
     second: &mut Client,
-    schema: &str,
 ) -> Result<bool, tokio_postgres::Error> {
-    let before = first.query_typed_one(SELECT_SESSION, &[]).await?;
-    if before.try_get::<_, Option<&str>>(1)? == Some(schema) {
-        return Ok(false);
-    }
-    let process: i32 = before.try_get(0)?;
+    first.batch_execute(PIN).await?;
+    let process = server_process(first).await?;
     let transaction = second.transaction().await?;
     let is_shared = server_process(transaction.client()).await? == process
         || server_process(first).await? != process;
@@ -70,7 +55,7 @@ async fn loses_schema(
 
 async fn server_process(client: &Client) -> Result<i32, tokio_postgres::Error> {
     client
-        .query_typed_one(SELECT_SESSION, &[])
+        .query_typed_one("SELECT pg_backend_pid()", &[])
         .await?
         .try_get(0)
 }

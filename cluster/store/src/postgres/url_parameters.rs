@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tokio_postgres::config::ChannelBinding;
 
 use super::config::{
-    ClientCertificate, PasswordSource, PostgresConfig, PostgresUrlError, TlsMode, parse_ports,
-    split_hosts, unescaped,
+    ClientCertificate, PostgresConfig, PostgresUrlError, TlsMode, parse_ports, split_hosts,
+    unescaped,
 };
 
 /// These tune another client, or something that the node sets itself.
@@ -77,7 +77,7 @@ pub(super) fn apply(query: &str, config: &mut PostgresConfig) -> Result<(), Post
         match (name, &*value) {
             ("port", ports) => config.ports = parse_ports(ports)?,
             ("user", _) => config.user = value,
-            ("password", _) => config.password = Some(PasswordSource::fixed(value)),
+            ("password", _) => config.password = Some(value),
             ("dbname", _) => config.database = value,
             ("schema", _) => config.schema = Some(value),
             ("currentSchema" | "search_path", path) => {

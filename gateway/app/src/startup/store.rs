@@ -2,22 +2,26 @@
 
 use ::cluster::StoreConfig;
 use anyhow::Context;
-use cluster_store::{PasswordSource, PostgresConfig, TlsMode};
+use cluster_store::{ConfigSource, PostgresConfig, TlsMode};
 use gateway_config::file::StoreTlsMode;
 use gateway_config::{Environment, PostgresSettings, StoreSettings};
 
-/// Builds the settings of the store. A password that is a reference is read again
-/// for each connection.
+/// Builds the settings of the store. References to the URL, password and CA are read again for each
+/// connection.
 pub(crate) fn store_config(
     settings: &StoreSettings,
     environment: &Environment,
 ) -> anyhow::Result<StoreConfig> {
     match settings {
         StoreSettings::Sqlite { path } => Ok(StoreConfig::Sqlite { path: path.clone() }),
-        StoreSettings::Postgres(settings) => Ok(StoreConfig::Postgres(Box::new(postgres(
-            settings,
-            environment,
-        )?))),
+        StoreSettings::Postgres(settings) => {
+            let mut config = postgres(settings, environment)?;
+            let (settings, environment) = (settings.clone(), environment.clone());
+            config.source = Some(ConfigSource::new(move || {
+                postgres(&settings, &environment).map_err(|error| format!("{error:#}"))
+            }));
+            Ok(StoreConfig::Postgres(Box::new(config)))
+        }
     }
 }
 
@@ -33,8 +37,14 @@ fn postgres(
     settings: &PostgresSettings,
     environment: &Environment,
 ) -> anyhow::Result<PostgresConfig> {
+    let read = |field: &'static str, text: &str| {
+        environment
+            .secret(text)
+            .map_err(anyhow::Error::msg)
+            .context(field)
+    };
     let mut config = match &settings.url {
-        Some(url) => PostgresConfig::from_url(&url.0).context("store.url")?,
+        Some(url) => PostgresConfig::from_url(&read("store.url", &url.0)?).context("store.url")?,
         None => PostgresConfig::new(
             settings.host.as_str(),
             settings.port,
@@ -43,8 +53,7 @@ fn postgres(
         ),
     };
     if let Some(password) = &settings.password {
-        let (reference, environment) = (password.0.clone(), environment.clone());
-        config.password = Some(PasswordSource::new(move || environment.secret(&reference)));
+        config.password = Some(read("store.password", &password.0)?);
     }
     if let Some(mode) = settings.tls {
         config.tls = match mode {
@@ -55,7 +64,11 @@ fn postgres(
             StoreTlsMode::VerifyFull => TlsMode::VerifyFull,
         };
     }
-    config.ca_pem.clone_from(&settings.ca_pem);
+    config.ca_pem = settings
+        .ca
+        .as_ref()
+        .map(|ca| read("store.tls.ca", ca))
+        .transpose()?;
     config.schema = settings.schema.clone().or(config.schema);
     config.pool = settings.pool;
     config.migrate = settings.migrate;

@@ -30,8 +30,8 @@ pub enum StoreSettings {
 /// A Postgres server and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostgresSettings {
-    /// The URL `postgres://…`, which may contain a password. Replaces the next four
-    /// fields.
+    /// The URL `postgres://…`, which may contain a password, or a reference that is read at each
+    /// connection. Replaces the next four fields.
     pub url: Option<SecretText>,
     /// The server's name or address.
     pub host: String,
@@ -47,8 +47,9 @@ pub struct PostgresSettings {
     pub password: Option<SecretText>,
     /// Encryption; `None`: the mode in the URL, else a default that depends on the host.
     pub tls: Option<StoreTlsMode>,
-    /// Authorities that may sign its certificate, PEM; `None`: the public ones.
-    pub ca_pem: Option<String>,
+    /// The CAs of its certificate as PEM, or a reference that is read at each connection; `None`: the
+    /// public ones.
+    pub ca: Option<String>,
     /// Maximum number of connections.
     pub pool: usize,
     /// If true, an older schema is migrated at startup.
@@ -149,7 +150,7 @@ fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresS
         (None, None) => checks.problem(at, "`type: postgres` needs `url` or `host`"),
         (None, Some(_)) => {}
     }
-    let url = store.url.as_ref().map(|url| {
+    if let Some(url) = &store.url {
         let text = checks.read(&at.key("url"), &url.0);
         let scheme =
             |text: &str| text.starts_with("postgres://") || text.starts_with("postgresql://");
@@ -162,14 +163,17 @@ fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresS
             }
             None => {}
         }
-        SecretText(text.unwrap_or_default())
-    });
+    }
     if let Some(password) = &store.password {
         checks.secret(&at.key("password"), &password.0, 1);
     }
     let tls = store.tls.as_ref();
+    let ca = tls.and_then(|tls| tls.ca.as_ref());
+    if let Some(ca) = ca {
+        checks.read(&at.key("tls").key("ca"), &ca.0);
+    }
     PostgresSettings {
-        url,
+        url: store.url.clone(),
         host: text(checks, &at.key("host"), &store.host, ""),
         port: store.port.unwrap_or(DEFAULT_PORT),
         user: text(checks, &at.key("user"), &store.user, DEFAULT_NAME),
@@ -177,9 +181,7 @@ fn postgres(checks: &mut Checks<'_>, at: &FieldPath, store: &Store) -> PostgresS
         schema: schema(checks, &at.key("schema"), store),
         password: store.password.clone(),
         tls: tls.and_then(|tls| tls.mode),
-        ca_pem: tls
-            .and_then(|tls| tls.ca.as_ref())
-            .and_then(|ca| checks.read(&at.key("tls").key("ca"), &ca.0)),
+        ca: ca.map(|ca| ca.0.clone()),
         pool: usize::from(store.pool.unwrap_or(DEFAULT_POOL)),
         migrate: store.migrate,
     }

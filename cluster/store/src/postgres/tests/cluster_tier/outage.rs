@@ -61,20 +61,20 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
     assert_exactly(store, 0..=400);
 }
 
-/// In simulated time. The password is read for each connection, which counts the attempts.
+/// In simulated time. The settings are read for each connection, which counts the attempts.
 #[tokio::test(start_paused = true)]
 async fn in_an_outage_calls_fail_at_once_and_one_task_reconnects_twice_a_second() {
     let (attempted, mut attempts) = tokio::sync::mpsc::channel(16);
     let empty = tempfile::tempdir().unwrap();
-    let config = PostgresConfig {
-        // A Unix socket that does not exist fails without any wait.
-        hosts: vec![empty.path().display().to_string()],
-        password: Some(PasswordSource::new(move || {
-            attempted.try_send(()).unwrap();
-            Ok(String::new())
-        })),
-        ..PostgresConfig::from_url("postgres://tyr@localhost/tyr?sslmode=disable").unwrap()
-    };
+    let mut config =
+        PostgresConfig::from_url("postgres://tyr@localhost/tyr?sslmode=disable").unwrap();
+    // A Unix socket that does not exist fails without any wait.
+    config.hosts = vec![empty.path().display().to_string()];
+    let same = config.clone();
+    config.source = Some(ConfigSource::new(move || {
+        attempted.try_send(()).unwrap();
+        Ok(same.clone())
+    }));
     let pool = Arc::new(link::PostgresPool::new(&config).unwrap());
     tokio::spawn(Arc::clone(&pool).reconnect_loop());
     let lost = tokio::time::Instant::now();
@@ -98,10 +98,14 @@ fn a_password_that_changes_while_it_runs_is_read_again() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password");
     std::fs::write(&file, postgres::PASSWORD).unwrap();
-    let path = file.clone();
+    let (path, first) = (file.clone(), config(&server, &database));
     let config = PostgresConfig {
-        password: Some(PasswordSource::new(move || {
-            std::fs::read_to_string(&path).map_err(|error| error.to_string())
+        source: Some(ConfigSource::new(move || {
+            let password = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
+            Ok(PostgresConfig {
+                password: Some(password),
+                ..first.clone()
+            })
         })),
         ..config(&server, &database)
     };
@@ -114,7 +118,7 @@ fn a_password_that_changes_while_it_runs_is_read_again() {
     let refused = refusal(&store, "password authentication failed");
     assert!(!refused.contains("first password"), "{refused}");
     std::fs::remove_file(&file).unwrap();
-    let unread = refusal(&store, "cannot read the password");
+    let unread = refusal(&store, "cannot read the settings");
     assert!(unread.contains("No such file"), "{unread}");
     std::fs::write(&file, "second password").unwrap();
     insist(|| store.usage_count());

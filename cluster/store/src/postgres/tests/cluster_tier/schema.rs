@@ -188,3 +188,14 @@ fn records_of_earlier_versions_are_summarised() {
         (41, (1..=40).sum::<u64>() + 7)
     );
 }
+
+/// Logical replication refuses to change the rows of other tables.
+#[test]
+fn every_table_has_a_primary_key() {
+    let (server, database) = (postgres::shared(), postgres::shared().database());
+    PostgresStore::open(&config(server, &database)).unwrap();
+    let without = "SELECT coalesce(string_agg(relname, ' '), 'none') FROM pg_class
+        WHERE relkind = 'r' AND relnamespace = current_schema()::regnamespace
+            AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = pg_class.oid AND indisprimary)";
+    assert_eq!(server.admin(&database, without).trim(), "none");
+}

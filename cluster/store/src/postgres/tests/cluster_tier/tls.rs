@@ -160,6 +160,19 @@ fn the_urls_of_hosting_services_connect() {
         let refused = open(query).unwrap_err();
         assert!(refused.contains(expected), "{query}: {refused}");
     }
+
+    let store = open("sslmode=require&sslcert=~/cert&sslkey=~/key").unwrap();
+    let renewed = authority("renewed");
+    let client = identity(&renewed, "tyr");
+    std::fs::write(files.path().join("cert"), client.certificate).unwrap();
+    std::fs::write(files.path().join("key"), client.key).unwrap();
+    server.require_client_certificates(&renewed.pem());
+    server.stop();
+    store.usage_count().unwrap_err();
+    server.resume();
+    until("the renewed certificate is used", || {
+        store.usage_count().is_ok()
+    });
 }
 
 #[test]
