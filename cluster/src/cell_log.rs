@@ -4,7 +4,9 @@
 //! Each process appends to `cluster-BOOT.log` in `data_dir`. The file also has what earlier
 //! processes left, so theirs are removed once it is written.
 //!
-//! If a write fails, the next one replaces the file.
+//! If a write fails, the next one replaces the file. So does a fold, which removes cells and adds their
+//! totals at once. The folded processes have a line of their own kind, which version 0.5 drops: it would
+//! not keep that line in step with the totals.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_core::cell::is_expired;
+use cluster_core::fold::{Folded, is_marker};
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
 use durable_file::replace_file;
@@ -36,6 +39,8 @@ pub(crate) struct CellLog {
     me: Origin,
     /// The newest state of each cell, by origin, name and epoch.
     cells: BTreeMap<(Origin, Arc<str>, i64), WireCell>,
+    /// The processes whose usage is in the totals; `None` before the first fold.
+    folded: Option<Folded>,
     /// Files of earlier processes that were read.
     earlier: Vec<PathBuf>,
     /// `None` if the next write has to replace the file.
@@ -57,12 +62,19 @@ struct CellLogLine {
     expires_at_ms: u64,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+struct FoldedLine {
+    /// The node in hexadecimal digits, and its last folded boot.
+    folded: Vec<(String, u64)>,
+}
+
 impl CellLog {
     pub(crate) fn new(folder: &Path, me: Origin) -> Self {
         Self {
             folder: folder.to_owned(),
             me,
             cells: BTreeMap::new(),
+            folded: None,
             earlier: Vec::new(),
             file: None,
             room: 0,
@@ -83,15 +95,21 @@ impl CellLog {
                 continue;
             }
             for line in BufReader::new(File::open(entry.path())?).split(b'\n') {
-                if let Some((origin, cell)) = decode(&line?) {
+                let line = line?;
+                if let Some((origin, cell)) = decode(&line) {
                     self.keep(origin, cell);
+                } else if let Some(folded) = decode_folded(&line) {
+                    self.fold(&folded);
                 }
             }
             self.earlier.push(entry.path());
         }
-        let cells = self.cells.iter();
+        let cells = self
+            .cells
+            .iter()
+            .map(|((origin, ..), cell)| (*origin, cell.clone()));
         Ok(cells
-            .map(|((origin, ..), cell)| (*origin, cell.clone()))
+            .chain(self.folded.iter().flat_map(Folded::markers))
             .collect())
     }
 
@@ -103,7 +121,11 @@ impl CellLog {
         now: Timestamp,
     ) -> io::Result<()> {
         let mut lines = Vec::new();
-        for (origin, cell) in cells {
+        if let Some(folded) = Folded::of(cells) {
+            self.fold(&folded);
+            self.file = None;
+        }
+        for (origin, cell) in cells.iter().filter(|(_, cell)| !is_marker(cell)) {
             encode(&mut lines, *origin, cell);
             self.keep(*origin, cell.clone());
         }
@@ -117,9 +139,18 @@ impl CellLog {
         Ok(())
     }
 
+    fn fold(&mut self, more: &Folded) {
+        let folded = self.folded.take().unwrap_or_default().union(more);
+        self.cells
+            .retain(|(origin, ..), _| !folded.contains(*origin));
+        self.folded = Some(folded);
+    }
+
     fn keep(&mut self, origin: Origin, cell: WireCell) {
         let key = (origin, Arc::clone(&cell.counter), cell.epoch);
-        if self.cells.get(&key).is_none_or(|kept| kept.ver <= cell.ver) {
+        let is_newer = |kept: &WireCell| (kept.ver, kept.used) <= (cell.ver, cell.used);
+        let is_folded = self.folded.as_ref().is_some_and(|it| it.contains(origin));
+        if !is_folded && self.cells.get(&key).is_none_or(is_newer) {
             self.cells.insert(key, cell);
         }
     }
@@ -129,6 +160,13 @@ impl CellLog {
         self.cells
             .retain(|_, cell| !is_expired(cell.expires_at, now));
         let mut lines = Vec::new();
+        if let Some(folded) = &self.folded {
+            let folded = folded
+                .entries()
+                .map(|it| (it.node.to_string(), it.boot))
+                .collect();
+            frame::encode(&FoldedLine { folded }, &mut lines);
+        }
         for ((origin, ..), cell) in &self.cells {
             encode(&mut lines, *origin, cell);
         }
@@ -156,6 +194,17 @@ fn encode(lines: &mut Vec<u8>, origin: Origin, cell: &WireCell) {
         expires_at_ms: cell.expires_at.0,
     };
     frame::encode(&line, lines);
+}
+
+fn decode_folded(line: &[u8]) -> Option<Folded> {
+    let FoldedLine { folded } = frame::decode(line)?;
+    let entries = folded.into_iter().map(|(node, boot)| {
+        let node = NodeKey(u128::from_str_radix(&node, 16).ok()?);
+        Some(Origin { node, boot })
+    });
+    entries
+        .collect::<Option<Vec<_>>>()
+        .map(Folded::from_entries)
 }
 
 fn decode(line: &[u8]) -> Option<(Origin, WireCell)> {
@@ -272,5 +321,22 @@ mod tests {
         assert_eq!(text.lines().count(), 1, "{text}");
         let newest = many.last().cloned().unwrap();
         assert_eq!(start(dir.path(), 2).1, [(run(1), newest)]);
+    }
+
+    #[test]
+    fn a_fold_replaces_cells_by_their_total_in_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let used = |used| WireCell {
+            used,
+            ..cell("a", 0)
+        };
+        let mut log = CellLog::new(dir.path(), run(30));
+        log.append(&[(run(10), used(3)), (run(20), used(4))], NOW)
+            .unwrap();
+        let mut expected = vec![(cluster_core::fold::TOTALS, used(3))];
+        expected.extend(Folded::from_entries([run(10)]).markers());
+        log.append(&expected, NOW).unwrap();
+        expected.insert(1, (run(20), used(4)));
+        assert_eq!(CellLog::new(dir.path(), run(40)).load().unwrap(), expected);
     }
 }

@@ -59,6 +59,7 @@ mod status;
 mod testing;
 mod worker;
 
+pub use cluster_core::cell::{MAX_CELLS, MAX_ORIGINS};
 pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
     KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,

@@ -7,6 +7,9 @@ use crate::origin::Origin;
 /// The name in the row of a process that has shut down. No node has an empty name.
 pub const DEPARTED_NAME: &str = "";
 
+/// How long the row of a node that has stopped is kept.
+pub const HEARTBEAT_KEPT: Duration = Duration::from_hours(7 * 24);
+
 /// One row of the table of heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatRow {

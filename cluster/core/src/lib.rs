@@ -15,6 +15,7 @@ pub mod config;
 mod core;
 mod enforcement;
 pub mod entity;
+pub mod fold;
 #[cfg(fuzzing)]
 #[doc(hidden)]
 #[path = "../../../fuzz/private/link.rs"]

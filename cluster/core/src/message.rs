@@ -11,6 +11,7 @@ use policy::{DemandReport, Timestamp};
 use sha2::{Digest, Sha256};
 
 use crate::entity::{Change, Entity};
+use crate::fold::Folded;
 use crate::lease_message::LeaseMessage;
 use crate::origin::Origin;
 
@@ -27,8 +28,11 @@ const CAPS_READ_BY_0_5: u64 = 1 | 4 | 8 | 16;
 /// The node confirms claims to eventual limits.
 pub const CAP_CLAIMS: u64 = 64;
 
+/// The node folds the cells of ended processes.
+pub const CAP_FOLDS: u64 = 128;
+
 /// The capabilities of this version.
-pub const CAPABILITIES: u64 = CAPS_READ_BY_0_5 | CAP_VERSION_0_5 | CAP_CLAIMS;
+pub const CAPABILITIES: u64 = CAPS_READ_BY_0_5 | CAP_VERSION_0_5 | CAP_CLAIMS | CAP_FOLDS;
 
 /// Most added claims in one frame.
 pub const BATCH_CLAIMS: usize = 128;
@@ -114,6 +118,8 @@ pub enum Frame {
     /// The sender's demand for a fair limit.
     Demand(DemandReport),
     Claims(ClaimUpdate),
+    /// The processes whose usage is in the totals that the sender sends from now on.
+    Folded(Folded),
 }
 
 /// Changes of the sender's claims, and its answer to those of the receiver. Its current cells of the

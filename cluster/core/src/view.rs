@@ -188,7 +188,7 @@ pub enum DegradedReason {
     OutdatedNodes { nodes: Vec<String> },
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
-    /// This node keeps no more cells: new ones of other nodes are ignored.
+    /// This node keeps no more cells or origins, and has ignored some.
     TooManyCells,
     /// Discovery returns no node of this cluster, not even this one.
     Discovery,

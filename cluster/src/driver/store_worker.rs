@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use cluster_core::fold::Folded;
 use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
@@ -46,7 +47,7 @@ const LAST_WRITES: Duration = Duration::from_secs(5);
 
 /// Most windows that are sealed in one transaction.
 const SEAL_AT_ONCE: u32 = 1_000;
-/// Time limit for the transactions of one request to seal windows.
+/// Time limit for the transactions of one request to seal windows or to fold.
 const SEAL_FOR: Duration = Duration::from_secs(2);
 
 /// The running thread. It ends when this is dropped and all requests are answered.
@@ -235,6 +236,7 @@ impl StoreWorkerConfig {
                 let result = log.note(store.flush_cells(&cells));
                 StoreReply::FlushCells { cells, result }
             }
+            StoreRequest::Fold(ended) => StoreReply::Fold(log.note(self.fold(&ended))),
             StoreRequest::TakeTerm { scope, task } => {
                 let result = log.note(store.acquire_lease(&scope, &task, self.me, LEASE));
                 StoreReply::TakeTerm {
@@ -275,6 +277,18 @@ impl StoreWorkerConfig {
     fn beat(&self, name: &str) -> Result<(), StoreError> {
         let tag = self.keys.heartbeat_tag(self.me, name);
         self.store.heartbeat(self.me, name, &self.region, &tag)
+    }
+
+    /// Stops after [`SEAL_FOR`], because heartbeats wait meanwhile. Returns true if more is left.
+    fn fold(&self, ended: &Folded) -> Result<bool, StoreError> {
+        let begun = Instant::now();
+        while self.store.fold(ended)? {
+            if begun.elapsed() > SEAL_FOR {
+                return Ok(true);
+            }
+        }
+        tracing::info!("folded the usage of ended processes into totals");
+        Ok(false)
     }
 
     fn beats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
@@ -351,7 +365,7 @@ impl FailureLog {
     }
 }
 
-fn wire(cells: Vec<(Origin, Cell)>) -> Vec<(Origin, WireCell)> {
+pub(crate) fn wire(cells: Vec<(Origin, Cell)>) -> Vec<(Origin, WireCell)> {
     let wire = |cell: Cell| WireCell {
         counter: cell.counter.into(),
         epoch: cell.epoch,

@@ -10,6 +10,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_core::fold::Folded;
+pub(super) use cluster_core::heartbeat::HEARTBEAT_KEPT;
 use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{Outcome, WireCell};
@@ -35,9 +37,6 @@ pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
 /// that.
 pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
 
-/// Retention of the heartbeat of a node that has stopped.
-pub(super) const HEARTBEAT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
-
 /// The part of a store that clusters use. Calls block; none is made on a request's path.
 pub trait ClusterStore {
     /// Reads the settled cells that have not expired at `now`, per origin. Each has the larger of
@@ -47,6 +46,16 @@ pub trait ClusterStore {
     /// Raises the reported totals of these cells to their `used`, if that is larger. Records are
     /// not needed for it and do not count twice when they arrive.
     fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError>;
+
+    /// Adds these processes to the folded ones, and moves a part of their cells and leases into the
+    /// totals. Returns true if more are left. [`Self::cells_by_origin`] returns the set as markers, and
+    /// [`Self::flush_cells`] takes it in that form.
+    fn fold(&self, _ended: &Folded) -> Result<bool, StoreError> {
+        Err(StoreError::failed(
+            "fold ended processes",
+            "this needs Postgres",
+        ))
+    }
 
     /// Removes cells of windows that ended ten minutes ago, both by `now` and by the clock of the
     /// database, except those that are still to be sealed. The cells belong to all nodes and would

@@ -11,7 +11,8 @@ use sha2::{Digest, Sha256};
 /// The node of rows from earlier versions, which did not write it.
 pub(crate) const UNKNOWN_NODE: NodeKey = NodeKey(0);
 
-/// The number of rows that merge the cells of ended processes. No process has it as its boot.
+/// The number of rows that sum up the cells of ended processes, as `cluster_core::fold::TOTALS`.
+/// No process has it as its boot.
 pub(super) const MERGED: i64 = 1;
 
 /// Bit that marks numbers of origins. Unix milliseconds do not reach it for a hundred million

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -63,6 +63,9 @@ pub mod frame {
         Demand(super::DemandReport),
         #[prost(message, tag = "26")]
         Claims(super::ClaimUpdate),
+        /// the last folded process of each node, without versions
+        #[prost(message, tag = "27")]
+        Folded(super::Digest),
     }
 }
 /// One process of one node.

@@ -4,7 +4,8 @@
 //! Merging is commutative, associative and idempotent, and a cell's settled total never decreases.
 //! Cells may therefore arrive twice, late, out of order or over any path. `CellStore` holds the
 //! cells of all origins, including this process. It is bounded: beyond `CellStore::most` new
-//! cells of other origins are rejected.
+//! cells of ended processes are rejected. Live processes, totals and sites have as much room again, so
+//! that history never keeps nodes from sharing their current usage.
 
 mod origin_cells;
 mod slots;
@@ -12,23 +13,27 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use policy::Timestamp;
 
 pub(crate) use self::origin_cells::{CellState, OriginCells};
 pub(crate) use self::slots::{Slot, Slots, in_turn};
+use crate::fold::{FIRST_BOOT, TOTALS};
 use crate::origin::Origin;
 
 /// Most cells of all origins.
-pub(crate) const MAX_CELLS: usize = 1_000_000;
+pub const MAX_CELLS: usize = 1_000_000;
 
-/// Most origins: live ones, and others whose windows have not ended.
-const MAX_ORIGINS: usize = 4_096;
+/// Most origins: live processes, and ended ones that are not folded yet.
+pub const MAX_ORIGINS: usize = 4_096;
 
 /// Largest accepted amount. With larger ones the sum over all origins could overflow a `u64`.
 const MAX_AMOUNT: u64 = 1 << 56;
+
+/// The same for the sum of all folded processes: over four billion dollars.
+const MAX_TOTAL: u64 = 1 << 62;
 
 /// How long an expired cell is kept, in milliseconds, for nodes whose clock is behind.
 pub const GRACE_MS: u64 = 5_000;
@@ -72,6 +77,7 @@ pub(crate) struct CellStore {
     origins: BTreeMap<Origin, OriginCells>,
     count: usize,
     most: usize,
+    live: BTreeSet<Origin>,
     /// Where the next sweep continues.
     cursor: Option<(Origin, CellKey)>,
 }
@@ -82,6 +88,7 @@ impl CellStore {
             origins: BTreeMap::new(),
             count: 0,
             most,
+            live: BTreeSet::new(),
             cursor: None,
         }
     }
@@ -131,11 +138,16 @@ impl CellStore {
         if !self.has_room_for(origin) {
             return Merged::Refused;
         }
+        let is_full = self.count >= self.most.saturating_mul(self.room_factor(origin));
         let cells = self.origins.entry(origin).or_default();
-        if self.count >= self.most && cells.state(key).is_none() {
+        if is_full && cells.state(key).is_none() {
             return Merged::Refused;
         }
-        state.used = state.used.min(MAX_AMOUNT);
+        state.used = state.used.min(if origin == TOTALS {
+            MAX_TOTAL
+        } else {
+            MAX_AMOUNT
+        });
         state.held = state.held.min(MAX_AMOUNT);
         let (before, after) = cells.merge(key, state);
         if before.is_none() {
@@ -232,8 +244,35 @@ impl CellStore {
         }
     }
 
+    /// Sets the processes whose cells come before those of ended ones.
+    pub(crate) fn set_live(&mut self, live: BTreeSet<Origin>) {
+        self.live = live;
+    }
+
+    /// Removes an origin, and returns its cells.
+    pub(crate) fn remove(&mut self, origin: Origin) -> OriginCells {
+        let cells = self.origins.remove(&origin).unwrap_or_default();
+        self.count -= cells.iter().count();
+        cells
+    }
+
+    /// Returns true if a tenth of the room is free.
+    pub(crate) fn has_spare_room(&self) -> bool {
+        self.count < self.most - self.most / 10
+            && self.origins.len() < MAX_ORIGINS - MAX_ORIGINS / 10
+    }
+
+    fn room_factor(&self, origin: Origin) -> usize {
+        if origin.boot < FIRST_BOOT || self.live.contains(&origin) {
+            2
+        } else {
+            1
+        }
+    }
+
     fn has_room_for(&self, origin: Origin) -> bool {
-        self.origins.len() < MAX_ORIGINS || self.origins.contains_key(&origin)
+        self.origins.contains_key(&origin)
+            || self.origins.len() < MAX_ORIGINS * self.room_factor(origin)
     }
 }
 

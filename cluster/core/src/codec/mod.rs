@@ -23,6 +23,7 @@ use proto::v1::frame::Body;
 
 use self::cells::{CounterTextDecoder, CounterTextEncoder};
 use self::values::{fixed, nanos, origin_from, origin_to, seen_from, seen_to};
+use crate::fold::Folded;
 use crate::message::{
     CellBatch, ConfigurationMark, EntityBatch, Frame, Hello, MessageId, NOTICE_BYTES, Notice,
     OUTCOME_BYTES, Outcome,
@@ -79,6 +80,7 @@ pub fn weight(frame: &wire::Frame) -> usize {
     let items = match &frame.body {
         Some(
             Body::Digest(wire::Digest { seen })
+            | Body::Folded(wire::Digest { seen })
             | Body::Relay(wire::Relay { seen })
             | Body::Ack(wire::Ack { seen }),
         ) => seen.len(),
@@ -170,6 +172,9 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         Frame::Lease(message) => leases::body_of(message),
         Frame::Demand(report) => Body::Demand(demand::report_to(&report)),
         Frame::Claims(update) => Body::Claims(claims::update_to(update)),
+        Frame::Folded(folded) => Body::Folded(wire::Digest {
+            seen: seen_to(folded.entries().map(|entry| (entry, 0)).collect()),
+        }),
         Frame::Drain => Body::Drain(wire::Drain {}),
         Frame::StoreAway { away } => Body::StoreAway(wire::StoreAway { away }),
         Frame::Configuration(mark) => Body::Configuration(mark_to(mark)),
@@ -282,6 +287,9 @@ impl FrameDecoder {
             Body::LeaseCallReply(reply) => Frame::Lease(leases::call_reply_from(reply)?),
             Body::Demand(report) => Frame::Demand(demand::report_from(report)?),
             Body::Claims(update) => Frame::Claims(claims::update_from(update)?),
+            Body::Folded(wire::Digest { seen }) => Frame::Folded(Folded::from_entries(
+                seen_from(seen)?.into_iter().map(|(entry, _)| entry),
+            )),
             Body::Drain(wire::Drain {}) => Frame::Drain,
             Body::StoreAway(wire::StoreAway { away }) => Frame::StoreAway { away },
             Body::Configuration(mark) => Frame::Configuration(mark_from(mark)?),

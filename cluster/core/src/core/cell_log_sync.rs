@@ -7,6 +7,7 @@ use policy::CounterId;
 
 use super::{Core, CounterSync, Effect, LocalNode, Now};
 use crate::cell::CellKey;
+use crate::fold::Folded;
 use crate::lease_message::Claim;
 use crate::message::WireCell;
 use crate::origin::Origin;
@@ -26,9 +27,8 @@ pub(super) struct CellLogSync {
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
     next_remote: Duration,
-    /// The usage that the log had at the start. It counts only without the store, which may have been
-    /// replaced on purpose.
-    pub(super) restored_usage: Vec<(Origin, WireCell)>,
+    /// The folded processes, as the log has them.
+    folded: Folded,
 }
 
 impl CellLogSync {
@@ -47,10 +47,7 @@ impl Core {
     pub fn restore_cells(&mut self, cells: Vec<(Origin, WireCell)>, now: Now) {
         let claims = claims_of_killed_old_processes(&cells, &self.local.config.name, now);
         self.leases.learn(claims, now);
-        let is_usage = |(_, cell): &(Origin, WireCell)| cell.counter.parse::<CounterId>().is_ok();
-        let (usage, others) = cells.into_iter().partition(is_usage);
-        self.cell_log.restored_usage = usage;
-        self.store_sync.keep(others);
+        self.store_sync.keep(cells);
     }
 }
 
@@ -81,6 +78,10 @@ impl CellLogSync {
         let mut cells = counter_sync.take_unlogged();
         let own = std::mem::take(&mut self.dirty).into_iter();
         cells.extend(own.filter_map(|key| Some((local.config.me, counter_sync.own_cell(key)?))));
+        if self.folded != *counter_sync.folded() {
+            self.folded.clone_from(counter_sync.folded());
+            cells.extend(self.folded.markers());
+        }
         local.effects.push(Effect::LogCells(cells));
         (self.is_writing, self.next_remote) = (true, now.mono + REMOTE_EVERY);
     }

@@ -7,6 +7,7 @@ use policy::ClaimOutcome;
 
 use super::StoreReply;
 use crate::entity::{Change, Entity};
+use crate::fold::Folded;
 use crate::lease::LeaseEffect;
 use crate::message::{Frame, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
@@ -66,6 +67,8 @@ pub enum Effect {
         revision: u64,
     },
     ClusterEvent(ClusterEvent),
+    /// End the process for this reason. The next one is a member again.
+    Fatal(&'static str),
     Diagnosed {
         id: u64,
         diagnosis: Diagnosis,
@@ -122,8 +125,10 @@ pub enum StoreRequest {
     ReadHeartbeats,
     /// All live cells, by origin.
     LoadCells,
-    /// Raise the stored cells to these: at most 2,000.
+    /// Raise the stored cells to these: at most 2,000, and the markers of any totals among them.
     FlushCells(Vec<(Origin, WireCell)>),
+    /// Fold these processes.
+    Fold(Folded),
     /// Take or renew a term for 20 s.
     TakeTerm {
         scope: String,
@@ -167,6 +172,7 @@ impl StoreRequest {
                 task,
                 result: Err(()),
             },
+            Self::Fold(_) => StoreReply::Fold(Err(())),
             Self::ReleaseTerm { .. } => StoreReply::ReleaseTerm(Err(())),
             Self::ReadTerm { scope, task } => StoreReply::ReadTerm {
                 scope,

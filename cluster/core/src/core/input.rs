@@ -142,6 +142,8 @@ pub enum StoreReply {
         cells: Vec<(Origin, WireCell)>,
         result: Result<(), ()>,
     },
+    /// True if the store has more cells to fold.
+    Fold(Result<bool, ()>),
     /// The term that this node now holds for 20 s; `None`: another node holds it.
     TakeTerm {
         scope: String,

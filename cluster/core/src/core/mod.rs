@@ -12,6 +12,7 @@ mod counter_sync;
 mod diagnose;
 mod effect;
 mod entity_sync;
+mod folding;
 mod handover;
 mod heartbeats;
 mod input;
@@ -48,6 +49,7 @@ pub use self::counter_sync::cell_expiry::is_ahead;
 use self::counter_sync::state::CounterSync;
 pub use self::effect::{ClusterEvent, Diagnosis, Effect, StoreRequest};
 use self::entity_sync::state::EntitySync;
+use self::folding::Folding;
 use self::handover::HandoverState;
 use self::heartbeats::state::HeartbeatTable;
 pub use self::input::{Command, Input, StoreReply};
@@ -127,6 +129,7 @@ pub struct Core {
     /// When the leases were last told about the members.
     fleet_at: Option<Duration>,
     cell_log: CellLogSync,
+    folding: Folding,
     handover: HandoverState,
     partition: PartitionState,
     heartbeats: HeartbeatTable,
@@ -170,6 +173,7 @@ impl Core {
             counter_sync: CounterSync::new(config.me, counters, mono),
             limit_evaluator: LimitEvaluator::new(),
             cell_log: CellLogSync::default(),
+            folding: Folding::default(),
             handover: HandoverState::default(),
             partition: PartitionState::default(),
             heartbeats: HeartbeatTable::new(mono),
@@ -330,6 +334,7 @@ impl Core {
         self.leader_tasks.verify_outcomes(now, &mut self.local);
         self.balance_fair_limits(now);
         self.poll_store(now);
+        self.propose_fold(now);
         self.local.forget_peers();
         self.round_trips.poll_round_trips(now, &mut self.local);
         self.apply_membership_effects(now);

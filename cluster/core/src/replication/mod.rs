@@ -17,6 +17,7 @@ use std::time::Duration;
 pub(crate) use self::lag::WindowMax;
 use self::send_progress::SendProgress;
 use crate::cell::{CellKey, CellState, CellStore};
+use crate::fold::{Folded, TOTALS};
 use crate::message::{BATCH_CELLS, CellBatch, WireCell};
 use crate::origin::Origin;
 
@@ -111,7 +112,9 @@ impl LinkSync {
             }
             let versioned = cells.seen() > known.unwrap_or(0);
             let unversioned = known.is_none() && !cells.page(None, 1, false).is_empty();
-            let past = first && self.is_predecessor(origin) && !cells.is_empty();
+            // These cells can grow without a new version.
+            let past =
+                first && (self.is_predecessor(origin) || origin == TOTALS) && !cells.is_empty();
             if !versioned && !unversioned && !past {
                 continue;
             }
@@ -170,6 +173,11 @@ impl LinkSync {
             out.or_insert_with(|| SendProgress::between(cells.seen(), cells.seen()))
                 .send_whole();
         }
+    }
+
+    /// Removes what this link remembers of folded processes.
+    pub(crate) fn forget(&mut self, folded: &Folded) {
+        self.chained.retain(|origin, _| !folded.contains(*origin));
     }
 
     fn is_predecessor(&self, origin: Origin) -> bool {

@@ -16,6 +16,7 @@ use super::lease_table::LeaseTable;
 use super::scenario::InjectedBug;
 use crate::core::{StoreReply, StoreRequest};
 use crate::entity::Entity;
+use crate::fold::{Folded, TOTALS, is_marker};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::lease::escrow::LeaseState;
 use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
@@ -31,9 +32,10 @@ type Cells = BTreeMap<(Origin, Arc<str>, i64), Stored>;
 #[derive(Debug, Default)]
 pub(super) struct Database {
     cells: Cells,
+    folded: Folded,
     pub(super) leases: LeaseTable,
     /// The cells and leases that a restore brings back.
-    backup: (Cells, LeaseTable),
+    backup: (Cells, Folded, LeaseTable),
     restores: u64,
     heartbeats: BTreeMap<NodeKey, Heartbeat>,
     terms: BTreeMap<(String, String), TermRow>,
@@ -102,11 +104,19 @@ impl Database {
                 StoreReply::RenewHeartbeat(Ok(()))
             }
             StoreRequest::ReadHeartbeats => StoreReply::ReadHeartbeats(Ok(self.rows(now))),
-            StoreRequest::LoadCells => StoreReply::LoadCells(Ok(self.live_cells(now))),
+            StoreRequest::LoadCells => {
+                let cells = self
+                    .live_cells(now)
+                    .into_iter()
+                    .chain(self.folded.markers());
+                StoreReply::LoadCells(Ok(cells.collect()))
+            }
+            StoreRequest::Fold(ended) => {
+                self.fold(&ended);
+                StoreReply::Fold(Ok(false))
+            }
             StoreRequest::FlushCells(cells) => {
-                for (origin, cell) in &cells {
-                    self.raise(*origin, cell);
-                }
+                self.flush(&cells);
                 StoreReply::FlushCells {
                     cells,
                     result: Ok(()),
@@ -150,12 +160,37 @@ impl Database {
         }
     }
 
+    pub(super) fn flush(&mut self, cells: &[(Origin, WireCell)]) {
+        if let Some(ended) = Folded::of(cells) {
+            self.fold(&ended);
+        }
+        for (origin, cell) in cells {
+            if !is_marker(cell) && !self.folded.contains(*origin) {
+                self.raise(*origin, cell);
+            }
+        }
+    }
+
+    fn fold(&mut self, ended: &Folded) {
+        self.folded = self.folded.union(ended);
+        let rows: Vec<_> = self
+            .cells
+            .extract_if(.., |(origin, ..), _| self.folded.contains(*origin))
+            .collect();
+        for ((_, counter, epoch), row) in rows {
+            let total = self.cells.entry((TOTALS, counter, epoch));
+            total
+                .and_modify(|total| total.used += row.used)
+                .or_insert(row);
+        }
+    }
+
     pub(super) fn back_up(&mut self) {
-        self.backup = (self.cells.clone(), self.leases.clone());
+        self.backup = (self.cells.clone(), self.folded.clone(), self.leases.clone());
     }
 
     pub(super) fn restore(&mut self) {
-        (self.cells, self.leases) = self.backup.clone();
+        (self.cells, self.folded, self.leases) = self.backup.clone();
         self.restores += 1;
     }
 

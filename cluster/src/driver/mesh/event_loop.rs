@@ -82,6 +82,7 @@ pub(super) struct EventLoop {
     pending: VecDeque<Input>,
     published_at: Duration,
     view_changed: bool,
+    fatal: fn(&str),
 }
 
 /// Creates the core and the event loop, and starts to accept connections. Without sockets the node
@@ -149,6 +150,7 @@ pub(super) async fn begin(
         pending: VecDeque::new(),
         published_at: Duration::ZERO,
         view_changed: true,
+        fatal: config.fatal,
     };
     Ok((event_loop, sources))
 }
@@ -194,7 +196,7 @@ impl EventLoop {
         let (mut writer, store_worker) = self.into_handover_writer();
         // The new process waits for the sockets, so it finds this.
         writer.write().await;
-        writer.run(&store_worker, sources.close(), stopped).await;
+        Box::pin(writer.run(&store_worker, sources.close(), stopped)).await;
         Ok(store_worker)
     }
 
@@ -473,6 +475,7 @@ impl EventLoop {
                         tracing::error!("the cluster event queue is full: an event was dropped");
                     }
                 }
+                Effect::Fatal(reason) => (self.fatal)(reason),
                 Effect::Diagnosed { id, diagnosis } => {
                     if let Some(found) = self.diagnoses.get(&id) {
                         // The receiver may be closed or full.

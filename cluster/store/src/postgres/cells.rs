@@ -8,12 +8,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use cluster_core::fold::{Folded, TOTALS, is_marker};
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::site::SITE_BOOT;
 use policy::Timestamp;
 use tokio_postgres::types::ToSql;
 
+use super::fold;
 use super::query::{Client, QueryError, QueryResult, Transaction, clean, signed};
 use crate::fleet::ENDED_KEPT_MS;
 use crate::record::{UsageRecord, charges_from_json};
@@ -33,10 +35,12 @@ const KNOW_ORIGINS: &str = "
     FROM unnest($1::bigint[], $2::text[], $3::bigint[]) AS known (number, node, boot)
     ON CONFLICT DO NOTHING";
 
-// A sum that overflows its column would fail its batch on every retry.
+// A sum that overflows its column would fail its batch on every retry. Late records of a folded process
+// go to the totals.
 const ADD_CHARGES: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, site_changed_at)
-    SELECT counter, epoch, $1::bigint, expires_at_ms, amount, CASE WHEN $6 THEN clock_timestamp() END
+    SELECT counter, epoch, (SELECT CASE WHEN is_folded($7::text::uuid, $8) THEN 1 ELSE $1::bigint END),
+        expires_at_ms, amount, CASE WHEN $6 THEN clock_timestamp() END
     FROM unnest($2::text[], $3::bigint[], $4::bigint[], $5::bigint[])
         AS addition (counter, epoch, expires_at_ms, amount)
     ORDER BY counter COLLATE \"C\", epoch
@@ -59,8 +63,7 @@ const RAISE_CELLS: &str = "
         expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms)
     WHERE cell.live < excluded.live";
 
-// Earlier versions read cells while they hold this lock exclusively, so every transaction that adds
-// usage shares it.
+// Every transaction that adds usage shares this lock, so that no process is folded meanwhile.
 pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
 // Of one boot only. Its records are numbered in the order of their commits, because one thread
@@ -112,20 +115,52 @@ pub(super) async fn add(
         .map(|((counter, epoch), (amount, end))| (counter, epoch, signed(end.0), signed(amount)))
         .collect();
     let add = transaction.prepare_cached(ADD_CHARGES).await?;
-    let parameters: [&(dyn ToSql + Sync); 6] =
-        [&number, &counters, &epochs, &expiries, &amounts, &is_site];
+    let parameters: [&(dyn ToSql + Sync); 8] = [
+        &number,
+        &counters,
+        &epochs,
+        &expiries,
+        &amounts,
+        &is_site,
+        &origin.node.to_string(),
+        &signed(origin.boot),
+    ];
     transaction.execute(&add, &parameters).await?;
     Ok(())
 }
 
-/// Raises cells to the totals that their origins reported, if these are larger.
+/// Raises cells to the totals that their origins reported, if these are larger. The totals of folded
+/// processes come with their markers.
 pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> QueryResult<()> {
-    let told = ReportedCells::of(cells);
+    let of_totals = Folded::of(cells);
+    if let Some(ended) = &of_totals {
+        fold::extend(client, ended).await?;
+    }
     let transaction = client.transaction().await?;
-    let origins: BTreeSet<Origin> = cells.iter().map(|(origin, _)| *origin).collect();
-    know(&transaction, origins).await?;
+    let (_, folded) = tokio::try_join!(
+        biased;
+        async { Ok(transaction.batch_execute(SHARE_USAGE).await?) },
+        fold::read(&transaction),
+    )?;
+    let counts = |(origin, cell): &&(Origin, WireCell)| {
+        !is_marker(cell) && !folded.contains(*origin) && (*origin != TOTALS || of_totals.is_some())
+    };
+    let cells: Vec<_> = cells.iter().filter(counts).cloned().collect();
+    let totals = cells.iter().filter(|(origin, _)| *origin == TOTALS);
+    let totals: Vec<&str> = totals.map(|(_, cell)| &*cell.counter).collect();
+    know(
+        &transaction,
+        BTreeSet::from_iter(cells.iter().map(|(origin, _)| *origin)),
+    )
+    .await?;
+    if !totals.is_empty() {
+        // A total must not stand beside rows that it includes.
+        fold::move_rows(&transaction, &totals).await?;
+    }
     let raise = transaction.prepare_cached(RAISE_CELLS).await?;
-    transaction.execute(&raise, &told.parameters()).await?;
+    transaction
+        .execute(&raise, &ReportedCells::of(&cells).parameters())
+        .await?;
     transaction.commit().await?;
     Ok(())
 }

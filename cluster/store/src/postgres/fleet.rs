@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster_core::fold::Folded;
 use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{Outcome, WireCell};
@@ -100,6 +101,12 @@ impl ClusterStore for PostgresStore {
         }
         self.call("store counters", async |client| {
             cells::raise(client, reported).await
+        })
+    }
+
+    fn fold(&self, ended: &Folded) -> Result<bool, StoreError> {
+        self.call_for(super::load::LIMIT, "fold ended processes", async |client| {
+            super::fold::step(client, ended).await
         })
     }
 

@@ -12,6 +12,7 @@ mod config;
 mod connect;
 mod entities;
 mod fleet;
+mod fold;
 mod foreign_tables;
 mod leases;
 mod link;
@@ -246,9 +247,11 @@ impl Store for PostgresStore {
         me: Origin,
         after: &CellCursor,
     ) -> Result<Option<CellCursor>, StoreError> {
-        self.call("merge counters", async |client| {
-            load::merge(client, me, after).await
-        })
+        let has_more = self.call_for(load::LIMIT, "fold ended processes", async |client| {
+            fold::step_alone(client, me).await
+        })?;
+        // Each step finds its own place.
+        Ok(has_more.then(|| after.clone()))
     }
 
     fn added_cells(

@@ -446,7 +446,12 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
             "discovery does not return even this node: check cluster.discovery".to_owned()
         }
         DegradedReason::TooManyCells => {
-            "the other nodes have more counters than this node keeps: some are ignored".to_owned()
+            format!(
+                "this node has reached its bound of {} counter cells or {} processes, and ignores \
+                 some usage: finish any upgrade, so that ended processes are folded",
+                cluster::MAX_CELLS,
+                cluster::MAX_ORIGINS
+            )
         }
     };
     DegradedResponse {

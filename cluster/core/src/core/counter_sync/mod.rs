@@ -5,13 +5,14 @@ pub(super) mod cell_expiry;
 mod confirmation;
 pub(super) mod quota_usage;
 pub(super) mod state;
+mod totals;
 pub(super) mod tracked_counter;
 
 use crate::cell::CellKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cell::{MAX_CELLS, Merged, Slot};
+use crate::cell::{MAX_CELLS, MAX_ORIGINS, Merged, Slot};
 use crate::core::limits::limit_state::LimitState;
 use crate::core::limits::timing;
 use crate::core::peer_links::peer::Peer;
@@ -19,7 +20,8 @@ use crate::core::{
     Core, CounterSync, Effect, HeartbeatTable, LocalNode, Now, StartupState, StoreSync,
 };
 use crate::enforcement;
-use crate::message::{CellBatch, Frame, WireCell};
+use crate::fold::TOTALS;
+use crate::message::{CAP_FOLDS, CellBatch, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 
 /// A process that was heard this recently over its own link reports its cells itself.
@@ -37,6 +39,10 @@ impl Core {
         }
         if due {
             self.counter_sync.next_sync = now.mono + self.local.config.sync_interval;
+            self.counter_sync.note_live(&self.local);
+            if self.counter_sync.take_room_for_refused() {
+                self.resync_all(now);
+            }
             let live = self.local.live_origins();
             self.counter_sync
                 .sweep(self.local.config.me, &live, now.wall);
@@ -184,7 +190,14 @@ impl CounterSync {
             // Only this process knows its own cells.
             return;
         }
-        if origin.node != from && local.reports_directly(origin, now) {
+        // Version 0.5 forwards totals without saying which processes they include.
+        let has_set = local
+            .link(from)
+            .is_some_and(|link| link.hello().caps & CAP_FOLDS != 0);
+        if origin.node != from && local.reports_directly(origin, now)
+            || self.folded.contains(origin)
+            || origin == TOTALS && !has_set
+        {
             // The batch is acknowledged, so that it is not sent again, but not merged.
             if let Some(link) = local.link_mut(from) {
                 link.sync.declined(batch);
@@ -276,8 +289,9 @@ impl CounterSync {
         local.figures.cells_refused += 1;
         if !std::mem::replace(&mut self.refused, true) {
             tracing::error!(
-                most = MAX_CELLS,
-                "too many counters from other nodes: new ones are ignored; use fewer limits"
+                max_cells = MAX_CELLS,
+                max_processes = MAX_ORIGINS,
+                "too many counters of other processes: some usage does not count"
             );
         }
     }

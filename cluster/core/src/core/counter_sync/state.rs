@@ -15,6 +15,7 @@ use crate::core::counter_sync::confirmation::Unacknowledged;
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
 use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::usage::Baseline;
+use crate::fold::Folded;
 use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::replication::CellEncoder;
@@ -28,7 +29,7 @@ const MAX_COLLECTED_PER_TICK: usize = 65_536;
 const SWEEP_BATCH: usize = 2_000;
 
 /// Usage that counts for less than this is not worth keeping for the next process.
-const LOGGED_FROM: Duration = Duration::from_secs(70);
+pub(super) const LOGGED_FROM: Duration = Duration::from_secs(70);
 
 /// The cells and their counters.
 #[derive(Debug)]
@@ -37,6 +38,8 @@ pub(crate) struct CounterSync {
     pub(super) table: Arc<CounterTable>,
     pub(super) store: CellStore,
     pub(super) counters: Slots<TrackedCounter>,
+    /// The processes whose cells are part of the totals.
+    pub(super) folded: Folded,
     /// Changed on this node and not published yet.
     pub(super) dirty: BTreeSet<Slot>,
     /// To be evaluated again.
@@ -46,7 +49,7 @@ pub(crate) struct CounterSync {
     /// Earlier processes with this node's name and another key, from before its disk was lost.
     pub(super) predecessors: BTreeSet<Origin>,
     /// Cells of other processes whose usage the cell log lacks.
-    unlogged: BTreeSet<(Origin, CellKey)>,
+    pub(super) unlogged: BTreeSet<(Origin, CellKey)>,
     /// Counters of strict limits that changed on this node, for their leases.
     changed_strict: Vec<Arc<Counter>>,
     pub(super) next_sync: Duration,
@@ -63,6 +66,7 @@ impl CounterSync {
             table,
             store: CellStore::new(MAX_CELLS),
             counters: Slots::new(),
+            folded: Folded::default(),
             dirty: BTreeSet::new(),
             stale: BTreeSet::new(),
             gone: BTreeSet::new(),
@@ -213,7 +217,7 @@ impl CounterSync {
         cell: &WireCell,
         now: Timestamp,
     ) -> Result<Option<(Slot, u64)>, Merged> {
-        if crate::cell::is_expired(cell.expires_at, now) {
+        if crate::cell::is_expired(cell.expires_at, now) || self.folded.contains(origin) {
             return Err(Merged::Expired);
         }
         let slot = self.slot(&cell.counter);
@@ -281,7 +285,6 @@ impl CounterSync {
                 );
             }
         }
-        self.refused &= self.store.len() >= MAX_CELLS;
     }
 
     /// Collects the counters that changed on this node.

@@ -51,6 +51,7 @@ pub(crate) struct HeartbeatTable {
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatEntry {
     boot: u64,
+    has_departed: bool,
     /// The age of the row, and when it was read.
     age: Duration,
     told: Duration,
@@ -109,7 +110,12 @@ impl HeartbeatTable {
         let kept = others().map(|row| {
             let boot = row.origin.boot;
             let (age, told) = (age(row), now);
-            let entry = HeartbeatEntry { boot, age, told };
+            let entry = HeartbeatEntry {
+                boot,
+                has_departed: row.name == DEPARTED_NAME,
+                age,
+                told,
+            };
             (row.origin.node, entry)
         });
         self.rows = Some(kept.collect());
@@ -142,6 +148,28 @@ impl HeartbeatTable {
     /// Returns true if the rows were ever read.
     pub(crate) fn were_read(&self) -> bool {
         self.rows.is_some()
+    }
+
+    /// Returns the latest process of each node, and true if it has shut down at least `since` ago.
+    pub(crate) fn processes(&self, since: Duration) -> impl Iterator<Item = (Origin, bool)> {
+        self.rows.iter().flatten().map(move |(node, row)| {
+            (
+                Origin {
+                    node: *node,
+                    boot: row.boot,
+                },
+                row.has_departed && row.age >= since,
+            )
+        })
+    }
+
+    /// Returns true if the rows are current, and every running process in them is a member.
+    pub(crate) fn has_only_members(&self, now: Duration) -> bool {
+        let mut strangers = self.non_members.iter().filter(|(_, it)| it.since.is_some());
+        self.were_read()
+            && !self.is_late(now)
+            && self.unknown.is_empty()
+            && strangers.all(|(node, it)| self.is_stale(it.origin(*node)))
     }
 
     /// Removes live processes from the stale ones, whatever their rows say. While the store is

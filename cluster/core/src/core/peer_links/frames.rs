@@ -48,6 +48,7 @@ impl Core {
                 self.counter_sync
                     .on_cells(node, &batch, now, &mut self.store_sync, &mut self.local)
             }
+            Frame::Folded(folded) => self.on_peer_folded(&folded, now),
             Frame::Ack(acks) => self.on_acks(node, acks, now),
             Frame::Ping { number, sent } => self.local.send(
                 node,

@@ -16,6 +16,7 @@ use crate::core::peer_links::peer::{Peer, PeerLink};
 use crate::core::{
     Core, CounterSync, Effect, LocalNode, MAINTENANCE_INTERVAL, Now, PartitionState, StartupState,
 };
+use crate::fold::Folded;
 use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
 use crate::message::{Frame, Hello};
 use crate::origin::{NodeKey, Origin};
@@ -86,12 +87,17 @@ impl Core {
         let link = PeerLink::new(id, me, hello, now.mono);
         peer.set_link(link);
         self.local.membership.on_link_up(origin, now.mono);
+        self.counter_sync.note_live(&self.local);
         self.send_initial_state(node, now);
         self.link_claims(node, caps);
     }
 
     /// Sends the first frames of a new link.
     fn send_initial_state(&mut self, node: NodeKey, now: Now) {
+        if *self.counter_sync.folded() != Folded::default() {
+            self.local
+                .send(node, Frame::Folded(self.counter_sync.folded().clone()));
+        }
         if self.ready.knows_clock() {
             let digest = self.counter_sync.digest();
             self.local.send(node, Frame::Digest(digest));
@@ -178,8 +184,8 @@ impl Core {
             .request_relays(now, &self.partition, &self.counter_sync, &mut self.local);
     }
 
-    /// Restarts every link and reads the store again. Cluster time jumped ahead, so cells may have
-    /// been rejected before because they seemed too far ahead.
+    /// Restarts every link and reads the store again. That brings back the cells that were rejected
+    /// for lack of room, or because they seemed too far ahead before cluster time jumped.
     pub(super) fn resync_all(&mut self, now: Now) {
         self.counter_sync.mark_incomplete();
         self.store_sync.reload_at(now.mono);

@@ -87,9 +87,9 @@ impl Core {
             self.ready.clock_known = true;
             self.clock.disable_stepping();
             self.counter_sync.send_digest_to_all(&mut self.local);
-            let kept = self.store_sync.take_kept();
-            self.counter_sync
-                .on_stored_cells(&kept, now, &mut self.local);
+            for kept in self.store_sync.take_kept() {
+                self.merge_snapshot(&kept, now);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::cell::CellKey;
 use crate::core::{Core, CounterSync, LocalNode, Now, StoreReply, StoreRequest, StoreSync};
 use crate::enforcement::rendezvous;
+use crate::fold::TOTALS;
 use crate::message::{BATCH_CELLS, WireCell};
 use crate::origin::Origin;
 
@@ -64,13 +65,11 @@ impl Core {
     }
 
     pub(super) fn on_store_reply(&mut self, reply: StoreReply, now: Now) {
-        if let StoreReply::KeptCells(mut cells) = reply {
-            cells.append(&mut self.cell_log.restored_usage);
-            match self.ready.knows_clock() {
-                true => self
-                    .counter_sync
-                    .on_stored_cells(&cells, now, &mut self.local),
-                false => self.store_sync.keep(cells),
+        if let StoreReply::KeptCells(cells) = reply {
+            if self.ready.knows_clock() {
+                self.merge_snapshot(&cells, now);
+            } else {
+                self.store_sync.keep(cells);
             }
             return;
         }
@@ -100,6 +99,7 @@ impl Core {
                 self.store_sync
                     .flushed(&cells, result.is_ok(), now, &self.counter_sync)
             }
+            StoreReply::Fold(result) => self.on_fold_reply(result, now),
             StoreReply::TakeTerm {
                 scope,
                 task,
@@ -146,9 +146,7 @@ impl Core {
         match result {
             Ok(cells) => {
                 self.store_sync.loaded(now.mono);
-                self.cell_log.restored_usage = Vec::new();
-                self.counter_sync
-                    .on_stored_cells(cells, now, &mut self.local);
+                self.merge_load(cells, now);
                 if self.ready.note_load(true) {
                     self.store_sync.next_outcomes = Some(now.mono);
                 }
@@ -189,6 +187,9 @@ impl StoreSync {
         }
         if !self.dirty.is_empty() {
             self.next_flush = now + NEXT_PART;
+        }
+        if cells.iter().any(|(origin, _)| *origin == TOTALS) {
+            cells.extend(counter_sync.folded().markers());
         }
         self.flushing = true;
         local.request_store(StoreRequest::FlushCells(cells));
@@ -341,6 +342,7 @@ impl StoreReply {
             Self::FlushCells { result, .. } => result.is_ok(),
             Self::ReadHeartbeats(result) => result.is_ok(),
             Self::LoadCells(result) => result.is_ok(),
+            Self::Fold(result) => result.is_ok(),
             Self::TakeTerm { result, .. } | Self::ReadTerm { result, .. } => result.is_ok(),
             Self::SaveOutcome { result, .. } => result.is_ok(),
             Self::LoadOutcomes(result) => result.is_ok(),

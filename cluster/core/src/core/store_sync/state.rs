@@ -41,8 +41,8 @@ pub(crate) struct StoreSync {
     /// When this process continued after its last pause.
     resumed_at: Option<Duration>,
     pub(super) next_outcomes: Option<Duration>,
-    /// The cells from this node's disk, until cluster time is known.
-    kept: Vec<(Origin, WireCell)>,
+    /// The cells of each file on this node's disk, until cluster time is known.
+    kept: Vec<Vec<(Origin, WireCell)>>,
     /// True if the last request succeeded.
     pub(super) ok: bool,
 }
@@ -114,11 +114,11 @@ impl StoreSync {
 
     /// Keeps cells from this node's disk until cluster time is known.
     pub(crate) fn keep(&mut self, cells: Vec<(Origin, WireCell)>) {
-        self.kept.extend(cells);
+        self.kept.push(cells);
     }
 
     /// Takes the cells from this node's disk.
-    pub(crate) fn take_kept(&mut self) -> Vec<(Origin, WireCell)> {
+    pub(crate) fn take_kept(&mut self) -> Vec<Vec<(Origin, WireCell)>> {
         std::mem::take(&mut self.kept)
     }
 

@@ -307,6 +307,7 @@ impl Fleet {
                 });
                 StoreReply::ReadHeartbeats(Ok(rows.collect()))
             }
+            StoreRequest::Fold(_) => request.failed(),
             StoreRequest::LoadCells => {
                 let cells = self.cells.iter();
                 let cells = cells.map(|((origin, ..), cell)| (*origin, cell.clone()));

@@ -21,7 +21,11 @@ impl World {
             return;
         };
         if let StoreRequest::FlushCells(cells) = &request
-            && cells.len() > crate::message::BATCH_CELLS
+            && cells
+                .iter()
+                .filter(|(_, it)| !crate::fold::is_marker(it))
+                .count()
+                > crate::message::BATCH_CELLS
         {
             let cells = cells.len();
             self.violate(format_args!("a flush of {cells} cells"));

@@ -1,5 +1,6 @@
 //! Many seeds, those that once failed, and scenarios for single mechanisms.
 
+mod age;
 mod apart;
 mod churn;
 mod claims;

@@ -1,6 +1,7 @@
 //! The store suite with Postgres, and tests specific to Postgres.
 
 mod fleet;
+mod fold;
 mod leases;
 mod moving;
 mod outage;
@@ -97,10 +98,10 @@ fn each_counter_keeps_few_rows_however_many_processes_there_were() {
     let store = PostgresStore::open(&config(server, &database)).unwrap();
     for boot in 1..=9 {
         let batch = [record(boot)];
-        store.record_usage(origin(1, boot), &batch).unwrap();
+        store.record_usage(origin(1, 10 + boot), &batch).unwrap();
     }
     let rows = || server.admin(&database, "SELECT count(*), sum(amount) FROM counter_cells");
-    let merge = || store.merge_cells(origin(1, 9), &CellCursor::default());
+    let merge = || store.merge_cells(origin(1, 19), &CellCursor::default());
     store.heartbeat(origin(2, 1), "n2", "eu", b"").unwrap();
     assert_eq!(merge().unwrap(), None);
     assert_eq!(rows(), "18|54");

@@ -1,0 +1,175 @@
+//! Decides when ended processes are folded, and spreads that decision. `crate::fold` explains the scheme.
+//!
+//! The leader proposes a set to the store. Nodes learn it from the store or from a peer, never from the
+//! proposal itself, because the store must ignore a process's cells before any node's totals include them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::peer_links::peer::Peer;
+use super::{Core, Effect, Now, StoreRequest};
+use crate::fold::{FIRST_BOOT, Folded, OTHER_NODES, TOTALS};
+use crate::heartbeat::HEARTBEAT_KEPT;
+use crate::message::{CAP_FOLDS, Frame, WireCell};
+use crate::origin::{NodeKey, Origin};
+
+/// A process is folded this long after it has shut down or its node has started again. That leaves time
+/// for a long drain, and for an operator to look at its leases. Other ends are not certain, so such a
+/// process is folded when its heartbeat is removed.
+const FOLD_AFTER: Duration = Duration::from_hours(6);
+
+/// Each fold makes all nodes read the store, so processes are folded together.
+const FOLD_EVERY: Duration = Duration::from_mins(10);
+
+/// The pause between two steps of a large fold, and after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Folding {
+    /// When the leader looks for ended processes again; the largest value while the store works.
+    next: Duration,
+    /// True if the store has cells of folded processes left, as after an interrupted fold.
+    is_unfinished: bool,
+}
+
+impl Core {
+    /// On the leader: asks the store to fold the processes that have ended.
+    pub(super) fn propose_fold(&mut self, now: Now) {
+        if now.mono < self.folding.next || !self.may_fold(now) {
+            return;
+        }
+        self.folding.next = now.mono + FOLD_EVERY;
+        let proposal = self.ended_processes(now).union(self.counter_sync.folded());
+        let mut origins = self.counter_sync.cells().origins();
+        if self.folding.is_unfinished || origins.any(|(origin, _)| proposal.contains(origin)) {
+            self.folding.next = Duration::MAX;
+            self.local.request_store(StoreRequest::Fold(proposal));
+        }
+    }
+
+    /// A node of version 0.5 would count a total beside its parts. So every node that may run must be a
+    /// reachable member that folds.
+    fn may_fold(&self, now: Now) -> bool {
+        self.leader_tasks.leaders.current().cluster.as_ref() == Some(&self.local.config.name)
+            && self.ready.has_loaded()
+            && self.heartbeats.has_only_members(now.mono)
+            && !self.partition.has_silent_nodes()
+            && self.local.lacking(CAP_FOLDS).is_empty()
+    }
+
+    fn ended_processes(&self, now: Now) -> Folded {
+        let before = |time: u64, age: Duration| time.saturating_sub(age.as_secs() * 1_000);
+        let live = self
+            .local
+            .live_origins()
+            .into_iter()
+            .chain([self.local.config.me]);
+        let latest = self
+            .heartbeats
+            .processes(FOLD_AFTER)
+            .chain(live.map(|it| (it, false)));
+        let latest: BTreeMap<NodeKey, (u64, bool)> = latest
+            .map(|(it, has_ended)| (it.node, (it.boot, has_ended)))
+            .collect();
+        // The newest boot is a second witness of the time, in case all clocks have jumped ahead.
+        let newest = latest.values().map(|(boot, _)| *boot).max().unwrap_or(0);
+        let mut last =
+            BTreeMap::from([(OTHER_NODES, before(now.wall.0.min(newest), HEARTBEAT_KEPT))]);
+        // A start that is old enough shows that all earlier processes of its node have ended.
+        let known = self
+            .counter_sync
+            .cells()
+            .origins()
+            .map(|(it, _)| (it.node, it.boot));
+        let starts = known.chain(latest.iter().map(|(node, (boot, _))| (*node, *boot)));
+        for (node, boot) in
+            starts.filter(|(_, boot)| (FIRST_BOOT..=before(now.wall.0, FOLD_AFTER)).contains(boot))
+        {
+            if let Some((latest, has_ended)) = latest.get(&node) {
+                let ended = if *has_ended {
+                    *latest
+                } else {
+                    boot.min(*latest) - 1
+                };
+                last.entry(node)
+                    .and_modify(|it| *it = ended.max(*it))
+                    .or_insert(ended);
+            }
+        }
+        Folded::from_entries(last.into_iter().map(|(node, boot)| Origin { node, boot }))
+    }
+
+    /// `result` is true if the store has more to do.
+    pub(super) fn on_fold_reply(&mut self, result: Result<bool, ()>, now: Now) {
+        self.folding.is_unfinished = result != Ok(false);
+        self.folding.next = now.mono
+            + if self.folding.is_unfinished {
+                RETRY_AFTER
+            } else {
+                FOLD_EVERY
+            };
+        if !self.folding.is_unfinished {
+            self.store_sync.reload_at(now.mono);
+        }
+    }
+
+    /// Folds further processes on this node, and passes that on.
+    pub(super) fn adopt_folded(&mut self, folded: &Folded, now: Now) {
+        if self.counter_sync.folded().includes(folded) {
+            return;
+        }
+        if folded.contains(self.local.config.me) {
+            self.local.effects.push(Effect::Fatal(
+                "the cluster has folded this process as ended, because it was cut off for days or started \
+                 with a wrong clock: its usage would not count",
+            ));
+        }
+        self.counter_sync.fold(folded, now.wall);
+        let folded = self.counter_sync.folded();
+        let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
+        links.for_each(|link| link.sync.forget(folded));
+        self.local.send_all(&Frame::Folded(folded.clone()), None);
+    }
+
+    pub(super) fn on_peer_folded(&mut self, folded: &Folded, now: Now) {
+        if !self.counter_sync.folded().includes(folded) {
+            self.adopt_folded(folded, now);
+            // The store's totals may include usage that this node has never seen.
+            self.store_sync.reload_at(now.mono);
+        }
+    }
+
+    /// Merges all cells that the store or a local file had at one moment. Returns them as they count.
+    pub(super) fn merge_snapshot(
+        &mut self,
+        cells: &[(Origin, WireCell)],
+        now: Now,
+    ) -> Vec<(Origin, WireCell)> {
+        let folded = Folded::of(cells);
+        if let Some(folded) = &folded {
+            self.adopt_folded(folded, now);
+        }
+        let mut cells = self.counter_sync.folded().collapse(cells);
+        // Version 0.5 writes totals without saying which processes they include.
+        cells.retain(|(origin, _)| *origin != TOTALS || folded.is_some());
+        self.counter_sync.note_live(&self.local);
+        self.counter_sync
+            .on_stored_cells(&cells, now, &mut self.local);
+        cells
+    }
+
+    /// Like [`Self::merge_snapshot`], for a load from the store.
+    pub(super) fn merge_load(&mut self, cells: &[(Origin, WireCell)], now: Now) {
+        let counted = self.merge_snapshot(cells, now);
+        let folded = self.counter_sync.folded();
+        self.folding.is_unfinished |= cells
+            .iter()
+            .any(|(origin, cell)| cell.used > 0 && folded.contains(*origin));
+        if !self.ready.has_loaded() {
+            // The store was restored while this node was stopped, if its own files know more.
+            for (origin, key) in self.counter_sync.lacking_in(&counted) {
+                self.store_sync.mark_dirty(origin, &[key], now.mono);
+            }
+        }
+    }
+}
