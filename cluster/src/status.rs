@@ -18,6 +18,7 @@ pub struct NodeStatus {
     store_ok: AtomicBool,
     journal_ok: AtomicBool,
     taking_over: AtomicBool,
+    is_database_in_use: AtomicBool,
     /// Locked for one assignment or clone only.
     last_error: Mutex<Option<String>>,
     disk: Mutex<DiskSpace>,
@@ -90,6 +91,7 @@ impl NodeStatus {
             store_ok: AtomicBool::new(true),
             journal_ok: AtomicBool::new(true),
             taking_over: AtomicBool::new(false),
+            is_database_in_use: AtomicBool::new(false),
             last_error: Mutex::new(None),
             queue_depth: AtomicU64::new(0),
             written: AtomicU64::new(0),
@@ -124,6 +126,16 @@ impl NodeStatus {
     /// that see `false` rely on it.
     pub(crate) fn set_taking_over(&self, taking_over: bool) {
         self.taking_over.store(taking_over, Ordering::Release);
+    }
+
+    /// Returns true if this node has no cluster, and another node serves from its database.
+    pub fn is_database_in_use(&self) -> bool {
+        self.is_database_in_use.load(Ordering::Acquire)
+    }
+
+    /// Must be set to `false` only after the recovery has begun.
+    pub(crate) fn set_database_in_use(&self, is_in_use: bool) {
+        self.is_database_in_use.store(is_in_use, Ordering::Release);
     }
 
     /// Returns all values.

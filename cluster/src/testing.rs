@@ -270,9 +270,10 @@ impl ClusterStore for FlakyStore {
         origin: Origin,
         name: &str,
         region: &str,
+        address: Option<SocketAddr>,
         tag: &[u8],
     ) -> Result<(), StoreError> {
-        self.try_to(|inner| inner.heartbeat(origin, name, region, tag))
+        self.try_to(|inner| inner.heartbeat(origin, name, region, address, tag))
     }
 
     fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {

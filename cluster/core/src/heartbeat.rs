@@ -1,8 +1,10 @@
 //! The row that each node renews in Postgres to show that it is alive.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::origin::Origin;
+use crate::origin::{NodeKey, Origin};
 
 /// The name in the row of a process that has shut down. No node has an empty name.
 pub const DEPARTED_NAME: &str = "";
@@ -16,6 +18,8 @@ pub struct HeartbeatRow {
     pub origin: Origin,
     pub name: String,
     pub region: String,
+    /// Its gossip address; `None` behind brokers, and from version 0.5.
+    pub address: Option<SocketAddr>,
     /// Time since the last renewal, by the database's clock.
     pub stale_for: Duration,
     /// Authenticates the row with the cluster secret. Empty if the node's build is too old for it.
@@ -23,3 +27,7 @@ pub struct HeartbeatRow {
     /// True if the tag is valid. The store cannot check it and sets false.
     pub is_authentic: bool,
 }
+
+/// The other nodes that have a heartbeat in this node's database, with the gossip address of those that
+/// run. A node keeps this on its disk, so that it finds and trusts them while the database is down.
+pub type KnownNodes = BTreeMap<NodeKey, Option<SocketAddr>>;

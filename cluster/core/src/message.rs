@@ -120,6 +120,10 @@ pub enum Frame {
     Claims(ClaimUpdate),
     /// The processes whose usage is in the totals that the sender sends from now on.
     Folded(Folded),
+    /// The sender has just renewed its heartbeat, so the receiver's database must show that.
+    HeartbeatRenewed,
+    /// The sender has proof that the receiver uses another database. The receiver closes the link.
+    OtherDatabase,
 }
 
 /// Changes of the sender's claims, and its answer to those of the receiver. Its current cells of the

@@ -186,6 +186,8 @@ pub enum DegradedReason {
     ForeignHeartbeats { nodes: Vec<String> },
     /// Members run a version before 0.5, so links to them are refused.
     OutdatedNodes { nodes: Vec<String> },
+    /// Nodes with this cluster's secret use another database, so they are no members.
+    OtherDatabase { nodes: Vec<String> },
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
     /// This node keeps no more cells or origins, and has ignored some.
@@ -301,7 +303,9 @@ impl DegradedReason {
             | Self::ConfigurationMismatch { node, .. }
             | Self::ClockSkew { node, .. } => std::slice::from_ref(node),
             Self::Partition { missing } => missing,
-            Self::ForeignHeartbeats { nodes } | Self::OutdatedNodes { nodes } => nodes,
+            Self::ForeignHeartbeats { nodes }
+            | Self::OutdatedNodes { nodes }
+            | Self::OtherDatabase { nodes } => nodes,
             Self::Peers
             | Self::Store
             | Self::NameTaken { .. }
@@ -328,6 +332,7 @@ impl DegradedReason {
             Self::Isolated => "isolated",
             Self::ForeignHeartbeats { .. } => "foreign_heartbeats",
             Self::OutdatedNodes { .. } => "outdated_nodes",
+            Self::OtherDatabase { .. } => "other_database",
             Self::ClockSkew { .. } => "clock_skew",
             Self::TooManyCells => "too_many_cells",
             Self::Discovery => "discovery",

@@ -7,6 +7,7 @@
 //! the process.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -67,6 +68,8 @@ pub(crate) struct StoreWorkerConfig {
     pub(crate) me: Origin,
     pub(crate) name: String,
     pub(crate) region: String,
+    /// The gossip address for the heartbeat; `None` behind brokers.
+    pub(crate) address: Option<SocketAddr>,
     /// The keys that authenticate heartbeats.
     pub(crate) keys: ClusterKeys,
     /// The node's local copy of the store's cells, if the store was unreachable at the start.
@@ -276,7 +279,8 @@ impl StoreWorkerConfig {
 
     fn beat(&self, name: &str) -> Result<(), StoreError> {
         let tag = self.keys.heartbeat_tag(self.me, name);
-        self.store.heartbeat(self.me, name, &self.region, &tag)
+        self.store
+            .heartbeat(self.me, name, &self.region, self.address, &tag)
     }
 
     /// Stops after [`SEAL_FOR`], because heartbeats wait meanwhile. Returns true if more is left.

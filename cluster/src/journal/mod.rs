@@ -27,6 +27,7 @@ mod pacer;
 mod recorder;
 mod recovery;
 mod segment;
+mod sole_user;
 mod takeover;
 mod uploader;
 mod waker;
@@ -240,6 +241,9 @@ impl JournalParts {
             own = Some(resume(&data_dir, &segment_dir, &backlog, &log)?);
         }
 
+        if !recovery.is_pending() {
+            uploader.check();
+        }
         let (queue, entries) = sync_channel(sizes.queue);
         let writer = BatchWriter::new(
             Arc::clone(&segment_dir),

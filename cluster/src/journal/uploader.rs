@@ -19,6 +19,7 @@ use policy::Timestamp;
 use super::StoreMaintenance;
 use super::backlog::{Backlog, PendingWork, RecordSource, SegmentDisposal};
 use super::segment::{CHUNK_RECORDS, SegmentDir, SegmentId};
+use super::sole_user::SoleUser;
 use super::takeover::DataDirTakeover;
 use crate::counter_log::SegmentOffset;
 use crate::error::{FlushError, StartError};
@@ -46,6 +47,8 @@ pub(super) struct SegmentUploader {
     maintenance: StoreMaintenance,
     /// Position of the merge of cells of ended processes; `None` once it is complete.
     merging: Option<CellCursor>,
+    /// `None` in a cluster, and on SQLite.
+    sole_user: Option<SoleUser>,
     complaints: LogThrottle,
 }
 
@@ -76,7 +79,9 @@ impl SegmentUploader {
         node: NodeKey,
         maintenance: StoreMaintenance,
     ) -> Self {
+        let is_alone = store.postgres().is_some() && !maintenance.in_cluster;
         Self {
+            sole_user: is_alone.then(SoleUser::default),
             node,
             segment_dir,
             backlog,
@@ -109,6 +114,7 @@ impl SegmentUploader {
                 let _ = waiter.try_send(outcome.clone());
             }
             if pending_work.closing {
+                self.release_database();
                 self.backlog.closed();
                 return;
             }
@@ -403,13 +409,42 @@ impl SegmentUploader {
     }
 
     /// Checks if the store is reachable, also while there is nothing to store.
-    fn check(&self) {
-        let checked = self.store.check();
+    pub(super) fn check(&mut self) {
+        let checked = self.store.check().and_then(|()| self.check_sole_user());
         if self.status.note_store(checked.as_ref().err()) {
             match checked {
                 Ok(()) => tracing::info!("the store accepts usage records again"),
                 Err(error) => tracing::warn!(%error, "cannot reach the store"),
             }
+        }
+    }
+
+    fn check_sole_user(&mut self) -> Result<(), StoreError> {
+        let me = self.origin(self.segment_dir.boot());
+        let Some(sole_user) = &mut self.sole_user else {
+            return Ok(());
+        };
+        let is_sole_user = sole_user.check(&*self.store, me)?;
+        if is_sole_user && self.status.is_database_in_use() {
+            // The other node's usage must count before this one serves.
+            self.maintenance.recovery.begin();
+            tracing::info!("the other node has left the database");
+        } else if !is_sole_user && !self.status.is_database_in_use() {
+            tracing::error!(
+                "another node uses this database, so this one serves no requests: set cluster.enabled on \
+                 all of them, or give each a database of its own"
+            );
+        }
+        self.status.set_database_in_use(!is_sole_user);
+        Ok(())
+    }
+
+    fn release_database(&mut self) {
+        let me = self.origin(self.segment_dir.boot());
+        if let Some(sole_user) = self.sole_user.as_mut().filter(|_| self.status.store_ok())
+            && let Err(error) = sole_user.release(&*self.store, me)
+        {
+            tracing::warn!(%error, "cannot release the database: the next node waits some seconds");
         }
     }
 

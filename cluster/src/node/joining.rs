@@ -83,6 +83,11 @@ impl ClusterJoin {
             me,
             name: self.config.node_id.clone(),
             region: self.config.region.clone(),
+            address: self
+                .config
+                .brokers
+                .is_none()
+                .then_some(self.config.gossip_advertise),
             keys: keys.clone(),
             local_cells: local_cells.cells(),
             fatal: self.config.fatal,

@@ -7,6 +7,7 @@
 //! node's clock decides about a lease or ends a window early.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,12 +64,13 @@ pub trait ClusterStore {
     fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError>;
 
     /// Renews the heartbeat of a node, unless a later boot has replaced this one. `tag`
-    /// authenticates it; a store for a single node need not keep it.
+    /// authenticates it. A store for a single node need not keep `address` and `tag`.
     fn heartbeat(
         &self,
         origin: Origin,
         name: &str,
         region: &str,
+        address: Option<SocketAddr>,
         tag: &[u8],
     ) -> Result<(), StoreError>;
 

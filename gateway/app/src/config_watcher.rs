@@ -12,6 +12,7 @@ use gateway_entities::Actor;
 use gateway_entities::{EntityService, FileCheck, Reloader};
 use gateway_net::edge::TlsIdentity;
 use gateway_proxy::FreezeDetector;
+use gateway_telemetry::readiness::{Degraded, Readiness};
 use policy::CounterTable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -33,6 +34,7 @@ pub(crate) struct StoreRecovery {
     pub(crate) counters: Option<Arc<CounterTable>>,
     /// True until the counts are known; for `/readyz`.
     pub(crate) pending: Arc<AtomicBool>,
+    pub(crate) readiness: Arc<Readiness>,
 }
 
 /// What the watcher checks each second.
@@ -154,6 +156,10 @@ impl WatchTargets {
 
 impl StoreRecovery {
     fn poll(&self) {
+        // Read first, so that a node serves again only with the counts of the one that it has waited for.
+        let is_in_use = self.node.status().is_database_in_use();
+        let awaits_counts =
+            self.readiness.is_degraded(Degraded::DatabaseInUse) && self.node.degraded();
         if let Some(cells) = self.node.take_recovered()
             && let Some(counters) = &self.counters
         {
@@ -161,6 +167,8 @@ impl StoreRecovery {
             counters.raise(&cells);
             tracing::info!(cells_read, "the store is back: limits include its counts");
         }
+        self.readiness
+            .set_degraded(Degraded::DatabaseInUse, is_in_use || awaits_counts);
         self.pending.store(self.node.degraded(), Ordering::Release);
     }
 }

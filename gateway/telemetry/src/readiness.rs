@@ -40,6 +40,10 @@ pub enum Degraded {
     ForeignHeartbeats,
     /// Other nodes run a version before 0.5.
     OutdatedNodes,
+    /// Nodes with the secret of the cluster use another database, and are refused.
+    OtherDatabase,
+    /// This node has no cluster, and another node serves from its database.
+    DatabaseInUse,
     /// The clock of a node is off.
     ClockSkew,
     /// The other nodes have more counters than this node can keep.
@@ -58,7 +62,7 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 22] = [
+    pub const ALL: [Degraded; 24] = [
         Degraded::Store,
         Degraded::StoreDamaged,
         Degraded::UsageFile,
@@ -74,6 +78,8 @@ impl Degraded {
         Degraded::Isolated,
         Degraded::ForeignHeartbeats,
         Degraded::OutdatedNodes,
+        Degraded::OtherDatabase,
+        Degraded::DatabaseInUse,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -84,7 +90,7 @@ impl Degraded {
     ];
 
     /// Reasons that the view of the cluster contains.
-    pub const OF_CLUSTER: [Degraded; 13] = [
+    pub const OF_CLUSTER: [Degraded; 14] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
         Degraded::NameTaken,
@@ -95,6 +101,7 @@ impl Degraded {
         Degraded::Isolated,
         Degraded::ForeignHeartbeats,
         Degraded::OutdatedNodes,
+        Degraded::OtherDatabase,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -118,6 +125,8 @@ impl Degraded {
             Degraded::Isolated => "isolated",
             Degraded::ForeignHeartbeats => "foreign_heartbeats",
             Degraded::OutdatedNodes => "outdated_nodes",
+            Degraded::OtherDatabase => "other_database",
+            Degraded::DatabaseInUse => "database_in_use",
             Degraded::ClockSkew => "clock_skew",
             Degraded::TooManyCells => "too_many_cells",
             Degraded::Discovery => "discovery",
@@ -200,6 +209,10 @@ impl Readiness {
             // Two nodes with one name cannot be distinguished; the later one waits.
             (self.is_degraded(Degraded::NameTaken), "name_taken"),
             (self.is_degraded(Degraded::KeyTaken), "key_taken"),
+            (
+                self.is_degraded(Degraded::DatabaseInUse),
+                Degraded::DatabaseInUse.as_str(),
+            ),
             // Its counts do not reach the others, and it does not see theirs.
             (
                 self.is_degraded(Degraded::ClusterStalled),

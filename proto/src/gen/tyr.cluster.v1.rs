@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -66,6 +66,10 @@ pub mod frame {
         /// the last folded process of each node, without versions
         #[prost(message, tag = "27")]
         Folded(super::Digest),
+        #[prost(message, tag = "28")]
+        HeartbeatRenewed(super::HeartbeatRenewed),
+        #[prost(message, tag = "29")]
+        OtherDatabase(super::OtherDatabase),
     }
 }
 /// One process of one node.
@@ -543,6 +547,12 @@ pub struct ClaimedAmount {
     #[prost(uint64, tag = "2")]
     pub amount: u64,
 }
+/// The sender has just renewed its heartbeat in its database.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeartbeatRenewed {}
+/// The receiver's heartbeat is missing in the sender's database.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OtherDatabase {}
 /// Generated client implementations.
 pub mod peer_client {
     #![allow(

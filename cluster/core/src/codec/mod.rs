@@ -175,6 +175,8 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         Frame::Folded(folded) => Body::Folded(wire::Digest {
             seen: seen_to(folded.entries().map(|entry| (entry, 0)).collect()),
         }),
+        Frame::HeartbeatRenewed => Body::HeartbeatRenewed(wire::HeartbeatRenewed {}),
+        Frame::OtherDatabase => Body::OtherDatabase(wire::OtherDatabase {}),
         Frame::Drain => Body::Drain(wire::Drain {}),
         Frame::StoreAway { away } => Body::StoreAway(wire::StoreAway { away }),
         Frame::Configuration(mark) => Body::Configuration(mark_to(mark)),
@@ -290,6 +292,8 @@ impl FrameDecoder {
             Body::Folded(wire::Digest { seen }) => Frame::Folded(Folded::from_entries(
                 seen_from(seen)?.into_iter().map(|(entry, _)| entry),
             )),
+            Body::HeartbeatRenewed(wire::HeartbeatRenewed {}) => Frame::HeartbeatRenewed,
+            Body::OtherDatabase(wire::OtherDatabase {}) => Frame::OtherDatabase,
             Body::Drain(wire::Drain {}) => Frame::Drain,
             Body::StoreAway(wire::StoreAway { away }) => Frame::StoreAway { away },
             Body::Configuration(mark) => Frame::Configuration(mark_from(mark)?),

@@ -8,6 +8,7 @@ use policy::ClaimOutcome;
 use super::StoreReply;
 use crate::entity::{Change, Entity};
 use crate::fold::Folded;
+use crate::heartbeat::KnownNodes;
 use crate::lease::LeaseEffect;
 use crate::message::{Frame, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
@@ -50,6 +51,8 @@ pub enum Effect {
     Store(StoreRequest),
     /// Append cells to the cell log and sync it; answered by `Input::CellsLogged`.
     LogCells(Vec<(Origin, WireCell)>),
+    /// Keep these for `Core::restore_known_nodes`.
+    SaveKnownNodes(KnownNodes),
     /// Wake the request of a `ClaimInput::Wait`.
     ClaimDecided {
         id: u64,

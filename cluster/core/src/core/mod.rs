@@ -27,6 +27,7 @@ mod revocation_sync;
 mod round_trips;
 mod status_view;
 mod store_sync;
+mod trust;
 
 #[cfg(test)]
 mod tests;
@@ -63,6 +64,7 @@ use self::ready::state::StartupState;
 use self::revocation_sync::state::RevocationSync;
 use self::round_trips::state::RoundTrips;
 use self::store_sync::state::StoreSync;
+use self::trust::Trust;
 use crate::config::{LeaseConfig, PartitionPolicy, Task};
 use crate::core::entity_sync::announce;
 use crate::lease::{LeaseInput, Leases};
@@ -139,6 +141,7 @@ pub struct Core {
     ready: StartupState,
     store_sync: StoreSync,
     round_trips: RoundTrips,
+    trust: Trust,
     ticked: Duration,
     next_maintenance: Duration,
 }
@@ -183,6 +186,7 @@ impl Core {
             ready: StartupState::new(mono),
             store_sync: StoreSync::new(mono),
             round_trips: RoundTrips::default(),
+            trust: Trust::new(config.configured_nodes),
             ticked: mono,
             next_maintenance: mono,
             anti_entropy: AntiEntropy::new(mono),
@@ -242,14 +246,8 @@ impl Core {
 
     fn run_command(&mut self, command: Command, now: Now) {
         match command {
-            Command::SetSeeds(seeds) => {
-                self.ready.note_seeds();
-                self.local.membership.set_seeds(&seeds);
-            }
-            Command::SetConfigured { nodes } => {
-                self.local.config.configured_nodes = nodes;
-                self.local.config.seeds_expected = nodes > 1;
-            }
+            Command::SetSeeds(seeds) => self.set_listed_seeds(seeds),
+            Command::SetConfigured { nodes } => self.set_listed_nodes(nodes),
             Command::Announce(entities) => announce(entities, &mut self.local),
             Command::Revoke { hash, change } => {
                 self.revocations.revoke(&hash, &change, &mut self.local)
@@ -320,6 +318,7 @@ impl Core {
     }
 
     fn maintain(&mut self, now: Now) {
+        self.release_held_frames(now);
         self.update_partition(now);
         self.clock.trust_own_clock(&self.local);
         self.update_clock_readiness(now);

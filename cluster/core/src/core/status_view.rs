@@ -219,6 +219,15 @@ impl Core {
             let nodes = self.heartbeats.foreign().cloned().collect();
             reasons.push(DegradedReason::ForeignHeartbeats { nodes });
         }
+        let nodes = Vec::from_iter(
+            self.local
+                .membership
+                .excluded()
+                .map(|it| it.identity.name.clone()),
+        );
+        if !nodes.is_empty() {
+            reasons.push(DegradedReason::OtherDatabase { nodes });
+        }
         let nodes = self.local.lacking(CAP_VERSION_0_5);
         if !nodes.is_empty() {
             reasons.push(DegradedReason::OutdatedNodes { nodes });

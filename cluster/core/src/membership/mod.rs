@@ -62,6 +62,8 @@ pub(crate) struct Membership {
     swim: Swim,
     join: JoinSchedule,
     members: BTreeMap<NodeKey, Member>,
+    /// Processes that gossip like members, but belong to another cluster.
+    excluded: BTreeSet<Origin>,
     /// Links to processes that gossip has not reported yet, and when data last arrived on them.
     early_links: BTreeMap<NodeKey, (Origin, Duration)>,
     /// Notices of processes that gossip has not reported yet.
@@ -97,6 +99,7 @@ impl Membership {
             swim,
             join,
             members: BTreeMap::new(),
+            excluded: BTreeSet::new(),
             early_links: BTreeMap::new(),
             early_notices: BTreeSet::new(),
             rng,
@@ -181,7 +184,44 @@ impl Membership {
 
     /// All other members, including those that are down or left, ordered by node key.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
-        self.members.values()
+        self.members
+            .values()
+            .filter(|member| !self.is_excluded(member.origin()))
+    }
+
+    /// Hides a process from [`Self::members`] and [`Self::by_node`].
+    pub(crate) fn exclude(&mut self, origin: Origin) {
+        let members = &self.members;
+        self.excluded.retain(|it| {
+            members
+                .get(&it.node)
+                .is_some_and(|member| member.origin() == *it)
+        });
+        self.excluded.insert(origin);
+    }
+
+    /// Returns true if the process was excluded.
+    pub(crate) fn include(&mut self, origin: Origin) -> bool {
+        self.excluded.remove(&origin)
+    }
+
+    pub(crate) fn is_excluded(&self, origin: Origin) -> bool {
+        self.excluded.contains(&origin)
+    }
+
+    /// Returns the excluded processes that still run.
+    pub(crate) fn excluded(&self) -> impl Iterator<Item = &Member> {
+        self.members
+            .values()
+            .filter(|member| member.is_live() && self.is_excluded(member.origin()))
+    }
+
+    /// Returns true if the process is a member or excluded.
+    pub(crate) fn has_heard_of(&self, origin: Origin) -> bool {
+        self.is_excluded(origin)
+            || self
+                .by_node(origin.node)
+                .is_some_and(|member| member.origin() == origin)
     }
 
     pub(crate) fn me(&self) -> &Identity {
@@ -189,7 +229,9 @@ impl Membership {
     }
 
     pub(crate) fn by_node(&self, node: NodeKey) -> Option<&Member> {
-        self.members.get(&node)
+        self.members
+            .get(&node)
+            .filter(|member| !self.is_excluded(member.origin()))
     }
 
     /// Returns true if every seed has answered, refused or been silent for 3 s, as of the last

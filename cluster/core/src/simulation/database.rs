@@ -5,6 +5,7 @@
 //! clock is the true one.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +58,7 @@ struct Heartbeat {
     origin: Origin,
     name: String,
     region: String,
+    address: SocketAddr,
     at: Duration,
 }
 
@@ -73,6 +75,7 @@ pub(super) struct Client {
     pub(super) origin: Origin,
     pub(super) name: String,
     pub(super) region: String,
+    pub(super) address: SocketAddr,
 }
 
 impl Database {
@@ -284,6 +287,7 @@ impl Database {
             origin: client.origin,
             name: client.name.clone(),
             region: client.region.clone(),
+            address: client.address,
             at: now,
         };
         let older = self.heartbeats.get(&client.origin.node);
@@ -295,6 +299,7 @@ impl Database {
     fn rows(&self, now: Duration) -> Vec<HeartbeatRow> {
         let rows = self.heartbeats.values();
         rows.map(|row| HeartbeatRow {
+            address: Some(row.address),
             origin: row.origin,
             name: row.name.clone(),
             region: row.region.clone(),

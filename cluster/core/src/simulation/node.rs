@@ -17,6 +17,7 @@ use super::rng::SimRng;
 use super::world::{Admission, SimEvent};
 use crate::config::{LeaseConfig, PartitionPolicy, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
+use crate::heartbeat::KnownNodes;
 use crate::lease_message::SavedLeases;
 use crate::message::{CAP_VERSION_0_5, CAPABILITIES, WireCell};
 use crate::origin::{NodeKey, Origin};
@@ -57,6 +58,7 @@ pub(super) struct SimNode {
     pub(super) kept: (EntityMap, u64),
     /// What its processes have written to the cell log.
     pub(super) cell_log: Vec<(Origin, WireCell)>,
+    pub(super) known_nodes: KnownNodes,
     pub(super) saved_leases: SavedLeases,
     pub(super) disk_rng: SimRng,
     pub(super) process: Option<Process>,
@@ -135,6 +137,7 @@ impl SimNode {
             last_offset: 0,
             kept: Default::default(),
             cell_log: Vec::new(),
+            known_nodes: KnownNodes::new(),
             saved_leases: SavedLeases::default(),
             disk_rng: SimRng::new(key.0 as u64),
             process: None,
@@ -169,6 +172,7 @@ impl SimNode {
             seed,
             begin,
         );
+        core.restore_known_nodes(self.known_nodes.clone());
         core.restore_cells(self.cell_log.clone(), begin);
         core.restore_leases(self.saved_leases.clone(), begin);
         self.process.insert(Process {
@@ -238,6 +242,7 @@ impl SimNode {
             origin: process.origin,
             name: self.name.clone(),
             region: self.region.clone(),
+            address: self.addr,
         })
     }
 

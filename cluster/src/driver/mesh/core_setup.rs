@@ -25,6 +25,7 @@ pub(super) fn new_core(
     );
     let counters = Arc::clone(&parts.counters);
     let mut core = Core::new(config, counters, rand::random(), parts.clock.read());
+    core.restore_known_nodes(super::known_nodes::load(&parts.data_dir));
     core.restore_leases(parts.leases.load(), parts.clock.read());
     core.restore_cells(logged, parts.clock.read());
     core.expect_handover_log(parts.predecessor);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
@@ -83,6 +84,7 @@ pub(super) struct EventLoop {
     published_at: Duration,
     view_changed: bool,
     fatal: fn(&str),
+    data_dir: PathBuf,
 }
 
 /// Creates the core and the event loop, and starts to accept connections. Without sockets the node
@@ -151,6 +153,7 @@ pub(super) async fn begin(
         published_at: Duration::ZERO,
         view_changed: true,
         fatal: config.fatal,
+        data_dir: parts.data_dir,
     };
     Ok((event_loop, sources))
 }
@@ -391,6 +394,10 @@ impl EventLoop {
     fn on_background_result(&mut self, result: BackgroundResult) {
         match result {
             BackgroundResult::Answered { to, result } => {
+                let is_closed = result == Err(ExchangeFailure::Refused);
+                if (is_closed || result.is_ok()) && self.seeds.note_port(to, is_closed) {
+                    self.update_seeds();
+                }
                 self.apply_input_quietly(Input::ExchangeCompleted { to, result });
             }
             BackgroundResult::Probed { node, outcome } => {
@@ -462,6 +469,13 @@ impl EventLoop {
                     }
                 }
                 Effect::LogCells(cells) => self.log_cells(cells),
+                Effect::SaveKnownNodes(known) => {
+                    let data_dir = self.data_dir.clone();
+                    self.background_tasks.spawn_blocking(move || {
+                        super::known_nodes::save(&data_dir, &known);
+                        BackgroundResult::Done
+                    });
+                }
                 Effect::ClaimDecided { id, outcome } => self.claims.wake(id, outcome),
                 Effect::Lease(effect) => self.leases.execute(effect),
                 Effect::Offer { after, entities } => {

@@ -13,6 +13,7 @@ mod core_setup;
 mod endpoints;
 mod event_loop;
 mod handover;
+mod known_nodes;
 mod links;
 mod seeds;
 mod sources;

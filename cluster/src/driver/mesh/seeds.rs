@@ -4,8 +4,11 @@
 //! Names are resolved periodically, so that the node finds peers whose addresses change. If a
 //! lookup fails, the last result stays valid. A name that was never resolved counts as one other
 //! node.
+//!
+//! Addresses are not nodes: a node may have one in each address family, and a registry may still list a
+//! pod whose process has ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -27,6 +30,8 @@ pub(super) struct Seeds {
     discovers: bool,
     /// `None` until the first reply of discovery.
     discovered: Found,
+    /// Discovered addresses at which no process listens.
+    closed: BTreeSet<SocketAddr>,
     /// Since when discovery has returned no node of this cluster.
     missing_since: Option<Duration>,
     has_warned: bool,
@@ -85,6 +90,7 @@ impl Seeds {
             looking: false,
             discovers,
             discovered: None,
+            closed: BTreeSet::new(),
             missing_since: None,
             has_warned: false,
             most_others: RecentMaximum::new(match discovers {
@@ -100,7 +106,45 @@ impl Seeds {
 
     /// Replaces the discovered addresses.
     pub(super) fn set_discovered(&mut self, found: Found) {
+        self.closed
+            .retain(|address| found.as_ref().is_some_and(|found| found.contains(address)));
         self.discovered = found;
+    }
+
+    /// Records whether an address has refused a connection. Returns true if that changes the nodes.
+    pub(super) fn note_port(&mut self, address: SocketAddr, is_closed: bool) -> bool {
+        if !is_closed {
+            return self.closed.remove(&address);
+        }
+        let before = self.other_nodes(&self.addresses().others);
+        let is_discovered = self
+            .discovered
+            .as_ref()
+            .is_some_and(|found| found.contains(&address));
+        let is_new = is_discovered && self.closed.insert(address);
+        self.most_others
+            .lower(before - self.other_nodes(&self.addresses().others));
+        is_new
+    }
+
+    /// Returns the number of other nodes that these addresses stand for.
+    fn other_nodes(&self, addresses: &[SocketAddr]) -> u64 {
+        let open = addresses
+            .iter()
+            .filter(|address| !self.closed.contains(address));
+        let own_family = open
+            .clone()
+            .filter(|it| it.is_ipv4() == self.own.advertised.is_ipv4())
+            .count();
+        // This node does not recognize its own address in the other family.
+        let is_listed = self
+            .discovered
+            .iter()
+            .chain(self.known.values())
+            .flatten()
+            .any(|it| self.own.is(*it));
+        let other_family = (open.count() - own_family).saturating_sub(usize::from(is_listed));
+        own_family.max(other_family) as u64
     }
 
     /// Returns true if discovery has returned neither this node nor one of `members` for a while.
@@ -147,8 +191,7 @@ impl Seeds {
         }
     }
 
-    /// Returns the current addresses.
-    pub(super) fn resolved(&mut self, now: Duration) -> ResolvedPeers {
+    fn addresses(&self) -> ResolvedPeers {
         let of = |peer: &String| self.known.get(peer).cloned().unwrap_or_default();
         let named = self.peers.iter().map(|peer| (peer.clone(), of(peer)));
         let mut resolved = made_of(named, self.own);
@@ -160,8 +203,14 @@ impl Seeds {
             resolved.others.dedup();
             resolved.unknown += u64::from(self.discovered.is_none());
         }
+        resolved
+    }
+
+    /// Returns the current addresses.
+    pub(super) fn resolved(&mut self, now: Duration) -> ResolvedPeers {
+        let mut resolved = self.addresses();
         // A name that cannot be resolved now may still stand for a node.
-        let found = resolved.others.len() as u64;
+        let found = self.other_nodes(&resolved.others);
         let most = self.most_others.update(found, now);
         resolved.nodes = 1 + most.max(found + resolved.unknown);
         resolved
@@ -176,6 +225,12 @@ impl RecentMaximum {
             current: 0,
             previous: 0,
         }
+    }
+
+    /// Corrects values that were too large.
+    fn lower(&mut self, by: u64) {
+        self.current = self.current.saturating_sub(by);
+        self.previous = self.previous.saturating_sub(by);
     }
 
     fn update(&mut self, value: u64, now: Duration) -> u64 {

@@ -64,6 +64,7 @@ pub(in crate::driver) fn parts(
     );
     let (leases, lease_client) = started.unwrap();
     let store_worker = StoreWorkerConfig {
+        address: None,
         store,
         entities: entities.clone(),
         status: Arc::new(NodeStatus::new()),

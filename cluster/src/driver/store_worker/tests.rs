@@ -44,6 +44,7 @@ impl Bench {
     ) -> (StoreWorker, Replies<StoreReply>) {
         let (replies, answers) = channel(4);
         let parts = StoreWorkerConfig {
+            address: None,
             store: Arc::new(self.store.clone()),
             entities: self.entities.clone(),
             status: Arc::clone(&self.status),
@@ -347,6 +348,7 @@ fn a_panic_of_the_thread_ends_the_process() {
     let world = Bench::new();
     let (replies, _answers) = channel(4);
     let parts = StoreWorkerConfig {
+        address: None,
         store: Arc::new(world.store.clone()),
         entities: world.entities.clone(),
         status: Arc::clone(&world.status),

@@ -1,6 +1,7 @@
 //! The cluster part of the in-memory store.
 
 use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use cluster_core::heartbeat::HeartbeatRow;
@@ -58,6 +59,7 @@ impl ClusterStore for MemoryStore {
         origin: Origin,
         name: &str,
         region: &str,
+        address: Option<SocketAddr>,
         tag: &[u8],
     ) -> Result<(), StoreError> {
         let mut tables = self.tables();
@@ -70,6 +72,7 @@ impl ClusterStore for MemoryStore {
                 origin,
                 name: name.to_owned(),
                 region: region.to_owned(),
+                address,
                 stale_for: Duration::ZERO,
                 tag: tag.to_owned(),
                 is_authentic: false,

@@ -1,6 +1,7 @@
 //! The cluster part of the Postgres store: heartbeats, leader leases and results of leader tasks. All
 //! times are those of the server, so that leases expire for all nodes at once.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,16 +31,16 @@ const NOW: &str = "
         (SELECT started_at_ms FROM usage_record ORDER BY request_id DESC LIMIT 1)";
 
 const BEAT: &str = "
-    INSERT INTO node_heartbeat AS known (node, boot, name, region, tag, beat_at)
-    VALUES ($1::text::uuid, $2, $3, $4, $5, now())
+    INSERT INTO node_heartbeat AS known (node, boot, name, region, tag, address, beat_at)
+    VALUES ($1::text::uuid, $2, $3, $4, $5, $6, now())
     ON CONFLICT (node) DO UPDATE SET
         boot = excluded.boot, name = excluded.name, region = excluded.region,
-        tag = excluded.tag, beat_at = excluded.beat_at
+        tag = excluded.tag, address = excluded.address, beat_at = excluded.beat_at
     WHERE known.boot <= excluded.boot";
 
 const SELECT_BEATS: &str = "
     SELECT node::text, boot, name, region,
-        (extract(epoch FROM now() - beat_at) * 1000)::bigint, tag
+        (extract(epoch FROM now() - beat_at) * 1000)::bigint, tag, address
     FROM node_heartbeat ORDER BY node";
 
 const FORGET_BEATS: &str =
@@ -125,16 +126,18 @@ impl ClusterStore for PostgresStore {
         origin: Origin,
         name: &str,
         region: &str,
+        address: Option<SocketAddr>,
         tag: &[u8],
     ) -> Result<(), StoreError> {
         self.call("store a heartbeat", async |client| {
             let beat = client.prepare_cached(BEAT).await?;
-            let row: [&(dyn ToSql + Sync); 5] = [
+            let row: [&(dyn ToSql + Sync); 6] = [
                 &origin.node.to_string(),
                 &signed(origin.boot),
                 &name,
                 &region,
                 &tag,
+                &address.map(|address| address.to_string()),
             ];
             client.execute(&beat, &row).await?;
             Ok(())
@@ -190,6 +193,9 @@ impl ClusterStore for PostgresStore {
                     region: row.try_get(3)?,
                     stale_for: Duration::from_millis(unsigned(row.try_get(4)?)),
                     tag: row.try_get(5)?,
+                    address: row
+                        .try_get::<_, Option<&str>>(6)?
+                        .and_then(|text| text.parse().ok()),
                     is_authentic: false,
                 })
             };

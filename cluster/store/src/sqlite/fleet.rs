@@ -1,5 +1,6 @@
 //! The cluster part of the SQLite store. A single node is its own cluster.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_core::heartbeat::HeartbeatRow;
@@ -97,6 +98,7 @@ impl ClusterStore for SqliteStore {
         origin: Origin,
         name: &str,
         region: &str,
+        _address: Option<SocketAddr>,
         _tag: &[u8],
     ) -> Result<(), StoreError> {
         self.write("store a heartbeat", |transaction| {
@@ -206,6 +208,7 @@ fn beats(reader: &Connection) -> rusqlite::Result<Vec<HeartbeatRow>> {
         let node = NodeKey(u128::from_be_bytes(row.get(0)?));
         let boot = unsigned(row.get(1)?);
         Ok(HeartbeatRow {
+            address: None,
             origin: Origin { node, boot },
             name: row.get(2)?,
             region: row.get(3)?,

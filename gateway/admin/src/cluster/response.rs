@@ -441,6 +441,11 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
              with this node: upgrade all nodes to 0.5 first, without that field"
                 .to_owned()
         }
+        DegradedReason::OtherDatabase { .. } => {
+            "they have this cluster's secret but another database, and are refused: correct \
+             `store`, or give them a `cluster.name` and secret of their own"
+                .to_owned()
+        }
         DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
         DegradedReason::Discovery => {
             "discovery does not return even this node: check cluster.discovery".to_owned()

@@ -75,6 +75,10 @@ impl AdminContext {
                 "the database is damaged; restore a backup",
             ),
             (
+                Degraded::DatabaseInUse,
+                "another node uses this database; set cluster.enabled on all of them, or give each its own",
+            ),
+            (
                 Degraded::UsageFile,
                 "the disk of data_dir is full or accepts no usage records",
             ),

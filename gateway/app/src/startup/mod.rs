@@ -134,6 +134,7 @@ impl NodeComponents {
                 node: self.node.clone(),
                 counters: self.cluster.is_none().then(|| self.counters.clone()),
                 pending: self.store_pending.clone(),
+                readiness: self.readiness.clone(),
             },
         }
     }
@@ -376,6 +377,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     let clock: Arc<dyn Clock> = time.clone();
     // Set before `/readyz` can be called.
     readiness.set_catching_up(node.cluster().is_some());
+    readiness.set_degraded(Degraded::DatabaseInUse, node.status().is_database_in_use());
     let tls = Certificates::load(&started.startup)?;
     let startup = started.startup;
     if startup.site.is_some() {

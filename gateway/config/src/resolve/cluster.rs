@@ -121,6 +121,10 @@ pub(super) fn cluster(
     };
     checks.references = references;
     if !cluster.enabled {
+        if !cluster.peers.is_empty() && !document.has(&at.key("enabled")) {
+            let message = "needs `cluster.enabled: true`: otherwise each node grants the whole of every limit";
+            checks.problem(&at.key("peers"), message);
+        }
         return None;
     }
     if document.file.store.kind == StoreType::Sqlite {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gateway_protocol::ErrorReason;
+use gateway_telemetry::readiness::Degraded;
 use pingora_core::protocols::http::ServerSession;
 
 use super::end_user;
@@ -51,12 +52,16 @@ pub(super) async fn authenticate(
 }
 
 /// Refuses requests while the node catches up: it does not know yet what the
-/// other nodes have counted, and may lack some keys.
+/// other nodes have counted, and may lack some keys. The same holds for a second node without a cluster.
 fn check_readiness(ctx: &RequestContext) -> Result<(), ErrorReply> {
-    if !ctx.services.readiness.is_catching_up() {
+    let readiness = &ctx.services.readiness;
+    let message = if readiness.is_catching_up() {
+        "this node has just started and is still loading usage data; retry in a second"
+    } else if readiness.is_degraded(Degraded::DatabaseInUse) {
+        "this node serves no requests while another node uses its database"
+    } else {
         return Ok(());
-    }
-    let message = "this node has just started and is still loading usage data; retry in a second";
+    };
     Err(ErrorReply {
         retry_after: Some(NOT_READY_RETRY_AFTER),
         ..ErrorReply::new(ErrorReason::NotReady, message)

@@ -140,8 +140,8 @@ impl CounterSync {
         heartbeats: &HeartbeatTable,
         local: &mut LocalNode,
     ) {
-        let knows = ready.is_caught_up()
-            || !ready.has_no_counts() && !heartbeats.is_locked_out(ready, local);
+        let knows =
+            ready.is_caught_up() || !ready.has_no_counts() && !heartbeats.is_locked_out(ready);
         for peer in local.peers.values_mut() {
             let Some(link) = peer.link_mut() else {
                 continue;

@@ -6,7 +6,7 @@
 //! later, and considers its row stale [`MARGIN`] earlier.
 //!
 //! A row that is not authenticated with the cluster secret is reported and otherwise ignored,
-//! unless gossip knows its process: older builds do not authenticate their rows. It only keeps a
+//! unless gossip knows its process: its secret may have been rotated since. It only keeps a
 //! node from becoming ready that started later and has joined no other. While the store is
 //! unreachable, the rows that were read last remain in effect.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::core::heartbeats::state::{
     HEARTBEAT_INTERVAL, HEARTBEAT_STALE_AFTER, MAX_NON_MEMBERS, NonMember,
 };
-use crate::core::{HeartbeatTable, LocalNode, Now, StartupState, StoreRequest};
+use crate::core::{HeartbeatTable, LocalNode, Now, StartupState, StoreRequest, Trust};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::membership::Member;
 use crate::origin::{NodeKey, Origin};
@@ -25,13 +25,17 @@ use crate::origin::{NodeKey, Origin};
 impl HeartbeatTable {
     /// Renews this node's row and reads all others. They are read even if all members are
     /// reachable: nodes whose seed lists have no node in common find each other only here.
-    pub(super) fn refresh_heartbeats(&mut self, now: Duration, local: &mut LocalNode) {
-        if now < self.next {
+    pub(super) fn refresh_heartbeats(
+        &mut self,
+        now: Duration,
+        trust: &mut Trust,
+        local: &mut LocalNode,
+    ) {
+        if now < self.next || self.asked.is_some() || self.reading {
             return;
         }
-        if self.asked.is_some() || self.reading {
-            return;
-        }
+        trust.begin_read();
+        self.last_read = now;
         self.next = now + HEARTBEAT_INTERVAL;
         self.asked = Some(now);
         self.reading = true;
@@ -62,7 +66,7 @@ impl HeartbeatTable {
             .map(|row| row.name.clone())
             .take(MAX_NON_MEMBERS)
             .collect();
-        // Gossip may not know a process of an older build yet when its row is first read.
+        // Gossip may not know a process yet when its row is first read.
         let before = std::mem::replace(&mut self.unknown, unknown);
         let names = &before & &self.unknown;
         if self.foreign != names {
@@ -80,8 +84,8 @@ impl HeartbeatTable {
 
     /// Returns true if nodes with another secret used the store first, and this node has joined none. If
     /// it served, each side would spend the whole of every eventual limit.
-    pub(super) fn is_locked_out(&self, ready: &StartupState, local: &LocalNode) -> bool {
-        local.config.seeds_expected && self.has_older_foreign && !ready.has_merged()
+    pub(super) fn is_locked_out(&self, ready: &StartupState) -> bool {
+        self.has_older_foreign && !ready.has_merged()
     }
 
     /// Updates which processes with a row are no members.

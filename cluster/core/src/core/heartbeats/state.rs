@@ -18,6 +18,9 @@ pub(crate) const HEARTBEAT_STALE_AFTER: Duration = Duration::from_secs(15);
 /// How much earlier a process considers its own row stale.
 const OWN_STALE_MARGIN: Duration = Duration::from_secs(2);
 
+/// The shortest interval between two reads, while peers wait for a proof.
+const HURRIED_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Time for a process with a row to join before it counts as missing.
 const JOINS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -28,6 +31,8 @@ pub(crate) const MAX_NON_MEMBERS: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatTable {
     pub(super) next: Duration,
+    /// When the rows were last requested.
+    pub(super) last_read: Duration,
     /// When the pending renewal was requested.
     pub(super) asked: Option<Duration>,
     /// True while the rows are being read.
@@ -80,6 +85,15 @@ impl HeartbeatTable {
     /// Returns when the last successful renewal was requested.
     pub(crate) fn renewed(&self) -> Option<Duration> {
         self.renewed
+    }
+
+    pub(crate) fn was_just_renewed(&self, now: Duration) -> bool {
+        self.renewed.is_some_and(|at| now < at + HEARTBEAT_INTERVAL)
+    }
+
+    /// Makes the next read due soon.
+    pub(crate) fn hurry(&mut self) {
+        self.next = self.next.min(self.last_read + HURRIED_INTERVAL);
     }
 
     /// Returns the names in fresh rows that are not authentic.

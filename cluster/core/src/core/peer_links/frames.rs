@@ -6,13 +6,12 @@ use policy::Timestamp;
 
 use crate::core::partition::silence_timeout;
 use crate::core::peer_links::peer::Peer;
-use crate::core::{ClockSync, ClusterEvent, Core, LocalNode, Now};
+use crate::core::{ClockSync, ClusterEvent, Core, Effect, LocalNode, Now};
 use crate::lease::LeaseInput;
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
 
 impl Core {
-    #[expect(clippy::too_many_lines, reason = "one arm for each kind of frame")]
     pub(in crate::core) fn on_frame(&mut self, id: u64, node: NodeKey, frame: Frame, now: Now) {
         let silence_timeout = silence_timeout(self.local.config.sync_interval);
         let Some(link) = self.local.link_mut(node).filter(|link| link.id == id) else {
@@ -25,6 +24,14 @@ impl Core {
             peer.note_heard(now.mono);
         }
         self.local.membership.on_link_activity(origin, now.mono);
+        if let Some(frame) = self.screen(node, frame, now) {
+            self.handle_frame(origin, frame, now);
+        }
+    }
+
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of frame")]
+    pub(in crate::core) fn handle_frame(&mut self, origin: Origin, frame: Frame, now: Now) {
+        let node = origin.node;
         match frame {
             Frame::Hello(_) => {}
             Frame::Digest(has) => {
@@ -49,6 +56,14 @@ impl Core {
                     .on_cells(node, &batch, now, &mut self.store_sync, &mut self.local)
             }
             Frame::Folded(folded) => self.on_peer_folded(&folded, now),
+            Frame::HeartbeatRenewed => self.on_peer_renewal(origin),
+            Frame::OtherDatabase => {
+                let link = self.local.link(node).map(|link| link.id);
+                self.local
+                    .effects
+                    .extend(link.map(|link| Effect::CloseLink { link }));
+                self.refuse(origin, now);
+            }
             Frame::Ack(acks) => self.on_acks(node, acks, now),
             Frame::Ping { number, sent } => self.local.send(
                 node,

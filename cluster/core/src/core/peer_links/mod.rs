@@ -70,6 +70,9 @@ impl Core {
             }
             return;
         }
+        if !self.admit_link(id, hello.origin, now) {
+            return;
+        }
         if let Some(old) = self.local.link(node) {
             let (old, origin) = (old.id, old.hello.origin);
             self.local.effects.push(Effect::CloseLink { link: old });
@@ -94,6 +97,9 @@ impl Core {
 
     /// Sends the first frames of a new link.
     fn send_initial_state(&mut self, node: NodeKey, now: Now) {
+        if self.heartbeats.was_just_renewed(now.mono) {
+            self.local.send(node, Frame::HeartbeatRenewed);
+        }
         if *self.counter_sync.folded() != Folded::default() {
             self.local
                 .send(node, Frame::Folded(self.counter_sync.folded().clone()));

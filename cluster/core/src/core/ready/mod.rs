@@ -82,7 +82,10 @@ impl Core {
             .is_some_and(|at| since(at) >= CLOCK_MORE);
         let waited = since(self.ready.began) >= CLOCK_SAMPLE_TIMEOUT;
         // The ports of nodes that start together are closed for a moment.
-        let started = !self.local.config.seeds_expected || since(self.ready.began) >= CLOCK_MORE;
+        // Without a list of peers, only the database can tell that there are none.
+        let has_no_peers = !self.local.config.seeds_expected
+            && (self.heartbeats.were_read() || !self.store_sync.is_ok());
+        let started = has_no_peers || since(self.ready.began) >= CLOCK_MORE;
         if all || enough || waited || started && self.ready.is_alone(&self.local) {
             self.ready.clock_known = true;
             self.clock.disable_stepping();
@@ -94,7 +97,7 @@ impl Core {
     }
 
     pub(super) fn update_readiness(&mut self, now: Now) {
-        if self.ready.caught_up || self.heartbeats.is_locked_out(&self.ready, &self.local) {
+        if self.ready.caught_up || self.heartbeats.is_locked_out(&self.ready) {
             return;
         }
         // Such nodes have no link to this one, so each side would spend the whole of every limit.

@@ -12,7 +12,7 @@ use crate::cell::CellKey;
 use crate::core::{Core, CounterSync, LocalNode, Now, StoreReply, StoreRequest, StoreSync};
 use crate::enforcement::rendezvous;
 use crate::fold::TOTALS;
-use crate::message::{BATCH_CELLS, WireCell};
+use crate::message::{BATCH_CELLS, Frame, WireCell};
 use crate::origin::Origin;
 
 /// How often changed cells are written.
@@ -46,7 +46,8 @@ impl Core {
             }
             self.local.request_store(StoreRequest::LoadCells);
         }
-        self.heartbeats.refresh_heartbeats(mono, &mut self.local);
+        self.heartbeats
+            .refresh_heartbeats(mono, &mut self.trust, &mut self.local);
         if self
             .store_sync
             .next_outcomes
@@ -85,7 +86,12 @@ impl Core {
         }
         self.store_sync.ok = reply.is_ok();
         match reply {
-            StoreReply::RenewHeartbeat(result) => self.heartbeats.on_renewal_reply(result.is_ok()),
+            StoreReply::RenewHeartbeat(result) => {
+                self.heartbeats.on_renewal_reply(result.is_ok());
+                if result.is_ok() && self.heartbeats.was_just_renewed(now.mono) {
+                    self.local.send_all(&Frame::HeartbeatRenewed, None);
+                }
+            }
             StoreReply::ReadHeartbeats(result) => {
                 self.heartbeats.finish_read();
                 let Ok(rows) = result else { return };
@@ -93,6 +99,7 @@ impl Core {
                 self.counter_sync.watch_predecessors(&rows, &self.local);
                 self.heartbeats
                     .update_rows(self.local.config.me.node, &rows, now.mono);
+                self.judge_peers(&rows, now);
             }
             StoreReply::LoadCells(result) => self.cells_loaded(result.as_deref(), now),
             StoreReply::FlushCells { cells, result } => {

@@ -293,6 +293,7 @@ impl Fleet {
                         config.name.clone()
                     },
                     region: String::new(),
+                    address: None,
                     stale_for: Duration::ZERO,
                     tag: Vec::new(),
                     is_authentic: !self.is_foreign[node],

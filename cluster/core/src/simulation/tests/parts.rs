@@ -100,6 +100,7 @@ fn simulation_links_keep_order_and_are_bounded() {
 
 fn client(node: u128) -> Client {
     Client {
+        address: ([10, 0, 0, 1], 1).into(),
         origin: Origin {
             node: NodeKey(node),
             boot: 1,

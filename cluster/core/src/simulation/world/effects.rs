@@ -84,6 +84,7 @@ impl World {
                 // The simulated database never loses entities.
                 Effect::PeerAhead { .. } => {}
                 Effect::ClusterEvent(incoming) => self.incoming(node, process_id, incoming),
+                Effect::SaveKnownNodes(known) => self.nodes[node].known_nodes = known,
                 Effect::Fatal(reason) => self.violate(reason),
                 Effect::Diagnosed { .. } | Effect::DiagnosisEnded { .. } => {}
             }

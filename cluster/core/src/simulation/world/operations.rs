@@ -106,6 +106,7 @@ impl World {
             self.nodes[node].key = random_key(&mut self.rng);
             self.nodes[node].kept = Default::default();
             self.nodes[node].cell_log.clear();
+            self.nodes[node].known_nodes.clear();
             self.nodes[node].saved_leases = Default::default();
         }
         let seed = self.rng.next();

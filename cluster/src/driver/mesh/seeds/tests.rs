@@ -119,8 +119,7 @@ fn who_is_named() {
     }
 }
 
-#[test]
-fn a_node_that_is_no_longer_discovered_counts_for_a_time() {
+fn discovering() -> Seeds {
     let own = own();
     let mut config = cluster_config("one", own.advertised, own.bound);
     config.forget_after = PERIOD;
@@ -130,7 +129,32 @@ fn a_node_that_is_no_longer_discovered_counts_for_a_time() {
         timeout: PERIOD,
         allowed: Vec::new(),
     });
-    let mut seeds = Seeds::new(&config, own);
+    Seeds::new(&config, own)
+}
+
+#[test]
+fn a_node_counts_once_and_an_ended_process_not_at_all() {
+    let mut seeds = discovering();
+    let found = (1..=5).flat_map(|node| {
+        [
+            format!("10.0.0.{node}:10101"),
+            format!("[fd00::{node}]:10101"),
+        ]
+    });
+    let found: Vec<SocketAddr> = found.map(|text| at(&text)).collect();
+    seeds.set_discovered(Some(found.clone()));
+    assert_eq!(seeds.resolved(Duration::ZERO).nodes, 5);
+    for address in &found[6..] {
+        assert!(seeds.note_port(*address, true));
+    }
+    assert_eq!(seeds.resolved(Duration::ZERO).nodes, 3);
+    assert!(seeds.note_port(found[6], false));
+    assert_eq!(seeds.resolved(Duration::ZERO).nodes, 4);
+}
+
+#[test]
+fn a_node_that_is_no_longer_discovered_counts_for_a_time() {
+    let mut seeds = discovering();
     let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
     let mut nodes = |found: Option<&[&str]>, now| {
         if let Some(found) = found {

@@ -146,7 +146,9 @@ pub(crate) fn a_heartbeat_is_of_the_newest_boot(stores: Factory<'_>) {
     assert_eq!(store.heartbeats().unwrap(), []);
     let newer = origin(ONE.node.0, 8);
     for (of, name) in [(ONE, "a"), (TWO, "b"), (newer, "a2"), (ONE, "a")] {
-        store.heartbeat(of, name, "eu", name.as_bytes()).unwrap();
+        store
+            .heartbeat(of, name, "eu", None, name.as_bytes())
+            .unwrap();
     }
     let rows = other.heartbeats().unwrap();
     let found: Vec<_> = rows.iter().map(|row| (row.origin, &*row.name)).collect();

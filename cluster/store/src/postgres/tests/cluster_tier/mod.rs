@@ -102,7 +102,9 @@ fn each_counter_keeps_few_rows_however_many_processes_there_were() {
     }
     let rows = || server.admin(&database, "SELECT count(*), sum(amount) FROM counter_cells");
     let merge = || store.merge_cells(origin(1, 19), &CellCursor::default());
-    store.heartbeat(origin(2, 1), "n2", "eu", b"").unwrap();
+    store
+        .heartbeat(origin(2, 1), "n2", "eu", None, b"")
+        .unwrap();
     assert_eq!(merge().unwrap(), None);
     assert_eq!(rows(), "18|54");
     server.admin(&database, "DELETE FROM node_heartbeat");

@@ -1,0 +1,62 @@
+//! The addresses to join through: the listed ones, and those in the database.
+
+use std::net::SocketAddr;
+
+use crate::core::heartbeats::state::HEARTBEAT_STALE_AFTER;
+use crate::core::{Core, Effect};
+use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow, KnownNodes};
+
+impl Core {
+    /// Continues with the nodes that the previous process knew.
+    pub fn restore_known_nodes(&mut self, known: KnownNodes) {
+        self.trust.known = known;
+        self.update_seeds();
+    }
+
+    pub(in crate::core) fn set_listed_seeds(&mut self, seeds: Vec<SocketAddr>) {
+        self.ready.note_seeds();
+        self.trust.listed_seeds = seeds;
+        self.update_seeds();
+    }
+
+    pub(in crate::core) fn set_listed_nodes(&mut self, nodes: u64) {
+        self.trust.listed_nodes = nodes;
+        self.update_seeds();
+    }
+
+    pub(super) fn learn_nodes(&mut self, rows: &[HeartbeatRow]) {
+        let others = rows
+            .iter()
+            .filter(|row| row.origin.node != self.local.config.me.node);
+        let runs =
+            |row: &HeartbeatRow| row.name != DEPARTED_NAME && row.stale_for < HEARTBEAT_STALE_AFTER;
+        let known: KnownNodes = others
+            .map(|row| (row.origin.node, row.address.filter(|_| runs(row))))
+            .collect();
+        if known != self.trust.known {
+            self.trust.known.clone_from(&known);
+            self.local.effects.push(Effect::SaveKnownNodes(known));
+        }
+        self.update_seeds();
+    }
+
+    fn update_seeds(&mut self) {
+        let config = &mut self.local.config;
+        let stored = self.trust.known.values().flatten().copied();
+        let stored: Vec<SocketAddr> = stored.filter(|address| *address != config.gossip).collect();
+        let listed = self.trust.listed_nodes;
+        if listed <= 1 {
+            self.ready.note_seeds();
+        }
+        config.seeds_expected = listed > 1 || !stored.is_empty();
+        // Without a list and without the database, the last known nodes say what a majority is.
+        config.configured_nodes = if listed > 1 || self.heartbeats.were_read() {
+            listed
+        } else {
+            1 + stored.len() as u64
+        };
+        self.local
+            .membership
+            .set_seeds(&[stored, self.trust.listed_seeds.clone()].concat());
+    }
+}
