@@ -9,6 +9,7 @@
 #[cfg(test)]
 extern crate self as cluster_core;
 
+pub mod bound;
 pub mod cell;
 pub mod codec;
 pub mod config;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use policy::{CounterId, LimitMode};
 
+use crate::bound::Bound;
 use crate::key_id::KeyId;
 use crate::origin::NodeKey;
 pub use crate::reachability::MemberState;
@@ -192,6 +193,8 @@ pub enum DegradedReason {
     ClockSkew { node: String, ms: i64 },
     /// This node keeps no more cells or origins, and has ignored some.
     TooManyCells,
+    /// This node ignores something at these size limits.
+    BoundReached { bounds: Vec<Bound> },
     /// Discovery returns no node of this cluster, not even this one.
     Discovery,
 }
@@ -313,6 +316,7 @@ impl DegradedReason {
             | Self::KeyShared { .. }
             | Self::Isolated
             | Self::Discovery
+            | Self::BoundReached { .. }
             | Self::TooManyCells => &[],
         }
     }
@@ -335,6 +339,7 @@ impl DegradedReason {
             Self::OtherDatabase { .. } => "other_database",
             Self::ClockSkew { .. } => "clock_skew",
             Self::TooManyCells => "too_many_cells",
+            Self::BoundReached { .. } => "bound_reached",
             Self::Discovery => "discovery",
         }
     }

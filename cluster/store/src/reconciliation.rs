@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use cluster_core::bound::COUNTER_BYTES;
 use cluster_core::origin::NodeKey;
 use policy::{CounterId, ScopeKind, Timestamp, Unit, WindowKind};
 
@@ -32,9 +33,6 @@ const LONGEST_REQUEST_MS: u64 = 24 * 3_600_000;
 
 /// What leaves a sliding window in this time may have left it when it is compared.
 const LEAVES_SOON: Duration = Duration::from_secs(15);
-
-/// Longest counter name that every store keeps in full, in bytes.
-const COUNTER_BYTES: usize = 1_024;
 
 /// Which counters to reconcile, and for which time.
 #[derive(Clone, Debug)]

@@ -44,6 +44,8 @@ pub enum Degraded {
     OtherDatabase,
     /// This node has no cluster, and another node serves from its database.
     DatabaseInUse,
+    /// The cluster has reached a size limit at which it ignores something.
+    BoundReached,
     /// The clock of a node is off.
     ClockSkew,
     /// The other nodes have more counters than this node can keep.
@@ -62,7 +64,7 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 24] = [
+    pub const ALL: [Degraded; 25] = [
         Degraded::Store,
         Degraded::StoreDamaged,
         Degraded::UsageFile,
@@ -80,6 +82,7 @@ impl Degraded {
         Degraded::OutdatedNodes,
         Degraded::OtherDatabase,
         Degraded::DatabaseInUse,
+        Degraded::BoundReached,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -90,7 +93,7 @@ impl Degraded {
     ];
 
     /// Reasons that the view of the cluster contains.
-    pub const OF_CLUSTER: [Degraded; 14] = [
+    pub const OF_CLUSTER: [Degraded; 15] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
         Degraded::NameTaken,
@@ -102,6 +105,7 @@ impl Degraded {
         Degraded::ForeignHeartbeats,
         Degraded::OutdatedNodes,
         Degraded::OtherDatabase,
+        Degraded::BoundReached,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -127,6 +131,7 @@ impl Degraded {
             Degraded::OutdatedNodes => "outdated_nodes",
             Degraded::OtherDatabase => "other_database",
             Degraded::DatabaseInUse => "database_in_use",
+            Degraded::BoundReached => "bound_reached",
             Degraded::ClockSkew => "clock_skew",
             Degraded::TooManyCells => "too_many_cells",
             Degraded::Discovery => "discovery",

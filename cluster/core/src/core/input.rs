@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::ClaimInput;
+use crate::bound::Bound;
 use crate::entity::{Change, Entity};
 use crate::heartbeat::HeartbeatRow;
 use crate::lease::LeaseInput;
@@ -106,6 +107,8 @@ pub enum Command {
     Broadcast(Notice),
     /// Count these cells of the store, which edge sites have changed.
     MergeSiteCells(Vec<(Origin, WireCell)>),
+    /// Report that the driver has reached a bound.
+    ReportBound(Bound),
     /// Announce to the others that this node is about to leave.
     Drain,
     /// Leave the cluster. Without `Drain` before, another process of this node takes over.

@@ -1,11 +1,13 @@
 //! What all state machines of the core share: this node, its peers, and the pending effects.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 
 use super::peer_links::peer::{Peer, PeerLink};
 use super::{ClusterEvent, CoreConfig, Effect, StoreRequest};
+use crate::bound::Bound;
 use crate::membership::{Member, Membership};
 use crate::origin::{NodeKey, Origin};
 use crate::view::ClusterStats;
@@ -19,6 +21,8 @@ pub(super) struct LocalNode {
     pub peers: BTreeMap<NodeKey, Peer>,
     pub effects: Vec<Effect>,
     pub figures: ClusterStats,
+    /// When each bound was last reached, of those that leave no other trace.
+    pub reached: BTreeMap<Bound, Duration>,
     pub draining: bool,
     pub left: bool,
     /// Another live process with this node's name.

@@ -197,6 +197,7 @@ impl Core {
                 peers: BTreeMap::new(),
                 effects: Vec::new(),
                 figures: ClusterStats::default(),
+                reached: BTreeMap::new(),
                 draining: false,
                 left: false,
                 name_taken: None,
@@ -266,6 +267,7 @@ impl Core {
                 self.counter_sync
                     .on_stored_cells(&cells, now, &mut self.local)
             }
+            Command::ReportBound(bound) => drop(self.local.reached.insert(bound, now.mono)),
             Command::Drain => self.drain(now),
             Command::Leave => self.leave(now),
             Command::Diagnose { id } => self.diagnose(id, now),
@@ -334,7 +336,7 @@ impl Core {
         self.balance_fair_limits(now);
         self.poll_store(now);
         self.propose_fold(now);
-        self.local.forget_peers();
+        self.local.forget_peers(&self.heartbeats, now);
         self.round_trips.poll_round_trips(now, &mut self.local);
         self.apply_membership_effects(now);
     }

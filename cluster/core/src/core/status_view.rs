@@ -9,6 +9,7 @@ use super::limits::limit_state::LimitState;
 use super::limits::timing;
 use super::peer_links::peer::Peer;
 use super::{Core, CounterSync, EntitySync, LeaderTasks, Leases, LocalNode, Now};
+use crate::bound::{Bound, REPORTED_FOR};
 use crate::membership::{Identity, Member};
 use crate::message::{CAP_CLAIMS, CAP_VERSION_0_5, ConfigurationMark, PROTOCOL};
 use crate::origin::NodeKey;
@@ -45,7 +46,7 @@ impl Core {
             node: self.local.config.name.clone(),
             members: self.member_views(now),
             caught_up: self.ready.is_caught_up(),
-            degraded: self.degraded(),
+            degraded: self.degraded(now),
             waiting: waiting_features(&self.local),
             protocol: PROTOCOL,
             divided_among: self
@@ -116,10 +117,9 @@ impl Core {
                 && key.is_some_and(|key| *key != member.identity.node)
         };
         let is_forgotten = |member: &Member| {
-            let config = &self.local.config;
-            config.are_nodes_ephemeral
-                && self.partition.is_dead(member.origin())
-                && now.mono.saturating_sub(member.since) >= config.forget_after
+            member.state == MemberState::Down
+                && !self.partition.is_unreachable(member.identity.node)
+                && now.mono.saturating_sub(member.since) >= self.local.config.forget_after
         };
         let mut members = vec![view_of_me(
             &self.entity_sync,
@@ -160,7 +160,29 @@ impl Core {
         others && !merged || self.ready.has_no_counts()
     }
 
-    fn degraded(&self) -> Vec<DegradedReason> {
+    fn reached_bounds(&self, now: Now) -> Vec<Bound> {
+        let is_recent = |bound| {
+            self.local
+                .reached
+                .get(&bound)
+                .is_some_and(|at| now.mono < *at + REPORTED_FOR)
+        };
+        let bounds = [
+            (Bound::Claims, is_recent(Bound::Claims)),
+            (Bound::CounterName, self.counter_sync.has_long_name),
+            (Bound::Events, is_recent(Bound::Events)),
+            (Bound::Leases, self.leases.is_full()),
+            (Bound::Nodes, self.heartbeats.has_too_many_rows),
+            (Bound::Outcomes, self.leader_tasks.has_too_many_outcomes()),
+            (Bound::Revocations, self.revocations.is_full()),
+        ];
+        bounds
+            .into_iter()
+            .filter_map(|(bound, is_reached)| is_reached.then_some(bound))
+            .collect()
+    }
+
+    fn degraded(&self, now: Now) -> Vec<DegradedReason> {
         let mut reasons = Vec::new();
         if self.ready.is_caught_up() && self.is_without_peers() {
             reasons.push(DegradedReason::Peers);
@@ -234,6 +256,10 @@ impl Core {
         }
         if self.counter_sync.is_full() {
             reasons.push(DegradedReason::TooManyCells);
+        }
+        let bounds = self.reached_bounds(now);
+        if !bounds.is_empty() {
+            reasons.push(DegradedReason::BoundReached { bounds });
         }
         reasons.sort();
         reasons

@@ -36,6 +36,8 @@ pub(super) struct LedgerCopy {
     read_at: Duration,
     /// True if this node knows all stranded leases and all totals of some moment.
     pub(super) is_complete: bool,
+    /// True if the store had more of them at the last read than one read returns.
+    pub(super) is_truncated: bool,
 }
 
 impl LedgerCopy {
@@ -87,6 +89,7 @@ impl LedgerCopy {
             !periods.is_empty()
         });
         let store_id = self.cursor.take().map(|cursor| cursor.store_id);
+        self.is_truncated = update.is_truncated;
         self.is_complete = !update.is_truncated;
         self.cursor = self.is_complete.then(|| update.cursor.clone());
         let mut before = BTreeMap::new();

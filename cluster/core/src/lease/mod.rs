@@ -505,6 +505,11 @@ impl Leases {
         Arc::clone(&self.stranded)
     }
 
+    /// Returns true if there are too many leases to grant further ones without the store.
+    pub(crate) fn is_full(&self) -> bool {
+        self.ledger.is_truncated || self.known.is_full()
+    }
+
     /// Returns true if no strict limit is in use here.
     pub(crate) fn is_idle(&self) -> bool {
         self.own.is_empty()

@@ -17,6 +17,10 @@ const SPARE_DIVISOR: u64 = 50;
 /// Within that, a lease has room for so many requests at least.
 const SPARE_REQUESTS: u64 = 8;
 
+/// Until about so many requests have used it, the unused part of a lease is at most one reservation. A node
+/// that is lost after a few requests then strands little.
+const SLOW_START_REQUESTS: u32 = 16;
+
 /// A lease without requests for this long is returned.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
@@ -60,6 +64,8 @@ pub(super) struct OwnLease {
     pub(super) active_at: Duration,
     renewed_at: Duration,
     contended_until: Duration,
+    /// About how many requests have used the lease, counted at each refill.
+    served: u32,
 }
 
 impl OwnLease {
@@ -76,6 +82,7 @@ impl OwnLease {
             active_at: now,
             renewed_at: now,
             contended_until: Duration::ZERO,
+            served: 0,
         }
     }
 
@@ -144,8 +151,13 @@ impl OwnLease {
             // Slots expire soon after a crash, and their number varies with the load.
             Unit::Concurrent => most.max(held),
             _ if most < self.waiters.last_amount() => 0,
+            _ if self.is_starting() => self.waiters.last_amount(),
             _ => most,
         }
+    }
+
+    fn is_starting(&self) -> bool {
+        self.served < SLOW_START_REQUESTS && self.counter.id().unit != Unit::Concurrent
     }
 
     /// Lowers the lease until at most `unused` is left of it, and returns the claim that covers it.
@@ -204,9 +216,19 @@ impl OwnLease {
     /// Returns the request for the next lease.
     pub(super) fn request(&mut self, holder: &mut Holder, nodes: u64, now: Now) -> LeaseRequest {
         let (in_use, waiting) = (self.in_use(now), self.waiters.total());
+        let requests = in_use
+            .saturating_add(waiting)
+            .div_ceil(self.waiters.last_amount().max(1));
+        self.served = self
+            .served
+            .saturating_add(u32::try_from(requests).unwrap_or(u32::MAX));
         let most = self.max_spare(in_use, holder, now);
         // Requests that end add to the unused part, which should not make it too large at once.
-        let most = most - most / 4;
+        let most = if self.is_starting() {
+            most
+        } else {
+            most - most / 4
+        };
         let unused = match self.is_contended(now) {
             // Otherwise each of two nodes could keep a part of what either of them needs.
             true => self.waiters.woken(),

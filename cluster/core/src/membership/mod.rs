@@ -189,6 +189,12 @@ impl Membership {
             .filter(|member| !self.is_excluded(member.origin()))
     }
 
+    /// Removes the members that are down and for which `has_ended` is true.
+    pub(crate) fn forget(&mut self, has_ended: impl Fn(&Member) -> bool) {
+        self.members
+            .retain(|_, member| member.state != MemberState::Down || !has_ended(member));
+    }
+
     /// Hides a process from [`Self::members`] and [`Self::by_node`].
     pub(crate) fn exclude(&mut self, origin: Origin) {
         let members = &self.members;

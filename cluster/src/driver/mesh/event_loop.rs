@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use cluster_core::bound::Bound;
 use cluster_core::lease::LeaseInput;
 use cluster_core::message::{Frame, WireCell};
 use cluster_core::origin::{NodeKey, Origin};
@@ -487,6 +488,8 @@ impl EventLoop {
                 Effect::ClusterEvent(event) => {
                     if !self.outputs.event_queue.push(event) {
                         tracing::error!("the cluster event queue is full: an event was dropped");
+                        self.pending
+                            .push_back(Input::Command(Command::ReportBound(Bound::Events)));
                     }
                 }
                 Effect::Fatal(reason) => (self.fatal)(reason),

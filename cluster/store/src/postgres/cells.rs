@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use cluster_core::bound::COUNTER_BYTES;
 use cluster_core::fold::{Folded, TOTALS, is_marker};
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
@@ -20,10 +21,6 @@ use super::query::{Client, QueryError, QueryResult, Transaction, clean, signed};
 use crate::fleet::ENDED_KEPT_MS;
 use crate::record::{UsageRecord, charges_from_json};
 use crate::{AddedCells, CellSums, RecordPosition, UNKNOWN_NODE, origin_id};
-
-/// Longest counter name that is stored in full, in bytes. Postgres rejects index entries above
-/// 2,704.
-const COUNTER_BYTES: usize = 1_024;
 
 /// Number of cells that one statement removes, and the total time of such statements.
 const EXPIRE_AT_ONCE: i64 = 10_000;

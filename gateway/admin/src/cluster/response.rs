@@ -446,6 +446,9 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
              `store`, or give them a `cluster.name` and secret of their own"
                 .to_owned()
         }
+        DegradedReason::BoundReached { bounds } => {
+            Vec::from_iter(bounds.iter().map(|bound| bound.description())).join("; ")
+        }
         DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
         DegradedReason::Discovery => {
             "discovery does not return even this node: check cluster.discovery".to_owned()

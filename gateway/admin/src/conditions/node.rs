@@ -143,7 +143,12 @@ impl AdminContext {
             .filter(|problem| problem.reason != NODE_DOWN)
             .map(|problem| degraded(problem, &health.node))
             .collect();
-        let holders: BTreeSet<&str> = health.stranded.iter().map(|lease| &*lease.node).collect();
+        let mut holders: BTreeSet<&str> =
+            health.stranded.iter().map(|lease| &*lease.node).collect();
+        // A forgotten node needs no operator. The status still lists its leases.
+        holders.retain(|node| {
+            node.starts_with("site/") || health.members.iter().any(|it| it.node == *node)
+        });
         conditions.extend(holders.into_iter().map(stranded_leases));
         if let Some(cluster) = &self.state.cluster {
             let view = cluster.view();

@@ -127,6 +127,10 @@ impl ClaimBook {
             .then(|| self.insert(claim.stamp, node, amounts, now, counters))
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.waiting.len() > MAX_WAITING || self.claims.len() >= MAX_CLAIMS
+    }
+
     fn insert<'a>(
         &mut self,
         stamp: u64,

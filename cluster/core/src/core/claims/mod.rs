@@ -23,6 +23,7 @@ use policy::{ClaimNeed, ClaimOutcome, MAX_CLAIM_WAIT};
 
 use self::book::ClaimBook;
 use self::peers::ClaimPeers;
+use crate::bound::Bound;
 use crate::cell::Slot;
 use crate::core::{Core, Effect, LATE_TICK_GAP, Now};
 use crate::message::{BATCH_CLAIMS, CAP_CLAIMS, ClaimUpdate, Frame};
@@ -161,6 +162,9 @@ impl Core {
     fn flush_claims(&mut self, now: Now) {
         let claims = &mut self.claims;
         claims.needs_flush = false;
+        if claims.book.is_full() {
+            self.local.reached.insert(Bound::Claims, now.mono);
+        }
         let answered = claims.peers.answered_by_all();
         for decision in claims.book.decide(answered, now, &mut self.counter_sync) {
             if decision.is_late {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use policy::{Counter, CounterId, CounterTable, Enforcement, Timestamp};
 
+use crate::bound::COUNTER_BYTES;
 use crate::cell::{
     Amounts, CellKey, CellState, CellStore, MAX_CELLS, Merged, Slot, Slots, in_turn,
 };
@@ -55,6 +56,8 @@ pub(crate) struct CounterSync {
     pub(super) next_sync: Duration,
     pub(super) unacknowledged: Unacknowledged,
     pub(super) refused: bool,
+    /// True once this node has used a counter whose name the store cannot keep.
+    pub(in crate::core) has_long_name: bool,
     /// True if a change must be sent without waiting for its trigger.
     pub(super) first: bool,
 }
@@ -76,6 +79,7 @@ impl CounterSync {
             next_sync: now,
             unacknowledged: Unacknowledged::default(),
             refused: false,
+            has_long_name: false,
             first: false,
         }
     }
@@ -206,6 +210,7 @@ impl CounterSync {
 
     fn slot_of(&mut self, counter: &Arc<Counter>) -> Slot {
         self.counters.find_or_insert(counter.text(), || {
+            self.has_long_name |= counter.text().len() > COUNTER_BYTES;
             TrackedCounter::new(Some(Arc::clone(counter)))
         })
     }

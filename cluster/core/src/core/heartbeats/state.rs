@@ -44,6 +44,8 @@ pub(crate) struct HeartbeatTable {
     /// Processes whose row was stale when last read, and that were not heard since.
     stale: BTreeSet<Origin>,
     pub(super) non_members: BTreeMap<NodeKey, NonMember>,
+    /// True if `non_members` lacks a running process.
+    pub(in crate::core) has_too_many_rows: bool,
     /// Names in fresh rows that are not authentic, as last read.
     pub(super) unknown: BTreeSet<String>,
     /// Those of them that were unknown at the read before, too.
@@ -136,7 +138,11 @@ impl HeartbeatTable {
         let old = others().filter(|row| age(row) >= HEARTBEAT_STALE_AFTER);
         self.stale = old.map(|row| row.origin).collect();
         let mut before = std::mem::take(&mut self.non_members);
-        for row in others() {
+        // Running processes come before those that have ended.
+        let (running, ended): (Vec<_>, Vec<_>) =
+            others().partition(|row| age(row) < HEARTBEAT_STALE_AFTER);
+        self.has_too_many_rows = running.len() > MAX_NON_MEMBERS;
+        for row in running.into_iter().chain(ended) {
             let origin = row.origin;
             let before = before.remove(&origin.node);
             let same = |non_member: &NonMember| {

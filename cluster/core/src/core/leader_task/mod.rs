@@ -65,6 +65,10 @@ impl LeaderTasks {
         }
     }
 
+    pub(super) fn has_too_many_outcomes(&self) -> bool {
+        self.outcomes.is_full()
+    }
+
     fn evaluate_leaders(&mut self, now: Now, ready: &StartupState, local: &LocalNode) {
         let me = LeaderCandidate {
             name: &local.config.name,

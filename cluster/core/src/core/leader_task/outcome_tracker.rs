@@ -39,6 +39,10 @@ pub(crate) enum OutcomeStatus {
 }
 
 impl OutcomeTracker {
+    pub(crate) fn is_full(&self) -> bool {
+        self.newest.len() >= MAX_OUTCOMES
+    }
+
     pub(crate) fn newest(&self, task: &str, scope: &str) -> Option<&Outcome> {
         self.newest.get(&(task.to_owned(), scope.to_owned()))
     }

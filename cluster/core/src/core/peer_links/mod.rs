@@ -14,7 +14,8 @@ use rand::RngExt;
 
 use crate::core::peer_links::peer::{Peer, PeerLink};
 use crate::core::{
-    Core, CounterSync, Effect, LocalNode, MAINTENANCE_INTERVAL, Now, PartitionState, StartupState,
+    Core, CounterSync, Effect, HeartbeatTable, LocalNode, MAINTENANCE_INTERVAL, Now,
+    PartitionState, StartupState,
 };
 use crate::fold::Folded;
 use crate::membership::{DuplicateIdentity, Member, MembershipEffect};
@@ -418,8 +419,15 @@ impl LocalNode {
         }
     }
 
-    /// Removes peers that membership has forgotten.
-    pub(super) fn forget_peers(&mut self) {
+    /// Removes members that have been down for `forget_after`, and the peers of all that are gone. Only
+    /// the store can show that a member has ended: a silent one may be cut off, and still hold leases.
+    pub(super) fn forget_peers(&mut self, heartbeats: &HeartbeatTable, now: Now) {
+        let (forget_after, is_current) = (self.config.forget_after, !heartbeats.is_late(now.mono));
+        self.membership.forget(|member| {
+            is_current
+                && now.mono >= member.since + forget_after
+                && heartbeats.was_old(member.origin())
+        });
         let membership = &self.membership;
         self.peers.retain(|node, peer: &mut Peer| {
             peer.link().is_some() || membership.by_node(*node).is_some()

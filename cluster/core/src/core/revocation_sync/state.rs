@@ -37,6 +37,12 @@ pub(crate) struct KnownRevocation {
 }
 
 impl RevocationSync {
+    /// Returns true if the next revocation would replace one that the store lacks.
+    pub(crate) fn is_full(&self) -> bool {
+        let oldest = self.order.front().and_then(|hash| self.by_hash.get(hash));
+        self.order.len() >= MAX_REVOCATIONS && oldest.is_some_and(|oldest| !oldest.persisted)
+    }
+
     /// Adds a revocation. Returns true if it was unknown.
     pub(crate) fn add(&mut self, hash: &str, change: &Change, in_force: bool) -> bool {
         if let Some(entry) = self.by_hash.get_mut(hash) {
