@@ -139,6 +139,7 @@ fn threads() -> BTreeMap<String, (u64, u64)> {
 fn main() {
     let dir = tempfile::tempdir().unwrap();
     let config = NodeConfig {
+        keep_after_restore: |_, _| None,
         data_dir: dir.path().to_owned(),
         take_over: false,
         audit: AuditKey::keyless(),

@@ -132,6 +132,12 @@ impl CounterLog {
         Ok(contents)
     }
 
+    /// Reads the log without opening it for appending.
+    pub(crate) fn read(&self) -> io::Result<CounterLogContents> {
+        let _state = self.state.lock();
+        Ok(read(&self.folder.join(FILE))?.0)
+    }
+
     fn append_to(&self, bytes: u64) -> io::Result<CounterLogState> {
         let path = self.folder.join(FILE);
         let mut file = OpenOptions::new().append(true).open(path)?;

@@ -82,7 +82,7 @@ pub use driver::{
     ClaimClient, ClaimTicket, ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket,
     RecvError,
 };
-pub use entity_log::{EntityLog, Persisted};
+pub use entity_log::{EntityLog, KeepAfterRestore, Persisted};
 pub use error::{ClusterError, FlushError, RestoreError, StartError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{

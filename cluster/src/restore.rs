@@ -11,7 +11,7 @@ use cluster_store::audit::AuditKey;
 use cluster_store::{RestoreSummary, SqliteRestore, StoreError};
 
 use crate::data_dir::exclude_nodes;
-use crate::entity_log::{LastGoodContents, LastGoodFile};
+use crate::entity_log::{Entities, LastGoodContents, LastGoodFile};
 use crate::error::{RestoreError, StartError};
 
 /// The inputs of a restore.
@@ -46,16 +46,11 @@ impl Restore<'_> {
             last_good.map(|file| file.entities.into_values().collect()),
         ];
         let has_source = sources.iter().any(Option::is_some);
-        let mut writes = Vec::new();
-        for (id, later) in latest(sources.into_iter().flatten().flatten()) {
-            let earlier = restored.get(&id);
-            let body = earlier.and_then(|earlier| earlier.body.as_deref());
-            if body != later.body.as_deref()
-                && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
-            {
-                writes.extend(keep(body, &later));
-            }
-        }
+        let writes = kept_writes(
+            &restored,
+            latest(sources.into_iter().flatten().flatten()),
+            keep,
+        );
         let mut summary = restore.finish(&writes, &self.change, &self.audit_key)?;
         summary.kept_changes = has_source.then_some(writes.len() + pending);
         Ok(summary)
@@ -72,8 +67,27 @@ impl Restore<'_> {
     }
 }
 
+/// Returns the changes since a backup that a restore must not undo.
+pub(crate) fn kept_writes(
+    restored: &Entities,
+    later: Entities,
+    keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
+) -> Vec<EntityWrite> {
+    let mut writes = Vec::new();
+    for (id, later) in later {
+        let earlier = restored.get(&id);
+        let body = earlier.and_then(|earlier| earlier.body.as_deref());
+        if body != later.body.as_deref()
+            && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
+        {
+            writes.extend(keep(body, &later));
+        }
+    }
+    writes
+}
+
 /// Returns the latest state of each entity. The time decides, because revisions repeat after a restore.
-fn latest(entities: impl IntoIterator<Item = Entity>) -> BTreeMap<(String, String), Entity> {
+fn latest(entities: impl IntoIterator<Item = Entity>) -> Entities {
     let mut entities = Vec::from_iter(entities);
     entities.sort_by_key(|entity| entity.changed_at);
     let mut latest = BTreeMap::new();

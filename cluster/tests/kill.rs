@@ -31,6 +31,7 @@ impl Clock for FixedClock {
 
 fn start(dir: &Path) -> Node {
     let config = NodeConfig {
+        keep_after_restore: |_, _| None,
         data_dir: dir.to_owned(),
         take_over: false,
         audit: AuditKey::keyless(),

@@ -26,6 +26,8 @@ use parking_lot::Mutex;
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
+pub use self::restored::KeepAfterRestore;
+pub(crate) use self::restored::{Entities, keep_ended_access};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
 use crate::error::{StartError, file_error};
@@ -54,8 +56,6 @@ struct EntityLogShared {
     seen: Mutex<EntityReadProgress>,
     /// A copy of the revision in `seen`, for readers that must not block.
     revision: AtomicU64,
-    /// The largest revision that a peer has applied while it was ahead of this node.
-    peer_revision: AtomicU64,
     /// Changes from peers. Locked briefly, as are the fields below.
     peer_changes: Mutex<PeerEntityChanges>,
     revocations: Mutex<Revocations>,
@@ -75,8 +75,6 @@ struct EntityReadProgress {
     needs_resync: bool,
     /// Changes found by that comparison, for the next polls.
     news: Vec<Entity>,
-    /// What the last-good file had at the start, and the store did not.
-    lost_before_start: Vec<Entity>,
 }
 
 impl EntityLog {
@@ -97,8 +95,6 @@ impl EntityLog {
             .requeue_lost_revocations(&loaded)
             .map_err(unreadable(data_dir))?;
         let pending = last_good.pending().map_err(unreadable(data_dir))?;
-        let lost = last_good.changes_after(seen.revision);
-        seen.lost_before_start = lost.map_err(unreadable(data_dir))?;
         if let Err(error) = last_good.replace(&loaded, seen.revision) {
             tracing::warn!(%error, "cannot write the local copy of the entities");
             seen.gap = true;
@@ -144,7 +140,6 @@ impl EntityLog {
                 loaded: Mutex::new(loaded),
                 deleted,
                 revision: AtomicU64::new(seen.revision),
-                peer_revision: AtomicU64::new(0),
                 seen: Mutex::new(seen),
                 peer_changes: Mutex::default(),
                 revocations: Mutex::new(revocations),
@@ -264,12 +259,6 @@ impl EntityLog {
             .peer_changes
             .lock()
             .put(self.revision(), after, entities)
-    }
-
-    /// Records that a peer has applied a revision that this node lacks. Does not block.
-    pub(crate) fn note_peer_revision(&self, revision: u64) {
-        let known = &self.shared.peer_revision;
-        known.fetch_max(revision, Ordering::Release);
     }
 
     /// Returns changes after a revision for a peer, from the store or, while that is unreachable,

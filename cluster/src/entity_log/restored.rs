@@ -11,22 +11,62 @@
 //! time. So between revisions on both sides of a step, the time of the change decides.
 //!
 //! A node that starts takes the store as it is, so that a backup can undo changes while no node runs.
-//! The exceptions are revocations, and a peer that still serves with lost changes, as nodes of
-//! version 0.1 do.
+//! It only writes back the changes that have ended access, such as a rotation or a deletion of a key.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::path::Path;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
-use cluster_store::{REVISION_GAP, StoreError, WriteError};
+use cluster_store::audit::AuditKey;
+use cluster_store::{REVISION_GAP, Store, StoreError, WriteError};
 use policy::Timestamp;
 
-use crate::entity_log::{EntityLog, EntityReadProgress, read_entities};
+use crate::entity_log::{
+    EntityLog, EntityReadProgress, LastGoodFile, log_audit_row, read_entities,
+};
+use crate::restore::kept_writes;
 
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
 
-type Entities = BTreeMap<(String, String), Entity>;
+/// Entities by kind and name.
+pub(crate) type Entities = BTreeMap<(String, String), Entity>;
+
+/// Takes the body of an entity in a backup, and its later state. Returns what to write over the backup.
+pub type KeepAfterRestore = fn(Option<&str>, &Entity) -> Option<EntityWrite>;
+
+/// At a start: writes back what `keep` selects, if the store was restored since the last-good file was
+/// written. The raised revision makes the nodes that start later do the same.
+pub(crate) fn keep_ended_access(
+    store: &dyn Store,
+    key: &AuditKey,
+    data_dir: &Path,
+    keep: KeepAfterRestore,
+) -> Result<(), StoreError> {
+    let last_good = LastGoodFile::new(data_dir);
+    let unreadable = |error| StoreError::failed("read the local copy of the entities", error);
+    let seen = last_good.seen().map_err(unreadable)?;
+    if seen == 0 {
+        return Ok(());
+    }
+    let (revision, is_raised) = store.ensure_revision(seen)?;
+    if !is_raised && !is_across_restore(seen, revision) {
+        return Ok(());
+    }
+    let known = last_good.read().map_err(unreadable)?.entities;
+    let newest = known.values().map(|entity| entity.changed_at).max();
+    let writes = kept_writes(&stored(store)?, known, keep);
+    for some in writes.chunks(WRITE_AT_ONCE) {
+        let written =
+            store.write_entities(some, &restore_change(some, newest.unwrap_or_default()), key);
+        log_audit_row(&written.map_err(write_failure)?.row);
+    }
+    tracing::warn!(
+        kept = writes.len(),
+        "the store was restored: later changes are undone, except those that ended access"
+    );
+    Ok(())
+}
 
 impl EntityLog {
     /// Compares all entities if the store has lost a change that this node has seen.
@@ -35,15 +75,7 @@ impl EntityLog {
         seen: &mut EntityReadProgress,
     ) -> Result<(), StoreError> {
         let most = seen.own.last().copied().unwrap_or(0).max(seen.revision);
-        let in_use = self.lost_revision_in_use(seen);
-        let (revision, raised) = self.shared.store.ensure_revision(most.max(in_use))?;
-        if raised && in_use > most {
-            let lost = std::mem::take(&mut seen.lost_before_start);
-            self.note(seen, &lost, None);
-        } else if in_use > 0 {
-            // The peer has its revision from this store, so the restore was meant to undo them.
-            seen.lost_before_start = Vec::new();
-        }
+        let (revision, raised) = self.shared.store.ensure_revision(most)?;
         if raised {
             tracing::error!(
                 seen = most,
@@ -56,7 +88,7 @@ impl EntityLog {
         }
         seen.needs_resync = true;
         let known = self.known()?;
-        let stored = self.stored()?;
+        let stored = stored(&*self.shared.store)?;
         let lost = lost(&known, &stored);
         let places: BTreeSet<_> = lost
             .iter()
@@ -73,7 +105,8 @@ impl EntityLog {
         // The time of the audit rows. Lost entities may be older than the log's retention.
         let newest = known.values().map(|entity| entity.changed_at).max();
         for some in lost.chunks(WRITE_AT_ONCE) {
-            self.write_again(some, newest.unwrap_or_default())?;
+            self.commit(some, &restore_change(some, newest.unwrap_or_default()))
+                .map_err(write_failure)?;
         }
         if !lost.is_empty() {
             tracing::warn!(
@@ -89,14 +122,6 @@ impl EntityLog {
         self.note(seen, &news, Some(revision));
         seen.news.extend(news);
         Ok(())
-    }
-
-    /// Returns the last revision that the store lacked at the start and a peer has applied; 0 if
-    /// there is none.
-    fn lost_revision_in_use(&self, seen: &EntityReadProgress) -> u64 {
-        let lost = seen.lost_before_start.iter().map(|entity| entity.revision);
-        let of_peer = self.shared.peer_revision.load(Ordering::Acquire);
-        lost.max().unwrap_or(0).min(of_peer)
     }
 
     /// Prepares changes from a peer. If they show that the store was restored, removes those that
@@ -123,33 +148,33 @@ impl EntityLog {
         let contents = contents.map_err(|error| StoreError::failed("read the local copy", error));
         Ok(contents?.entities)
     }
+}
 
-    fn stored(&self) -> Result<Entities, StoreError> {
-        let stored = read_entities(&*self.shared.store)?.into_iter();
-        let with_place = |entity: Entity| ((entity.kind.clone(), entity.name.clone()), entity);
-        Ok(stored.map(with_place).collect())
+fn stored(store: &dyn Store) -> Result<Entities, StoreError> {
+    let with_place = |entity: Entity| ((entity.kind.clone(), entity.name.clone()), entity);
+    Ok(read_entities(store)?.into_iter().map(with_place).collect())
+}
+
+fn restore_change(lost: &[EntityWrite], at: Timestamp) -> Change {
+    Change {
+        at,
+        actor: "tyr".to_owned(),
+        peer: String::new(),
+        action: "restore".to_owned(),
+        kind: "entities".to_owned(),
+        name: lost.len().to_string(),
+        before: None,
+        after: None,
     }
+}
 
-    fn write_again(&self, lost: &[EntityWrite], at: Timestamp) -> Result<(), StoreError> {
-        let change = Change {
-            at,
-            actor: "tyr".to_owned(),
-            peer: String::new(),
-            action: "restore".to_owned(),
-            kind: "entities".to_owned(),
-            name: lost.len().to_string(),
-            before: None,
-            after: None,
-        };
-        match self.commit(lost, &change) {
-            Ok(_) => Ok(()),
-            // Another node was faster, or an entity was changed. The comparison is repeated.
-            Err(WriteError::Stale { .. }) => Err(StoreError::failed(
-                "write lost entities back",
-                "they have changed meanwhile",
-            )),
-            Err(WriteError::Store(error)) => Err(error),
+fn write_failure(error: WriteError) -> StoreError {
+    match error {
+        // Another node was faster, or an entity was changed. The comparison is repeated.
+        WriteError::Stale { .. } => {
+            StoreError::failed("write lost entities back", "they have changed meanwhile")
         }
+        WriteError::Store(error) => error,
     }
 }
 

@@ -23,6 +23,7 @@ mod committer;
 #[path = "../../../fuzz/private/journal.rs"]
 pub(crate) mod fuzzing;
 mod line;
+mod lost_usage;
 mod pacer;
 mod recorder;
 mod recovery;
@@ -49,6 +50,7 @@ use policy::Timestamp;
 use self::backlog::Backlog;
 pub use self::committer::COMMIT_INTERVAL;
 use self::committer::Committer;
+pub(crate) use self::lost_usage::LossDetector;
 use self::pacer::Pacer;
 use self::recorder::JournalShared;
 pub(crate) use self::recorder::ReadPositions;
@@ -98,6 +100,8 @@ pub(crate) struct StoreMaintenance {
     pub(crate) entities: Option<EntityLog>,
     /// The local copy of the settled cells.
     pub(crate) counter_log: Option<Arc<CounterLog>>,
+    /// `None` for a store that needs no local copy.
+    pub(crate) loss_detector: Option<LossDetector>,
     /// Pending if the store was unreachable or accepted no records at the start.
     pub(crate) recovery: Arc<StoreRecovery>,
     /// True if the node is part of a cluster, whose leader seals windows that have ended.
@@ -210,6 +214,8 @@ impl JournalParts {
         });
         let mut own = None;
         if !recovery.is_pending() {
+            // Before the replay, which would add to the local copy what it may have already.
+            uploader.check();
             // A store may be reachable and still accept no records, as with a full disk.
             let has_copy = counter_log.as_ref().is_some_and(|log| log.exists());
             // A cluster reads the counters per origin, so it needs no copy to count each record once.
@@ -241,9 +247,6 @@ impl JournalParts {
             own = Some(resume(&data_dir, &segment_dir, &backlog, &log)?);
         }
 
-        if !recovery.is_pending() {
-            uploader.check();
-        }
         let (queue, entries) = sync_channel(sizes.queue);
         let writer = BatchWriter::new(
             Arc::clone(&segment_dir),

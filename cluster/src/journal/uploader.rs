@@ -16,11 +16,11 @@ use cluster_store::{
 };
 use policy::Timestamp;
 
-use super::StoreMaintenance;
 use super::backlog::{Backlog, PendingWork, RecordSource, SegmentDisposal};
 use super::segment::{CHUNK_RECORDS, SegmentDir, SegmentId};
 use super::sole_user::SoleUser;
 use super::takeover::DataDirTakeover;
+use super::{LossDetector, StoreMaintenance};
 use crate::counter_log::SegmentOffset;
 use crate::error::{FlushError, StartError};
 use crate::log_throttle::LogThrottle;
@@ -114,6 +114,10 @@ impl SegmentUploader {
                 let _ = waiter.try_send(outcome.clone());
             }
             if pending_work.closing {
+                self.maintenance
+                    .loss_detector
+                    .iter_mut()
+                    .for_each(LossDetector::save);
                 self.release_database();
                 self.backlog.closed();
                 return;
@@ -240,6 +244,13 @@ impl SegmentUploader {
             SyncError::Store(error)
         })?;
         self.status.add(&self.status.stored, fresh);
+        if let (Some(detector), Some(last), 0) = (
+            &mut self.maintenance.loss_detector,
+            records.last(),
+            rejected,
+        ) {
+            detector.note_stored(last);
+        }
         if self.status.note_store(None::<&StoreError>) {
             tracing::info!("the store accepts usage records again");
         }
@@ -390,7 +401,7 @@ impl SegmentUploader {
                 return;
             }
         }
-        match self.load(now) {
+        match self.check_for_loss().and_then(|()| self.load(now)) {
             Ok(loaded) => {
                 if let Some(counter_log) = &self.maintenance.counter_log {
                     counter_log.replace(&loaded.by_origin, &self.backlog.offsets());
@@ -410,12 +421,26 @@ impl SegmentUploader {
 
     /// Checks if the store is reachable, also while there is nothing to store.
     pub(super) fn check(&mut self) {
-        let checked = self.store.check().and_then(|()| self.check_sole_user());
+        let checked = self.check_for_loss().and_then(|()| self.check_sole_user());
         if self.status.note_store(checked.as_ref().err()) {
             match checked {
                 Ok(()) => tracing::info!("the store accepts usage records again"),
                 Err(error) => tracing::warn!(%error, "cannot reach the store"),
             }
+        }
+    }
+
+    /// Must succeed before the local copy of the cells is replaced by those of the store.
+    fn check_for_loss(&mut self) -> Result<(), StoreError> {
+        let StoreMaintenance {
+            loss_detector,
+            counter_log,
+            in_cluster,
+            ..
+        } = &mut self.maintenance;
+        match (loss_detector, self.store.postgres(), counter_log) {
+            (Some(detector), Some(store), Some(log)) => detector.check(store, log, *in_cluster),
+            _ => self.store.check(),
         }
     }
 

@@ -22,7 +22,7 @@ use self::startup::{InitialCells, OpenedStore};
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
-use crate::entity_log::EntityLog;
+use crate::entity_log::{EntityLog, KeepAfterRestore, keep_ended_access};
 use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::retention::Purger;
@@ -40,6 +40,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// The key that signs the rows of the audit log.
     pub audit: AuditKey,
+    /// Selects the changes that outlive a restore of Postgres while this node was stopped.
+    pub keep_after_restore: KeepAfterRestore,
     /// The cluster to join; needs Postgres.
     pub cluster: Option<ClusterConfig>,
     /// The counters for the limits of this process; the cluster adds the usage of other nodes. In a
@@ -101,6 +103,15 @@ pub fn start(config: NodeConfig, clock: Arc<dyn Clock>) -> Result<Node, StartErr
     if joining.is_some() {
         follow_known_runs(&mut data_dir, &*opened.store)?;
     }
+    if !opened.is_local() && opened.outage.is_none() && data_dir.predecessor().is_none() {
+        keep_ended_access(
+            &*opened.store,
+            &config.audit,
+            data_dir.path(),
+            config.keep_after_restore,
+        )
+        .map_err(StartError::Store)?;
+    }
     start_with(
         data_dir,
         opened,
@@ -125,7 +136,7 @@ fn start_with(
     status.set_taking_over(beside);
     status.note_store(opened.outage.as_ref());
     let entities = opened.entities(audit, data_dir.path())?;
-    let tasks = opened.maintenance(&entities, joining.is_some());
+    let tasks = opened.maintenance(&entities, data_dir.path(), joining.is_some());
     let recovery = tasks.recovery.clone();
     let (store, counter_log, empty) = (opened.store, opened.counter_log, opened.empty);
     let (stored, shared) = (Arc::clone(&store), Arc::clone(&status));

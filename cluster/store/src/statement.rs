@@ -45,6 +45,8 @@ pub(super) fn json_rows<T: DeserializeOwned>(
 /// What the databases spell differently.
 #[derive(Clone, Copy, Debug)]
 pub struct SqlDialect {
+    /// True if the database has the table `usage_gap`. A restore of SQLite keeps all usage.
+    pub(super) has_usage_gaps: bool,
     /// Follows an expression that is the text of a JSON object.
     pub(super) json_cast: &'static str,
     /// The function that makes a JSON array of its arguments.

@@ -65,10 +65,6 @@ pub enum Effect {
         after: u64,
         entities: Vec<Entity>,
     },
-    /// A peer has applied entities that this node lacks (`EntityLog::note_peer_revision`).
-    PeerAhead {
-        revision: u64,
-    },
     ClusterEvent(ClusterEvent),
     /// End the process for this reason. The next one is a member again.
     Fatal(&'static str),

@@ -484,7 +484,6 @@ impl EventLoop {
                         self.outputs.event_queue.push(ClusterEvent::EntitiesChanged);
                     }
                 }
-                Effect::PeerAhead { revision } => self.entities.note_peer_revision(revision),
                 Effect::ClusterEvent(event) => {
                     if !self.outputs.event_queue.push(event) {
                         tracing::error!("the cluster event queue is full: an event was dropped");

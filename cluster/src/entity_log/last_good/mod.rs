@@ -134,14 +134,10 @@ impl LastGoodFile {
         self.append_bytes(&bytes)
     }
 
-    /// Reads the changes after a revision. Parses entities only if there are any.
-    pub(crate) fn changes_after(&self, revision: u64) -> io::Result<Vec<Entity>> {
+    /// Returns the revision up to which the file has all changes.
+    pub(crate) fn seen(&self) -> io::Result<u64> {
         let _lock = self.lock()?;
-        if self.without_entities()?.seen <= revision {
-            return Ok(Vec::new());
-        }
-        let entities = self.contents()?.entities.into_values();
-        Ok(entities.filter(|it| it.revision > revision).collect())
+        Ok(self.without_entities()?.seen)
     }
 
     /// Appends all lines or none. Returns once they are durable.

@@ -197,45 +197,42 @@ fn a_second_restore_does_not_bring_a_deleted_entity_back() {
 }
 
 #[test]
-fn a_node_that_starts_writes_lost_changes_back_only_if_a_peer_still_uses_them() {
+fn each_node_that_starts_after_a_restore_writes_back_only_what_is_kept() {
     let server = postgres::shared();
     let database = server.database();
     let config = config(server, &database);
-    let ([dir], [log]) = nodes::<1>(&config);
-    put(&log, "deleted", Some("1"));
+    let (dirs, [early, late]) = nodes::<2>(&config);
+    put(&late, "first", Some("1"));
+    put(&late, "second", Some("1"));
     server.admin(&database, SAVE);
-    put(&log, "deleted", None);
-    let lost = put(&log, "made", Some("1"));
-    drop(log);
+    put(&late, "first", None);
+    poll_all(&early);
+    put(&late, "second", None);
+    put(&late, "undone", Some("1"));
+    drop((early, late));
     server.admin(&database, PUT_BACK);
 
     let store = Arc::new(PostgresStore::open(&config).unwrap());
-    let log = EntityLog::open(store, AuditKey::keyless(), dir.path()).unwrap();
-    assert_eq!(log.loaded()[0].name, "deleted");
-    assert_eq!(poll_all(&log), []);
-    log.note_peer_revision(lost);
-    let made = ("made".to_owned(), Some("1".to_owned()));
-    assert_eq!(poll_all(&log), [("deleted".to_owned(), None), made]);
-    let (_dirs, [other]) = nodes::<1>(&config);
-    let stored = other.loaded().into_iter().map(|entity| entity.name);
-    assert_eq!(stored.collect::<Vec<_>>(), ["made"]);
-}
-
-#[test]
-fn a_change_after_a_restore_without_running_nodes_brings_nothing_back() {
-    let server = postgres::shared();
-    let database = server.database();
-    let config = config(server, &database);
-    let ([dir], [log]) = nodes::<1>(&config);
-    server.admin(&database, SAVE);
-    put(&log, "undone", Some("1"));
-    put(&log, "undone", Some("2"));
-    drop(log);
-    server.admin(&database, PUT_BACK);
-
-    let store = Arc::new(PostgresStore::open(&config).unwrap());
-    let log = EntityLog::open(store, AuditKey::keyless(), dir.path()).unwrap();
-    let (_dirs, [peer]) = nodes::<1>(&config);
-    log.note_peer_revision(put(&peer, "new", Some("1")));
-    assert_eq!(poll_all(&log), [("new".to_owned(), Some("1".to_owned()))]);
+    let keep_deletions: crate::KeepAfterRestore = |_, later| {
+        later
+            .body
+            .is_none()
+            .then(|| cluster_core::entity::EntityWrite {
+                kind: later.kind.clone(),
+                name: later.name.clone(),
+                expect: cluster_core::entity::Expect::Any,
+                body: None,
+                changed_at: Some(later.changed_at),
+            })
+    };
+    for (dir, expected) in dirs.iter().zip([&["second"][..], &[]]) {
+        let key = AuditKey::keyless();
+        crate::entity_log::keep_ended_access(&*store, &key, dir.path(), keep_deletions).unwrap();
+        let log = EntityLog::open(store.clone(), key, dir.path()).unwrap();
+        assert_eq!(
+            Vec::from_iter(log.loaded().into_iter().map(|it| it.name)),
+            expected
+        );
+        assert_eq!(poll_all(&log), []);
+    }
 }

@@ -18,6 +18,7 @@ use crate::testing::{FlakyStore, until};
 
 fn config(dir: &Path) -> NodeConfig {
     NodeConfig {
+        keep_after_restore: |_, _| None,
         data_dir: dir.join("data"),
         take_over: false,
         audit: AuditKey::keyless(),

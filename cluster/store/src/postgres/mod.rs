@@ -19,6 +19,7 @@ mod link;
 mod listener;
 mod load;
 mod login;
+mod lost_usage;
 mod objects;
 mod pooler;
 mod query;

@@ -14,7 +14,7 @@ use super::shared_database;
 use crate::error::StoreError;
 
 /// Migrations in order, never edited after a release. The first is version 1.
-const MIGRATIONS: [&str; 21] = [
+const MIGRATIONS: [&str; 22] = [
     include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
     include_str!("../migrations/postgres/0002_entities.sql"),
     include_str!("../migrations/postgres/0003_fleet.sql"),
@@ -36,6 +36,7 @@ const MIGRATIONS: [&str; 21] = [
     include_str!("../migrations/postgres/0019_primary_keys.sql"),
     include_str!("../migrations/postgres/0020_folded_processes.sql"),
     include_str!("../migrations/postgres/0021_heartbeat_address.sql"),
+    include_str!("../migrations/postgres/0022_usage_gap.sql"),
 ];
 
 /// The oldest schema version whose programs can still use the store after the last migration. Set it

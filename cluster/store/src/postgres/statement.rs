@@ -11,6 +11,7 @@ use crate::record::UsageRecord;
 use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
+    has_usage_gaps: true,
     json_cast: "::jsonb",
     json_array: "json_build_array",
     least: "least",

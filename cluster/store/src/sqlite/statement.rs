@@ -9,6 +9,7 @@ use crate::record::UsageRecord;
 use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
+    has_usage_gaps: false,
     json_cast: "",
     json_array: "json_array",
     least: "min",

@@ -19,7 +19,7 @@ pub struct ReportCoverage {
 /// Usage that a report may lack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportGap {
-    /// `sums_removed`, `records_removed`, `backfill`, `site_offline` or `not_stored`.
+    /// `sums_removed`, `records_removed`, `records_lost`, `backfill`, `site_offline` or `not_stored`.
     pub reason: String,
     /// An explanation for people.
     pub message: String,
@@ -57,6 +57,12 @@ impl ReportCoverage {
             let message =
                 format!("{counted} before {from}, because retention has removed the records");
             coverage.add_gap("records_removed", &message);
+        }
+        if let Some(from) = stored.lost_from.map(text) {
+            let message = format!(
+                "a restore or failover of the database has lost usage records after {from}"
+            );
+            coverage.add_gap("records_lost", &message);
         }
         if is_backfilling {
             coverage.add_gap(

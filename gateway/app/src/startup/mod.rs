@@ -488,6 +488,9 @@ fn start_node(
             data_dir: startup.data_dir.clone(),
             take_over: upgrade,
             audit: audit_key(&started.ring),
+            keep_after_restore: |earlier, later| {
+                gateway_entities::kept_after_restore(earlier, later, false)
+            },
             store: store_config(&startup.store, &Environment::of_process())?,
             cluster: cluster.transpose()?,
             counters: counters.clone(),

@@ -214,6 +214,7 @@ fn every_kind_comes_from_a_peer_once_and_in_any_order() {
 fn real(folder: &TempDir) -> (Node, EntityLog) {
     let data_dir = folder.path().join("data");
     let config = NodeConfig {
+        keep_after_restore: |_, _| None,
         store: StoreConfig::Sqlite {
             path: data_dir.join("tyr.db"),
         },

@@ -155,7 +155,6 @@ impl EntitySync {
         peer.entities.applied = Some(revision);
         if revision > mine && peer.entities.ahead_since.is_none() {
             peer.entities.ahead_since = Some(now.mono);
-            local.effects.push(Effect::PeerAhead { revision });
             local.emit(ClusterEvent::EntitiesChanged);
         }
     }

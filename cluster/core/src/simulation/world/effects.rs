@@ -81,8 +81,6 @@ impl World {
                 Effect::ClaimDecided { id, outcome } => self.on_claim_decided(node, id, outcome),
                 Effect::Lease(effect) => self.on_lease_effect(node, process_id, effect),
                 Effect::Offer { after, entities } => self.offered(node, after, entities),
-                // The simulated database never loses entities.
-                Effect::PeerAhead { .. } => {}
                 Effect::ClusterEvent(incoming) => self.incoming(node, process_id, incoming),
                 Effect::SaveKnownNodes(known) => self.nodes[node].known_nodes = known,
                 Effect::Fatal(reason) => self.violate(reason),

@@ -76,6 +76,7 @@ fn world_with(conf: &str, clock: Arc<dyn Clock>) -> World {
         path: data_dir.join("tyr.db"),
     };
     let config = NodeConfig {
+        keep_after_restore: |_, _| None,
         data_dir,
         store,
         take_over: false,

@@ -1,0 +1,48 @@
+//! Finds usage records that the database has accepted and no longer has, and notes the gap for reports.
+
+use policy::Timestamp;
+
+use super::PostgresStore;
+use super::query::signed;
+use crate::StoreError;
+
+// Records that retention has removed are not lost.
+const SELECT_LOST: &str = "
+    SELECT min(id COLLATE \"C\") FROM unnest($1::text[], $2::bigint[]) AS stored (id, started_at_ms)
+    WHERE started_at_ms >= (SELECT records_from_ms FROM usage_coverage)
+        AND NOT EXISTS (SELECT FROM usage_record WHERE request_id = id COLLATE \"C\")";
+
+// Ids are in the order of time, so the newest record before the lost one is about as old as the backup.
+// Requests that were running then may have begun an hour earlier.
+const INSERT_GAP: &str = "
+    INSERT INTO usage_gap SELECT
+        coalesce((SELECT started_at_ms - 3600000 FROM usage_record WHERE request_id < $1
+            ORDER BY request_id DESC LIMIT 1), 0),
+        (extract(epoch FROM now()) * 1000)::bigint
+    ON CONFLICT DO NOTHING";
+
+impl PostgresStore {
+    /// Takes the ids and start times of records that were stored. Returns the oldest one that is lost.
+    pub fn first_lost_record(
+        &self,
+        stored: &[(String, Timestamp)],
+    ) -> Result<Option<String>, StoreError> {
+        let (ids, starts): (Vec<&str>, Vec<i64>) =
+            stored.iter().map(|(id, at)| (&**id, signed(at.0))).unzip();
+        self.call("look for lost usage records", async |client| {
+            let select = client.prepare_cached(SELECT_LOST).await?;
+            Ok(client
+                .query_one(&select, &[&ids, &starts])
+                .await?
+                .try_get(0)?)
+        })
+    }
+
+    /// Makes reports say that they lack the records around this one.
+    pub fn note_lost_record(&self, request_id: &str) -> Result<(), StoreError> {
+        self.call("note lost usage records", async |client| {
+            client.execute(INSERT_GAP, &[&request_id]).await?;
+            Ok(())
+        })
+    }
+}
