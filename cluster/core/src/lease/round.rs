@@ -269,6 +269,8 @@ impl Leases {
                 "the store was restarted or replaced: leases are checked with all nodes"
             );
             self.known.mark_unstored();
+            // The response may be that of a probe, while a round goes on that polled before the restore.
+            let round = round.or_else(|| self.round.take());
             return round.into_iter().for_each(|round| self.abandon(round, now));
         }
         match round {
