@@ -402,3 +402,42 @@ fn a_bad_configuration_does_not_start() {
         "file and line are told: {log}"
     );
 }
+
+#[test]
+fn a_start_from_another_directory_is_refused() {
+    let upstream = crate::harness::Upstream::chat();
+    let mut node =
+        crate::harness::Node::start(&crate::harness::Conf::for_upstream(upstream.address));
+    node.interrupt();
+    let (text, folder) = (
+        std::fs::read_to_string(node.conf_path()).unwrap(),
+        node.folder().display(),
+    );
+    let elsewhere = tempfile::tempdir().unwrap();
+    for field in ["data_dir", "path"] {
+        node.write_text(&text.replace(&format!("{field}: {folder}/"), &format!("{field}: ")));
+        let mut command = Command::new(crate::harness::tyr_binary());
+        command
+            .current_dir(&elsewhere)
+            .arg("serve")
+            .arg("--conf")
+            .arg(node.conf_path());
+        let mut process = crate::harness::process::Process::start(
+            "tyr",
+            &mut command,
+            &node.folder().join(field),
+        );
+        let status = process
+            .wait(crate::harness::wait::SOON)
+            .expect("it does not start");
+        assert!(
+            !status.success()
+                && process
+                    .log()
+                    .contains("is missing in the working directory"),
+            "{}",
+            process.log()
+        );
+    }
+    assert_eq!(std::fs::read_dir(&elsewhere).unwrap().count(), 0);
+}

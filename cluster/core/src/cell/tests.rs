@@ -10,7 +10,7 @@ const NOW: Timestamp = Timestamp(1_000_000);
 fn origin(node: u128) -> Origin {
     Origin {
         node: NodeKey(node),
-        boot: 1,
+        boot: 100,
     }
 }
 

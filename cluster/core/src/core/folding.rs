@@ -3,7 +3,7 @@
 //! The leader proposes a set to the store. Nodes learn it from the store or from a peer, never from the
 //! proposal itself, because the store must ignore a process's cells before any node's totals include them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::peer_links::peer::Peer;
@@ -167,8 +167,15 @@ impl Core {
             .any(|(origin, cell)| cell.used > 0 && folded.contains(*origin));
         if !self.ready.has_loaded() {
             // The store was restored while this node was stopped, if its own files know more.
+            let mut origins = BTreeSet::new();
             for (origin, key) in self.counter_sync.lacking_in(&counted) {
                 self.store_sync.mark_dirty(origin, &[key], now.mono);
+                origins.insert(origin);
+            }
+            for link in self.local.peers.values_mut().filter_map(Peer::link_mut) {
+                for origin in &origins {
+                    link.sync.send_again(*origin, self.counter_sync.cells());
+                }
             }
         }
     }

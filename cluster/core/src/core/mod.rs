@@ -186,7 +186,7 @@ impl Core {
             ready: StartupState::new(mono),
             store_sync: StoreSync::new(mono),
             round_trips: RoundTrips::default(),
-            trust: Trust::new(config.configured_nodes),
+            trust: Trust::new(&config),
             ticked: mono,
             next_maintenance: mono,
             anti_entropy: AntiEntropy::new(mono),

@@ -88,7 +88,7 @@ pub(crate) fn bound_with_claims(rate: f64, overrun: u64, timing: &ClusterTiming)
 /// single node only `H` remains.
 ///
 /// `R` is an average, but usage comes in pieces: a long prompt can be more than a second's worth.
-/// So the bound is at least `B`, the sum of the nodes' largest recent messages.
+/// So the bound is at least `B`, the sum of the nodes' largest recent bursts.
 pub(crate) fn overshoot_bound(
     limit: u64,
     rate: f64,

@@ -13,6 +13,9 @@ const PEAK_DECAY_SECONDS: f64 = 10.0;
 /// Shortest interval over which a rate is measured.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Growth within this time is one burst, although a node sends it in several messages.
+const BURST_DURATION: Duration = Duration::from_millis(20);
+
 /// Assumed duration of the first growth.
 const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -23,6 +26,8 @@ pub(crate) struct Rate {
     began: Duration,
     at: Option<Duration>,
     pending: f64,
+    /// When the latest burst began, and its amount so far.
+    burst: (Duration, f64),
     largest_growth: Peak,
 }
 
@@ -41,7 +46,11 @@ impl Rate {
             self.began
         });
         self.pending += amount as f64;
-        self.largest_growth.add(amount as f64, now);
+        if now >= self.burst.0 + BURST_DURATION {
+            self.burst = (now, 0.0);
+        }
+        self.burst.1 += amount as f64;
+        self.largest_growth.add(self.burst.1, now);
         if now.saturating_sub(at) >= MIN_SAMPLE_INTERVAL {
             self.per_second = self.at_time(now);
             self.pending = 0.0;
@@ -73,7 +82,7 @@ impl Rate {
         self.per_second + weight * (sample - self.per_second)
     }
 
-    /// Returns the largest single growth of the last seconds.
+    /// Returns the largest burst of the last seconds.
     pub(crate) fn burst(&self, now: Duration) -> f64 {
         self.largest_growth.at_time(now)
     }

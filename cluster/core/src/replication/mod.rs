@@ -162,11 +162,11 @@ impl LinkSync {
         }
     }
 
-    /// Sends all cells of an earlier process of this node again. Its last usage reached the store
-    /// only through its usage files, so the cells changed without a new version.
-    pub(crate) fn on_predecessor_updated(&mut self, origin: Origin, store: &CellStore) {
+    /// Sends all cells of an ended process again, because this node has found larger ones in its own
+    /// files. Such cells change without a new version.
+    pub(crate) fn send_again(&mut self, origin: Origin, store: &CellStore) {
         if self.asked
-            && self.is_predecessor(origin)
+            && ![self.me, self.peer].contains(&origin)
             && let Some(cells) = store.origin(origin)
         {
             let out = self.out.entry(origin);

@@ -164,6 +164,7 @@ impl World {
                     "no link between node {one} and node {other} {RECOVERY:?} after all was well"
                 )
             }
+            None if self.is_idle() => format!("the totals differ: {}", self.disagreement()),
             None => "requests are open for ever".to_owned(),
         }
     }

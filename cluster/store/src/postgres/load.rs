@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use cluster_core::fold::{Folded, TOTALS};
 use cluster_core::origin::Origin;
 use policy::{Cell, Timestamp};
 use tokio_postgres::Row;
@@ -64,9 +65,22 @@ pub(super) async fn load(
     let select = transaction.prepare_cached(select).await?;
     let portal = transaction.bind(&select, parameters).await?;
     let mut by_origin = Vec::new();
+    loop {
+        let rows = transaction.query_portal(&portal, PAGE).await?;
+        for row in &rows {
+            by_origin.push(read(row)?);
+        }
+        if rows.len() < PAGE as usize {
+            break;
+        }
+    }
     if loading.per_origin {
         let folded = super::fold::read(&transaction).await?;
-        by_origin.extend(folded.markers().map(|(entry, marker)| {
+        let has_totals = by_origin.iter().any(|(origin, _)| *origin == TOTALS);
+        let markers = folded
+            .markers()
+            .filter(|_| has_totals || folded != Folded::default());
+        by_origin.extend(markers.map(|(entry, marker)| {
             let counter = marker.counter.to_string();
             (
                 entry,
@@ -78,15 +92,6 @@ pub(super) async fn load(
                 },
             )
         }));
-    }
-    loop {
-        let rows = transaction.query_portal(&portal, PAGE).await?;
-        for row in &rows {
-            by_origin.push(read(row)?);
-        }
-        if rows.len() < PAGE as usize {
-            break;
-        }
     }
     transaction.commit().await?;
     Ok(LoadedCells {

@@ -275,3 +275,11 @@ fn a_name_that_multicast_dns_refuses_is_reported() {
         assert_eq!(warnings.contains("finds no nodes"), warns, "{warnings}");
     }
 }
+
+#[test]
+fn peers_do_not_enable_the_cluster_by_themselves() {
+    below(
+        &format!("{POSTGRES}cluster: {{peers: ['b:1']}}\n"),
+        "t.yaml:13: cluster.peers: needs `cluster.enabled: true`: otherwise each node grants the whole of every limit",
+    );
+}

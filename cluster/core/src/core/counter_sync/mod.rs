@@ -276,7 +276,7 @@ impl CounterSync {
         let links = local.peers.values_mut();
         for link in links.filter_map(Peer::link_mut) {
             for origin in &grown {
-                link.sync.on_predecessor_updated(*origin, &self.store);
+                link.sync.send_again(*origin, &self.store);
             }
         }
     }

@@ -204,8 +204,8 @@ fn a_member_whose_row_is_young_is_not_given_up() {
 }
 
 #[test]
-fn only_an_ephemeral_node_is_forgotten_after_its_death() {
-    for (is_ephemeral, members, degraded) in [(true, 1, &[][..]), (false, 2, &["peers"][..])] {
+fn a_dead_node_is_forgotten_and_only_a_listed_one_is_missed() {
+    for (is_ephemeral, degraded) in [(true, &[][..]), (false, &["peers"][..])] {
         let mut fleet = Fleet::whole(2);
         let config = &mut fleet.nodes[0].core.local.config;
         config.forget_after = std::time::Duration::from_secs(40);
@@ -217,7 +217,7 @@ fn only_an_ephemeral_node_is_forgotten_after_its_death() {
         assert!(fleet.degraded(0).contains(&"partition"));
         fleet.stored[1] = false;
         fleet.pass(70_000);
-        assert_eq!(listed(&fleet), members);
+        assert_eq!(listed(&fleet), 1);
         assert_eq!(fleet.degraded(0), degraded);
     }
 }

@@ -405,8 +405,7 @@ fn what_is_written_has_its_turn() {
 
 #[test]
 fn a_node_whose_seeds_are_not_looked_up_yet_is_not_alone() {
-    let mut bench = Bench::new();
-    bench.core.local.config.seeds_expected = true;
+    let mut bench = Bench::expecting();
     bench.pass(3_100);
     bench.tell(Input::Store(StoreReply::ReadHeartbeats(Ok(Vec::new()))));
     bench.tell(Input::Store(StoreReply::LoadCells(Ok(Vec::new()))));

@@ -1,6 +1,7 @@
 mod alone;
 mod apart;
 mod asked;
+mod bounds;
 mod catch_up;
 mod clocks;
 mod diagnosing;
@@ -11,6 +12,7 @@ mod limited;
 mod starts;
 mod telling;
 mod terms;
+mod trust;
 
 use policy::{CounterId, Timestamp};
 
@@ -116,7 +118,9 @@ impl Bench {
     /// A node whose store has answered.
     fn serving() -> Self {
         let mut bench = Self::new();
-        bench.pass(100);
+        bench.pass(10);
+        bench.tell(Input::Store(StoreReply::ReadHeartbeats(Err(()))));
+        bench.pass(90);
         bench.tell(Input::Store(StoreReply::LoadCells(Ok(Vec::new()))));
         bench.pass(200);
         assert!(bench.core.view(bench.now()).caught_up);
@@ -150,6 +154,11 @@ impl Bench {
     }
 
     fn link(&mut self, link: u64, peer: Origin) -> Vec<Effect> {
+        self.core.trust.assume_proven(peer);
+        self.link_unproven(link, peer)
+    }
+
+    fn link_unproven(&mut self, link: u64, peer: Origin) -> Vec<Effect> {
         let mut hello = self.core.hello();
         hello.origin = peer;
         hello.name = format!("node-{}", peer.node.0);

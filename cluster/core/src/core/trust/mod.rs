@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::heartbeats::state::HEARTBEAT_STALE_AFTER;
-use super::{Core, Effect, Now};
+use super::{Core, CoreConfig, Effect, Now};
 use crate::fold::TOTALS;
 use crate::heartbeat::{HeartbeatRow, KnownNodes};
 use crate::message::Frame;
@@ -37,6 +37,7 @@ pub(super) struct Trust {
     /// The addresses from the configuration and discovery, and the number of nodes that they stand for.
     listed_seeds: Vec<SocketAddr>,
     listed_nodes: u64,
+    has_listed_peers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -53,11 +54,17 @@ struct PeerTrust {
 }
 
 impl Trust {
-    pub(super) fn new(listed_nodes: u64) -> Self {
+    pub(super) fn new(config: &CoreConfig) -> Self {
         Self {
-            listed_nodes,
+            listed_nodes: config.configured_nodes,
+            has_listed_peers: config.seeds_expected,
             ..Self::default()
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn assume_proven(&mut self, origin: Origin) {
+        self.peers.entry(origin).or_default().is_proven = true;
     }
 
     /// Must be called when the heartbeats are requested.

@@ -21,6 +21,7 @@ impl Core {
 
     pub(in crate::core) fn set_listed_nodes(&mut self, nodes: u64) {
         self.trust.listed_nodes = nodes;
+        self.trust.has_listed_peers = nodes > 1;
         self.update_seeds();
     }
 
@@ -44,14 +45,14 @@ impl Core {
         let config = &mut self.local.config;
         let stored = self.trust.known.values().flatten().copied();
         let stored: Vec<SocketAddr> = stored.filter(|address| *address != config.gossip).collect();
-        let listed = self.trust.listed_nodes;
-        if listed <= 1 {
+        let has_list = self.trust.has_listed_peers;
+        if !has_list {
             self.ready.note_seeds();
         }
-        config.seeds_expected = listed > 1 || !stored.is_empty();
+        config.seeds_expected = has_list || !stored.is_empty();
         // Without a list and without the database, the last known nodes say what a majority is.
-        config.configured_nodes = if listed > 1 || self.heartbeats.were_read() {
-            listed
+        config.configured_nodes = if has_list || self.heartbeats.were_read() {
+            self.trust.listed_nodes
         } else {
             1 + stored.len() as u64
         };

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout)]
 
 mod access;
+mod age;
 mod alerts;
 mod audit;
 mod batches;
@@ -33,6 +34,7 @@ mod prompts;
 mod realtime;
 mod regions;
 mod restarts;
+mod restores;
 mod seeds;
 mod separated;
 mod serverless;

@@ -1,7 +1,6 @@
 //! All nodes restarted one after the other, also from an older version to the newest.
 //!
-//! `TYR_PREVIOUS_BIN` names the program to upgrade from; without it the one under test is pinned to
-//! the older protocol.
+//! `TYR_PREVIOUS_BIN` names the program to upgrade from; without it, the one under test restarts.
 
 use std::time::Duration;
 

@@ -1,136 +1,79 @@
-//! Seed lists that do not meet.
+//! The database defines the cluster, whatever the lists of peers say.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
-
-use serde_json::Value;
-
-use super::{Check, bound, scale};
-use crate::harness::Node;
-use crate::harness::client::chat;
+use crate::backup::{new_key, status};
+use crate::harness::conf::KEY;
 use crate::harness::node::readiness;
-use crate::harness::pressure::{Pressure, count};
-use crate::harness::timing::{also_timed, assert_timing};
-use crate::harness::wait::{SOON, look_for, within};
-use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE, up_in};
+use crate::harness::wait::within;
+use crate::harness::{Node, eventually};
+use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE, members};
 
-/// How long nodes may take to see who has a row and is no member: rows are read every 5 s, and one
-/// that is about to join has 3 s.
-const TOLD: Duration = Duration::from_secs(8);
-
-/// Whom a node says to be missing, by name.
-fn missing(node: &Node) -> Vec<String> {
-    let view = node.shown("/api/cluster");
-    let detail = view["detail"].as_array().expect("a list").iter();
-    let found = detail.filter(|one| one["reason"] == "partition");
-    let names = found.filter_map(|one| one["nodes"].as_array()).flatten();
-    let mut names: Vec<String> = names.filter_map(Value::as_str).map(str::to_owned).collect();
-    names.sort_unstable();
-    names
+fn fleet_with(seeds: Vec<Vec<usize>>) -> Fleet {
+    let plan = Plan::limited("rate_limits: [{requests: 6, every: 1d}]");
+    Fleet::start(seeds.len(), Plan { seeds, ..plan })
 }
 
-/// Four nodes that run, as two pairs of which each knows itself alone.
-fn two_pairs(limit: u64) -> Fleet {
-    let mut plan = Plan::limited(&format!("rate_limits: [{{requests: {limit}, every: 1d}}]"));
-    plan.seeds = vec![vec![1], vec![0], vec![3], vec![2]];
-    plan.cluster = vec!["partition: share".to_owned()];
-    let mut fleet = Fleet::prepare(4, plan);
-    for node in 0..4 {
-        fleet.nodes.push(fleet.launch(node));
-    }
-    let paired = within(WHOLE, || {
-        let mut nodes = fleet.nodes.iter();
-        nodes
-            .all(|node| node.readyz() == Some(200) && up_in(node).len() == 2)
-            .then_some(())
-    });
-    assert!(paired.is_some(), "{}", fleet.nodes[0].process.log());
-    fleet
-}
-
-/// Each node has its quota while they do not know each other, and one node that lists all heals it.
-#[test]
-fn seed_lists_that_do_not_meet_are_told_and_one_node_heals_them() {
-    let check = Check::begin("misconfiguration");
-    const LIMIT: u64 = 120;
-    let mut fleet = two_pairs(LIMIT);
-    let begun = Instant::now();
-    let names = [["n1", "n2"], ["n3", "n4"]];
-    let told = within(WHOLE, || {
-        let mut nodes = fleet.nodes.iter().enumerate();
-        nodes
-            .all(|(node, shown)| missing(shown) == names[1 - node / 2])
-            .then(|| begun.elapsed())
-    });
-    let told = told.unwrap_or_else(|| panic!("{}", fleet.nodes[0].shown("/api/cluster")));
-    assert_timing!(told < TOLD * scale().patience, "{told:?}");
-    for node in &fleet.nodes {
-        let (status, parts) = readiness(node);
-        assert!(
-            status == 200 && parts.iter().any(|part| part == "partition"),
-            "{parts:?}"
-        );
-        assert_eq!(node.metric("tyr_degraded", "reason=\"partition\""), 1.0);
-    }
-    let press = |nodes: [usize; 2]| {
-        let to: Vec<SocketAddr> = nodes.iter().map(|node| fleet.nodes[*node].data).collect();
-        Pressure::start(&to, &chat(2), Duration::from_millis(20))
-    };
-    let pairs = [press([0, 1]), press([2, 3])];
-    look_for(Duration::from_secs(6), || {});
-    let modes =
-        [0, 2].map(|node| fleet.nodes[node].standing_of("demo", "requests")["mode"].clone());
-    let bounds: Vec<u64> = fleet
+#[track_caller]
+fn assert_one_limit(fleet: &Fleet) {
+    let statuses = fleet
         .nodes
         .iter()
-        .map(|node| bound(node, "requests"))
-        .collect();
-    let good = pairs.map(|pair| count(&pair.after(LIMIT), 200));
-    // One node that lists all of them, in place of one that did not; the others go on.
-    let boots = |fleet: &Fleet| [0, 2, 3].map(|node| fleet.nodes[node].process.id());
-    let before = boots(&fleet);
-    fleet.plan.seeds[1] = vec![0, 2, 3];
-    fleet.nodes[1].write_conf(&fleet.conf_of(1));
-    fleet.nodes[1].process.signal("TERM");
-    let ended = fleet.nodes[1].process.wait(SOON);
-    assert!(ended.is_some(), "it ends");
-    let again = Instant::now();
-    fleet.nodes[1].start_again();
-    fleet.await_whole();
-    let whole = within(WHOLE, || {
-        let mut nodes = fleet.nodes.iter();
-        nodes
-            .all(|node| readiness(node) == (200, Vec::new()))
-            .then(|| again.elapsed())
-    });
-    let late = Pressure::start(
-        &[0, 1, 2, 3].map(|node| fleet.nodes[node].data),
-        &chat(2),
-        Duration::from_millis(20),
-    )
-    .after(100);
-    let agreed = fleet.agree(SOON);
-    check.measured(
-        format!(
-            "two pairs that do not know each other: told after {told:?}; of {LIMIT} they give {good:?}, bounds {bounds:?}; \
-             one node with a full list: whole after {whole:?}, {} more",
-            count(&late, 200)
-        ),
-        format!("{TOLD:?}; {} each", LIMIT / 2),
-    );
-    assert_eq!(modes, ["share", "share"]);
-    for pair in good {
-        let share = LIMIT / 2;
-        assert!((share * 8 / 10..=share + 4).contains(&pair), "{good:?}");
-    }
-    assert!(
-        whole.is_some(),
-        "{:?}",
-        fleet.nodes.iter().map(readiness).collect::<Vec<_>>()
-    );
-    assert_eq!(boots(&fleet), before, "nobody else started anew");
-    assert_eq!(agreed.on.requests, good[0] + good[1] + count(&late, 200));
-    assert!(agreed.on.requests <= LIMIT + 8, "{:?}", agreed.on);
+        .cycle()
+        .take(24)
+        .map(|node| status(node, KEY));
+    assert_eq!(statuses.filter(|status| *status == 200).count(), 6);
 }
 
-also_timed!(seed_lists_that_do_not_meet_are_told_and_one_node_heals_them);
+#[test]
+fn two_fleets_on_one_database_become_one() {
+    assert_one_limit(&fleet_with(vec![vec![1], vec![0], vec![3], vec![2]]));
+}
+
+#[test]
+fn nodes_without_peers_find_each_other_and_restart_without_the_database() {
+    let mut fleet = fleet_with(vec![Vec::new(); 3]);
+    for node in &mut fleet.nodes {
+        let file = node.folder().join("data/known-nodes.json");
+        eventually("it has saved both peers", || {
+            (std::fs::read_to_string(&file)
+                .ok()?
+                .matches(":10101")
+                .count()
+                == 2)
+                .then_some(())
+        });
+    }
+    fleet.database.server.stop();
+    fleet.nodes.iter_mut().for_each(Node::interrupt);
+    fleet.nodes.iter_mut().for_each(Node::launch_again);
+    fleet.await_whole();
+    assert_one_limit(&fleet);
+}
+
+#[test]
+fn a_node_with_the_secret_and_another_database_is_refused() {
+    let mut fleet = fleet_with(vec![vec![1], vec![0], vec![0, 1]]);
+    let key = new_key(&fleet.nodes[0], "shop");
+    fleet.nodes[2].interrupt();
+    let (url, copy) = (fleet.database.url(), fleet.database.server.database());
+    let name = url.rsplit('/').next().unwrap().split('?').next().unwrap();
+    let mut conf = fleet.conf_of(2);
+    conf.store = conf.store.replace(&format!("/{name}"), &format!("/{copy}"));
+    let staging = &mut fleet.nodes[2];
+    staging.write_conf(&conf);
+    staging.start_again();
+    let body = serde_json::json!({"name": "shop", "value": key, "providers": [{"name": "openai"}]});
+    staging.made("virtual-keys", &body);
+    staging.admin("POST", "/api/virtual-keys/shop/revoke");
+    let own_key = new_key(staging, "test");
+
+    for (node, count) in fleet.nodes.iter().zip([2, 2, 1]) {
+        let is_refused = within(WHOLE, || {
+            let is_reported = readiness(node).1.contains(&"other_database".to_owned());
+            (is_reported && members(node).len() == count).then_some(())
+        });
+        assert!(is_refused.is_some(), "{}", node.process.log());
+    }
+    for node in &fleet.nodes[..2] {
+        assert_eq!([&key, &own_key].map(|key| status(node, key)), [200, 401]);
+    }
+}

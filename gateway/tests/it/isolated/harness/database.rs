@@ -55,6 +55,30 @@ impl Database {
             .unwrap_or_else(|| panic!("{statement} gave {row:?}"))
     }
 
+    /// Copies all tables, as a dump would.
+    #[track_caller]
+    pub fn back_up(&self) {
+        self.rows("CREATE SCHEMA backup");
+        self.for_each_table("CREATE TABLE backup.%1$I AS TABLE %1$I");
+    }
+
+    /// Puts that copy back.
+    #[track_caller]
+    pub fn restore(&self) {
+        self.for_each_table(
+            "DELETE FROM %1$I; INSERT INTO %1$I OVERRIDING SYSTEM VALUE TABLE backup.%1$I",
+        );
+    }
+
+    #[track_caller]
+    fn for_each_table(&self, statement: &str) {
+        self.rows(&format!(
+            "SET session_replication_role = replica; DO $$ DECLARE name TEXT; BEGIN
+                FOR name IN SELECT tablename FROM pg_tables WHERE schemaname = 'public'
+                LOOP EXECUTE format('{statement}', name); END LOOP; END $$"
+        ));
+    }
+
     /// The usage records added up.
     #[track_caller]
     pub fn usage(&self) -> Sums {
@@ -104,5 +128,17 @@ impl Store for SharedPostgres {
         let conf = std::fs::read_to_string(node.conf_path()).unwrap();
         let (_, rest) = conf.split_once(&shared().url("")).expect("its URL");
         shared().admin(rest.lines().next().expect("its database"), sql);
+    }
+}
+
+/// The configuration of one more node on loopback. It finds the others through its database.
+pub fn as_member(conf: &Conf) -> Conf {
+    let [gossip, grpc] = [(); 2].map(|()| crate::harness::ports::free().port());
+    let cluster = format!(
+        "cluster: {{enabled: true, node_id: n{gossip}, gossip: {{bind: 127.0.0.1, port: {gossip}}}, grpc: {{port: {grpc}}}}}\n"
+    );
+    Conf {
+        more: conf.more.clone() + &cluster,
+        ..conf.clone()
     }
 }

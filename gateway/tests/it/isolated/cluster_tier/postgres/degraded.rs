@@ -7,7 +7,7 @@ use crate::harness::node::{number, readiness, used};
 use crate::harness::upstream::chat_completion;
 use crate::harness::wait::SOON;
 use crate::harness::{Ask, Conf, Node, Upstream, eventually};
-use crate::isolated::harness::database::Database;
+use crate::isolated::harness::database::{Database, as_member};
 
 const CHAT: &str = "/v1/chat/completions";
 
@@ -222,7 +222,7 @@ fn the_first_start_of_all_needs_the_store() {
 #[test]
 fn nodes_on_one_store_learn_of_each_others_writes() {
     let bench = Bench::new();
-    let (one, two) = (Node::start(&bench.conf()), Node::start(&bench.conf()));
+    let [one, two] = [(); 2].map(|()| Node::start(&as_member(&bench.conf())));
     let value = one.made_key(&body("shared", &json!({})));
     eventually("the other one knows the key", || {
         (call(&two, &value) == 200).then_some(())

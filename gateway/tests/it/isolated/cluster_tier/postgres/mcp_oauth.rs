@@ -2,14 +2,14 @@
 
 use crate::harness::api::ENCRYPTION;
 use crate::harness::{Node, eventually};
-use crate::isolated::harness::database::Database;
+use crate::isolated::harness::database::{Database, as_member};
 use crate::mcp_oauth::{Servers, await_call, call};
 
 #[test]
 fn nodes_share_the_tokens_and_use_none_twice() {
     let (servers, mut database) = (Servers::start(), Database::start());
     let conf = database.store_of(servers.conf("refresh-0", ENCRYPTION));
-    let nodes = [(); 3].map(|()| Node::launch(&conf));
+    let nodes = [(); 3].map(|()| Node::launch(&as_member(&conf)));
     nodes.iter().for_each(Node::await_ready);
     for _ in 0..3 {
         servers.renew(&nodes);

@@ -1,4 +1,4 @@
-//! Nodes with Postgres as their store that form no cluster.
+//! Nodes with Postgres as their store and no list of peers.
 
 mod backup;
 mod canary;
@@ -12,5 +12,6 @@ mod outage;
 mod queries;
 mod retention;
 mod shared_database;
+mod sole_user;
 
 crate::stores::store_suite!(crate::isolated::harness::database::SharedPostgres);

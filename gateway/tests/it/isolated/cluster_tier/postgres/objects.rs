@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::{Conf, Node};
-use crate::isolated::harness::database::Database;
+use crate::isolated::harness::database::{Database, as_member};
 use crate::objects::{RESPONSES, ask, create, provider};
 
 #[test]
@@ -15,7 +15,7 @@ fn every_node_of_a_store_finds_an_object() {
     let mut database = Database::start();
     let upstream = provider(&Arc::new(AtomicBool::new(true)));
     let conf = database.store_of(Conf::for_upstream(upstream.address));
-    let nodes = [(); 2].map(|()| Node::start(&conf));
+    let nodes = [(); 2].map(|()| Node::start(&as_member(&conf)));
     for _ in 0..3 {
         let path = format!("{RESPONSES}/{}", create(&nodes[0], json!({})));
         let read = ask(&nodes[1], "GET", &path, KEY);

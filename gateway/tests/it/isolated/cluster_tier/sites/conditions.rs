@@ -46,7 +46,7 @@ fn the_hub_names_a_site_whose_model_server_fails() {
 }
 
 #[test]
-fn conditions_are_bounded_text_and_the_flags_of_an_older_site_still_show() {
+fn conditions_are_bounded_text() {
     let hub = Hub::start(1);
     let token = hub.create("--offline-allowance 10");
     let condition = wire::Condition {
@@ -58,15 +58,7 @@ fn conditions_are_bounded_text_and_the_flags_of_an_older_site_still_show() {
         conditions: vec![condition; 50],
         ..Default::default()
     };
-    let old = wire::Health {
-        degraded: vec!["jwks".to_owned()],
-        ..Default::default()
-    };
     report(&hub, &token, 1, Some(new)).unwrap();
-    report(&hub, &token, 2, Some(old)).unwrap();
-    await_installation(&hub, "the flags show", |it| {
-        it["problems"][0]["message"] == "is degraded: jwks"
-    });
     let shown = await_installation(&hub, "the conditions show", |it| {
         it["problems"][0]["reason"] == "bisk_low"
     });

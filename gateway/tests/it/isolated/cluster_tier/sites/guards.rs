@@ -132,7 +132,8 @@ fn a_site_learns_only_its_scope_and_loses_it_when_it_is_deleted() {
     );
     hub.await_allowance(5);
     let mut updates = caller.watch();
-    let sent = format!("{:?}", caller.1.block_on(updates.message()));
+    caller.1.block_on(updates.message()).unwrap();
+    let sent = super::bundle::bundle_text(&hub, &token);
     assert_contains(&sent, &[OPENAI_SECRET, &hash(KEY), "rule-factory"]);
     eventually("it has its bundle", || {
         (site.admin("GET", "/api/providers/openai").status() == 200).then_some(())

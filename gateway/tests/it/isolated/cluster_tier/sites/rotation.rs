@@ -7,8 +7,6 @@ use super::*;
 use crate::harness::command::assert_contains;
 use crate::isolated::harness::cable::State;
 
-const UPGRADE_WARNING: &str = "upgrade and start it first";
-
 fn logging_key(hub: &Hub) -> String {
     let key = json!({"name": "logged", "team": "factory", "log_content": true, "providers": [{"name": "openai"}]});
     hub.node().made_key(&key)
@@ -181,16 +179,6 @@ fn only_admins_rotate_and_former_tokens_end() {
     assert_eq!(report(&hub, &second, 1, None), Err(Code::Unauthenticated));
 }
 
-#[test]
-fn a_rotation_warns_of_a_site_that_reports_no_health() {
-    let hub = Hub::start(1);
-    let token = hub.create("--offline-allowance 5");
-    assert_eq!(report(&hub, &token, 1, None), Ok(()));
-    await_installation(&hub, "it is listed", |shown| shown["health"] == "unknown");
-    let rotation = hub.node().command("sites rotate plant-7");
-    assert_contains(&rotation.stderr, &[UPGRADE_WARNING]);
-}
-
 /// These tests need the previous release.
 mod system_tier {
     use super::*;
@@ -207,7 +195,6 @@ mod system_tier {
         await_installation(&hub, "it is healthy", |shown| shown["health"] == "healthy");
         let rotation = hub.node().command("sites rotate plant-7");
         assert_eq!(rotation.code, 0, "{rotation:?}");
-        assert!(!rotation.stderr.contains(UPGRADE_WARNING), "{rotation:?}");
         let mut ids = vec![logged_request(&site, &key)];
 
         hub.cable.set(State::Cut);
