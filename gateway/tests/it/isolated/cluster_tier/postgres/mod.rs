@@ -9,6 +9,7 @@ mod mcp_oauth;
 mod moving;
 mod objects;
 mod outage;
+mod pgbouncer;
 mod queries;
 mod retention;
 mod shared_database;

@@ -198,6 +198,12 @@ fn upgrade_in_order(order: [Part; 2]) {
         assert_eq!(site.ask(&request(&key, "cent", 100)).status(), 429);
         hub.node().printed(&format!("keys revoke {name}"));
 
+        // The refused request has recalled the lease. A site that learned of it would keep a smaller one.
+        eventually("the recall has expired", || {
+            let recent =
+                "SELECT count(*) FROM limit_lease WHERE recalled_at > now() - interval '3 seconds'";
+            (hub.fleet.database.rows(recent) == "0").then_some(())
+        });
         hub.cable.set(State::Up);
         await_status(&site, &key, 401);
         eventually("a request beyond the allowance gets its lease", || {
