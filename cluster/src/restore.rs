@@ -11,7 +11,7 @@ use cluster_store::audit::AuditKey;
 use cluster_store::{RestoreSummary, SqliteRestore, StoreError};
 
 use crate::data_dir::exclude_nodes;
-use crate::entity_log::{Entities, LastGoodContents, LastGoodFile};
+use crate::entity_log::{Entities, LastGoodContents, LastGoodFile, kept_writes};
 use crate::error::{RestoreError, StartError};
 
 /// The inputs of a restore.
@@ -65,25 +65,6 @@ impl Restore<'_> {
             .map_err(|error| StoreError::failed("read the local copy of the entities", error))?;
         Ok(Some(contents))
     }
-}
-
-/// Returns the changes since a backup that a restore must not undo.
-pub(crate) fn kept_writes(
-    restored: &Entities,
-    later: Entities,
-    keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
-) -> Vec<EntityWrite> {
-    let mut writes = Vec::new();
-    for (id, later) in later {
-        let earlier = restored.get(&id);
-        let body = earlier.and_then(|earlier| earlier.body.as_deref());
-        if body != later.body.as_deref()
-            && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
-        {
-            writes.extend(keep(body, &later));
-        }
-    }
-    writes
 }
 
 /// Returns the latest state of each entity. The time decides, because revisions repeat after a restore.

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use policy::Timestamp;
 
-use crate::message::WireCell;
 use crate::origin::{NodeKey, Origin};
+use crate::wire_cell::WireCell;
 
 /// The origin of the sums of all folded processes.
 pub const TOTALS: Origin = Origin {

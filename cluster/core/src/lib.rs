@@ -41,6 +41,7 @@ mod testing;
 mod time;
 pub mod view;
 mod wait_list;
+mod wire_cell;
 
 pub use self::core::{
     ClaimInput, ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now, STEP_MS,

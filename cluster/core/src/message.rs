@@ -14,6 +14,7 @@ use crate::entity::{Change, Entity};
 use crate::fold::Folded;
 use crate::lease_message::LeaseMessage;
 use crate::origin::Origin;
+pub use crate::wire_cell::WireCell;
 
 /// The protocol between nodes. Features that older nodes can ignore have a capability bit instead.
 pub const PROTOCOL: u8 = 2;
@@ -197,22 +198,6 @@ pub struct HandoverBatch {
     pub cells: Vec<WireCell>,
     /// With the batches before, these are all cells up to this version.
     pub version: u64,
-}
-
-/// One cell: the total that one origin counted for one counter in one epoch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WireCell {
-    /// The counter's name.
-    pub counter: Arc<str>,
-    pub epoch: i64,
-    /// The origin's version of this state. Larger is newer.
-    pub ver: u64,
-    /// The settled total. Never decreases.
-    pub used: u64,
-    /// The amount reserved by requests in flight.
-    pub held: u64,
-    /// When the cell stops counting.
-    pub expires_at: Timestamp,
 }
 
 /// Changed entities from the sender's log.

@@ -41,7 +41,7 @@ pub(crate) use self::lease_client::Waker;
 pub use self::lease_client::{LeaseClient, LeaseTicket};
 pub(crate) use self::lease_driver::LeaseDriver;
 pub(crate) use self::mesh::{Mesh, MeshParts, keys_of};
-pub(crate) use self::store_worker::{StoreWorker, StoreWorkerConfig, wire};
+pub(crate) use self::store_worker::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Recorder, StoreRecovery};

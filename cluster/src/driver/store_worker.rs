@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use cluster_core::fold::Folded;
 use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
-use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::{StoreReply, StoreRequest};
 use cluster_net::transport::keys::ClusterKeys;
@@ -26,6 +25,7 @@ use cluster_store::{
 use policy::{Cell, Clock, Timestamp};
 use tokio::sync::mpsc::Sender;
 
+use crate::cell_log::wire;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
@@ -367,21 +367,6 @@ impl FailureLog {
             }
         })
     }
-}
-
-pub(crate) fn wire(cells: Vec<(Origin, Cell)>) -> Vec<(Origin, WireCell)> {
-    let wire = |cell: Cell| WireCell {
-        counter: cell.counter.into(),
-        epoch: cell.epoch,
-        ver: 0,
-        used: cell.amount,
-        held: 0,
-        expires_at: cell.expires_at,
-    };
-    cells
-        .into_iter()
-        .map(|(origin, cell)| (origin, wire(cell)))
-        .collect()
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
 pub use self::restored::KeepAfterRestore;
-pub(crate) use self::restored::{Entities, keep_ended_access};
+pub(crate) use self::restored::{Entities, keep_ended_access, kept_writes};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
 use crate::error::{StartError, file_error};

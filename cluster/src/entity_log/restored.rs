@@ -24,7 +24,6 @@ use policy::Timestamp;
 use crate::entity_log::{
     EntityLog, EntityReadProgress, LastGoodFile, log_audit_row, read_entities,
 };
-use crate::restore::kept_writes;
 
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
@@ -66,6 +65,25 @@ pub(crate) fn keep_ended_access(
         "the store was restored: later changes are undone, except those that ended access"
     );
     Ok(())
+}
+
+/// Returns the changes since a backup that a restore must not undo.
+pub(crate) fn kept_writes(
+    restored: &Entities,
+    later: Entities,
+    keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
+) -> Vec<EntityWrite> {
+    let mut writes = Vec::new();
+    for (id, later) in later {
+        let earlier = restored.get(&id);
+        let body = earlier.and_then(|earlier| earlier.body.as_deref());
+        if body != later.body.as_deref()
+            && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
+        {
+            writes.extend(keep(body, &later));
+        }
+    }
+    writes
 }
 
 impl EntityLog {

@@ -14,8 +14,8 @@ use cluster_core::origin::Origin;
 use cluster_store::{ClusterStore, PostgresStore, StoreError, UsageRecord};
 use policy::Timestamp;
 
+use crate::cell_log::wire;
 use crate::counter_log::CounterLog;
-use crate::driver::wire;
 
 /// Has the last of these records for the next process.
 const FILE: &str = "last-stored.json";

@@ -257,6 +257,7 @@ mod tests {
             let keeps = [
                 Degraded::NameTaken,
                 Degraded::KeyTaken,
+                Degraded::DatabaseInUse,
                 Degraded::ClusterStalled,
             ];
             let keeps = keeps.contains(&reason);

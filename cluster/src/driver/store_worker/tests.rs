@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 
 use cluster_core::entity::Expect;
-use cluster_core::message::Outcome;
+use cluster_core::message::{Outcome, WireCell};
 use cluster_store::audit::AuditKey;
 use cluster_store::testing::{EXPIRY, change, charge, entity_write, origin, record};
 use cluster_store::{ClusterStore, SEAL_TASK};

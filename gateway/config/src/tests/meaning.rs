@@ -55,7 +55,8 @@ fn server() {
     );
     below(
         "cluster: {secret: short, peers: [nowhere]}\n",
-        "t.yaml:12: cluster.peers[0]: expected `host:port`\nt.yaml:12: cluster.secret: the value must have 32 or more characters",
+        "t.yaml:12: cluster.peers: needs `cluster.enabled: true`: otherwise each node grants the whole of every limit\n\
+         t.yaml:12: cluster.peers[0]: expected `host:port`\nt.yaml:12: cluster.secret: the value must have 32 or more characters",
     );
 }
 

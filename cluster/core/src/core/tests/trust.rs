@@ -35,7 +35,7 @@ impl Bench {
     /// Answers the next renewal and read of the heartbeats. Returns the effects of half a second.
     fn read_rows(&mut self, rows: Result<Vec<HeartbeatRow>, ()>) -> Vec<Effect> {
         self.tell(Input::Store(StoreReply::RenewHeartbeat(
-            rows.as_ref().map(drop).map_err(|()| ()),
+            rows.as_ref().map(drop).map_err(|&()| ()),
         )));
         let mut effects = self.tell(Input::Store(StoreReply::ReadHeartbeats(rows)));
         effects.extend(self.pass(500));

@@ -154,12 +154,19 @@ fn etcd_has_the_nodes() {
         Some(registry(folder.path(), "etcd", &mut command))
     });
     let address = (fleet.network.outside(), 2379).into();
-    let all_keys = Ask::post("/v3/kv/range", &json!({"key": "AA==", "range_end": "AA=="}))
-        .without("authorization");
-    a_stopped_node_deregisters(&mut fleet, || {
-        let range = Connection::open(address).exchange(&all_keys);
-        range.json()["kvs"].as_array().map_or(0, Vec::len)
-    });
+    let for_all_keys = |path| {
+        let all = json!({"key": "AA==", "range_end": "AA=="});
+        let ask = Ask::post(path, &all).without("authorization");
+        Connection::open(address).exchange(&ask).json()
+    };
+    let count = || {
+        for_all_keys("/v3/kv/range")["kvs"]
+            .as_array()
+            .map_or(0, Vec::len)
+    };
+    // The nodes must write deleted keys again.
+    assert_eq!(for_all_keys("/v3/kv/deleterange")["deleted"], "3");
+    a_stopped_node_deregisters(&mut fleet, count);
 }
 
 #[test]
