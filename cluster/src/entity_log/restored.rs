@@ -28,6 +28,10 @@ use crate::entity_log::{
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
 
+/// How often a node compares again because other nodes write the same entities back. Each round that
+/// it loses leaves less to write.
+const COMPARISONS_MAX: usize = 16;
+
 /// Entities by kind and name.
 pub(crate) type Entities = BTreeMap<(String, String), Entity>;
 
@@ -53,18 +57,41 @@ pub(crate) fn keep_ended_access(
         return Ok(());
     }
     let known = last_good.read().map_err(unreadable)?.entities;
-    let newest = known.values().map(|entity| entity.changed_at).max();
-    let writes = kept_writes(&stored(store)?, known, keep);
-    for some in writes.chunks(WRITE_AT_ONCE) {
-        let written =
-            store.write_entities(some, &restore_change(some, newest.unwrap_or_default()), key);
-        log_audit_row(&written.map_err(write_failure)?.row);
-    }
+    let select = |stored: &Entities| kept_writes(stored, known.clone(), keep);
+    let (_, writes) = write_back(store, key, &known, select)?;
     tracing::warn!(
         kept = writes.len(),
         "the store was restored: later changes are undone, except those that ended access"
     );
     Ok(())
+}
+
+/// Writes what `select` finds missing in the store. Returns the entities that it has compared, and its
+/// writes. Several nodes notice a restore at once, so one that is too late compares again.
+fn write_back(
+    store: &dyn Store,
+    key: &AuditKey,
+    known: &Entities,
+    select: impl Fn(&Entities) -> Vec<EntityWrite>,
+) -> Result<(Entities, Vec<EntityWrite>), StoreError> {
+    // The time of the audit rows. Lost entities may be older than the log's retention.
+    let newest = known.values().map(|entity| entity.changed_at).max();
+    for _ in 0..COMPARISONS_MAX {
+        let stored = stored(store)?;
+        let writes = select(&stored);
+        let written = writes.chunks(WRITE_AT_ONCE).try_for_each(|some| {
+            let change = restore_change(some, newest.unwrap_or_default());
+            log_audit_row(&store.write_entities(some, &change, key)?.row);
+            Ok(())
+        });
+        match written {
+            Ok(()) => return Ok((stored, writes)),
+            Err(WriteError::Stale { .. }) => {}
+            Err(WriteError::Store(error)) => return Err(error),
+        }
+    }
+    let cause = "other nodes keep changing them";
+    Err(StoreError::failed("write lost entities back", cause))
 }
 
 /// Returns the changes since a backup that a restore must not undo.
@@ -106,8 +133,8 @@ impl EntityLog {
         }
         seen.needs_resync = true;
         let known = self.known()?;
-        let stored = stored(&*self.shared.store)?;
-        let lost = lost(&known, &stored);
+        let select = |stored: &Entities| lost(&known, stored);
+        let (stored, lost) = write_back(&*self.shared.store, &self.key(), &known, select)?;
         let places: BTreeSet<_> = lost
             .iter()
             .map(|write| (&write.kind, &write.name))
@@ -120,12 +147,6 @@ impl EntityLog {
             .map(|(_, entity)| entity)
             .collect();
         news.sort_by_key(|entity| entity.revision);
-        // The time of the audit rows. Lost entities may be older than the log's retention.
-        let newest = known.values().map(|entity| entity.changed_at).max();
-        for some in lost.chunks(WRITE_AT_ONCE) {
-            self.commit(some, &restore_change(some, newest.unwrap_or_default()))
-                .map_err(write_failure)?;
-        }
         if !lost.is_empty() {
             tracing::warn!(
                 entities = lost.len(),
@@ -186,16 +207,6 @@ fn restore_change(lost: &[EntityWrite], at: Timestamp) -> Change {
     }
 }
 
-fn write_failure(error: WriteError) -> StoreError {
-    match error {
-        // Another node was faster, or an entity was changed. The comparison is repeated.
-        WriteError::Stale { .. } => {
-            StoreError::failed("write lost entities back", "they have changed meanwhile")
-        }
-        WriteError::Store(error) => error,
-    }
-}
-
 /// Returns true if the revision was raised between two revisions. The node that raised it may have
 /// seen less than this one, so the distance can be less than the whole step.
 fn is_across_restore(before: u64, after: u64) -> bool {
@@ -228,4 +239,32 @@ fn lost(known: &Entities, stored: &Entities) -> Vec<EntityWrite> {
         })
     };
     known.iter().filter_map(write).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use cluster_store::testing::{change, entity_write};
+
+    use super::*;
+    use crate::testing::FlakyStore;
+
+    #[test]
+    fn a_node_that_another_one_overtakes_finds_nothing_left_to_write() {
+        let (store, key) = (FlakyStore::default(), AuditKey::keyless());
+        let missing = || vec![entity_write("lost", Expect::Absent, Some("{}"))];
+        let comparisons = Cell::new(0);
+        let select = |stored: &Entities| {
+            comparisons.set(comparisons.get() + 1);
+            if !stored.is_empty() {
+                return Vec::new();
+            }
+            let by_other_node = store.write_entities(&missing(), &change("lost"), &key);
+            by_other_node.unwrap();
+            missing()
+        };
+        let (stored, writes) = write_back(&store, &key, &Entities::new(), select).unwrap();
+        assert_eq!((comparisons.get(), stored.len(), writes.len()), (2, 1, 0));
+    }
 }
