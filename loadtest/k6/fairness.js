@@ -55,9 +55,9 @@ const run = scenario({
     batch_held_back: ['rate>0'],
     failed: ['count==0'],
     unserved: [],
-    // The batch job may wait in a queue.
-    gateway_overhead: [],
   },
+  // The batch job may wait in a queue.
+  mayWaitInGateway: true,
   conclusion,
 });
 

@@ -102,9 +102,9 @@ const run = scenario({
     refused: ['count>0'],
     failed: ['count==0'],
     unserved: [],
-    // A request may wait for a lease, or for the other nodes to confirm its claim.
-    gateway_overhead: [],
   },
+  // A request may wait for a lease, or for the other nodes to confirm its claim.
+  mayWaitInGateway: true,
   conclusion,
 });
 

@@ -212,7 +212,7 @@ async def queue(client: Client) -> str:
     timings = [
         r.expect().headers["server-timing"] for r in await asyncio.gather(*sending)
     ]
-    waits = re.findall(r"dur=([\d.]+)", " ".join(timings))
+    waits = re.findall(r"tyr;dur=([\d.]+)", " ".join(timings))
     return "delayed" if max(map(float, waits)) > 300 else "served"
 
 

@@ -5,10 +5,13 @@ import re
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from threading import Thread
 
 import pytest
 
@@ -145,6 +148,40 @@ def test_a_late_first_token_is_measured(k6, single_node, scenario):
             figure(summary, "Whole response (ms)", -1) - first_token
         )
     assert max(generation_times) > 500
+
+
+@pytest.mark.parametrize("keeps_timing", [True, False])
+def test_a_run_fails_if_it_cannot_tell_the_overhead(k6, single_node, keeps_timing):
+    """A proxy adds time that the node cannot see, as a starved node does."""
+    url = single_node()
+
+    class SlowProxy(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["content-length"]))
+            request = urllib.request.Request(url + self.path, body, dict(self.headers))
+            time.sleep(1.5)
+            with urllib.request.urlopen(request) as response:
+                self.send_response(200)
+                for name, value in response.getheaders():
+                    if keeps_timing or name.lower() != "server-timing":
+                        self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(response.read())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), SlowProxy) as proxy:
+        Thread(target=proxy.serve_forever, daemon=True).start()
+        summary = k6(
+            "unary",
+            THRESHOLD_FAILED,
+            BASE_URL=f"http://127.0.0.1:{proxy.server_port}",
+            MAX_OVERHEAD_MS=1000,
+        )
+        proxy.shutdown()
+    assert "FAILED. The overhead is unknown" in summary
+    if keeps_timing:
+        assert figure(summary, "Unexplained time (ms)") > 1000
+    else:
+        assert "had no server-timing header" in summary
 
 
 def test_slow_unary_responses_fail(k6, single_node):

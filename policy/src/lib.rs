@@ -92,7 +92,7 @@ pub use retry::{
 pub use route::{
     Affinity, Choice, DemandEstimator, EndpointCandidate, Nearness, RouteDecision,
     RouteExplanation, RouteRefusal, RouteRequest, RuleOutcome, RuleStep, SkipReason, SkippedChoice,
-    VisibleModel, credential, endpoint, explain_route, route, visible_models,
+    VisibleModel, credential, endpoint, explain_route, route, route_with_reasons, visible_models,
 };
 pub use rule::{RouteTarget, Rule, RuleError, RuleFailure, RuleScope, RuleSet, RuleSpec};
 pub use scope::{Customer, ModelRestriction, Scope, ScopeKind, Team, Unit};

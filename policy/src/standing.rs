@@ -41,6 +41,8 @@ pub struct Standing {
     pub remaining: u64,
     /// When the whole limit is available again, if no other request arrives.
     pub resets_at: Timestamp,
+    /// The amount without an override.
+    pub configured: u64,
     /// True if `limit` is the amount of an override.
     pub overridden: bool,
     /// True if the limit counts but never refuses.
@@ -78,6 +80,7 @@ impl Standing {
             reserved: level.reserved,
             remaining: limit.left(&counter, &level, now),
             resets_at: level.resets_at,
+            configured: limit.amount,
             overridden: limit.active_override(now).is_some(),
             shadow: limit.shadow,
             fair: limit.fair,

@@ -79,17 +79,19 @@ pub use self::objects::ObjectQuery;
 use self::origin_id::UNKNOWN_NODE;
 pub use self::postgres::{ConfigSource, PostgresConfig, PostgresStore, PostgresUrlError, TlsMode};
 use self::reconciliation::first_request_id;
+pub use self::reconciliation::time_of_request_id;
 pub use self::reconciliation::{
     CounterFilter, CounterPeriod, CounterUsage, ReconciliationQuery, StoredUsage,
 };
 pub use self::record::{
-    AttemptDetails, Basis, EndReason, ModelUsage, OBJECT_TEXT_BYTES, RefusingLimit, StoredObject,
-    UnknownWord, UsageDetails, UsageRecord, append_json,
+    AttemptDetails, Basis, Concern, EndReason, ModelUsage, OBJECT_TEXT_BYTES, Phase, RefusingLimit,
+    RequestOutcome, SkippedChoice, StoredObject, TimelineStep, UnknownWord, UsageDetails,
+    UsageRecord, append_json,
 };
 pub use self::refusal_log::RefusalLog;
 pub use self::refusal_summary::{RefusalCount, RefusalRow, RefusalSummary, RefusedCaller};
 pub use self::retention::Retention;
-pub use self::search::{LatencySample, RequestFilter};
+pub use self::search::RequestFilter;
 pub use self::sqlite::{
     RestoreSummary, SqliteRestore, SqliteSnapshot, SqliteStore, back_up_sqlite,
 };

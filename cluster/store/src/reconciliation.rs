@@ -129,6 +129,14 @@ pub(crate) fn first_request_id(at: Timestamp) -> String {
     format!("{:08x}-{:04x}", at.0 >> 16, at.0 & 0xffff)
 }
 
+/// Returns when the request began to which Tyr has given this id.
+pub fn time_of_request_id(id: &str) -> Option<Timestamp> {
+    let is_version_7 = id.len() == 36 && id.get(13..15)? == "-7";
+    let digits = [id.get(..8)?, id.get(9..13)?].concat();
+    let millis = u64::from_str_radix(&digits, 16).ok()?;
+    is_version_7.then_some(Timestamp(millis))
+}
+
 impl CounterFilter {
     /// Returns true if the counter is selected.
     #[must_use]

@@ -7,7 +7,7 @@ use super::first_request_id;
 use super::search::RequestFilter;
 use super::statement::{SqlStore, Statement, json_rows};
 use crate::error::StoreError;
-use crate::record::{EndReason, UsageRecord};
+use crate::record::{RequestOutcome, UsageRecord};
 
 pub(crate) fn insert(store: &dyn SqlStore, records: &[UsageRecord]) -> Result<(), StoreError> {
     let mut insert = Statement::new("INSERT INTO refused_request VALUES ");
@@ -56,7 +56,9 @@ pub(super) fn find(
     filter: &RequestFilter,
     limit: u32,
 ) -> Result<Vec<UsageRecord>, StoreError> {
-    let has_end = filter.ends.is_empty() || filter.ends.contains(&EndReason::Refused);
+    let has_end = filter
+        .outcome
+        .is_none_or(|it| it == RequestOutcome::Refused);
     let needs_admission = filter.provider.is_some()
         || !filter.tags.is_empty()
         || filter.min_duration_ms.max(filter.min_attempts) > Some(0);

@@ -3,6 +3,7 @@
 //! One condition of a search follows an index. The others are tested on one window of its rows after
 //! the other, until the page is full or the time is over. So no search takes long, whatever it asks.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -11,9 +12,9 @@ use policy::Timestamp;
 use super::statement::{SqlDialect, SqlStore, Statement};
 use super::{UsageGroup, UsagePage, first_request_id, refusals};
 use crate::error::StoreError;
-use crate::record::{EndReason, UsageDetails, UsageRecord};
+use crate::record::{RequestOutcome, UsageRecord};
 
-/// The latencies of a period are sampled from the first records of each of its parts.
+/// The requests of a period are sampled from the first records of each of its parts.
 const SAMPLE_PARTS: u64 = 10;
 const SAMPLE_SIZE: u64 = 100;
 
@@ -25,17 +26,16 @@ pub struct RequestFilter {
     pub from: Option<Timestamp>,
     /// Exclusive.
     pub to: Option<Timestamp>,
-    /// One of these ends; any, if it is empty.
-    pub ends: Vec<EndReason>,
+    pub outcome: Option<RequestOutcome>,
     pub key: Option<String>,
     pub team: Option<String>,
     pub user: Option<String>,
     pub customer: Option<String>,
-    /// The provider of the last attempt.
+    /// The provider of any attempt.
     pub provider: Option<String>,
     /// The names and values of tags. Only admitted requests are found by them.
     pub tags: Vec<(String, String)>,
-    /// The `reason` of the record: lowercase letters and underscores.
+    /// The `reason` of the record, or the outcome or an error code of one of its attempts.
     pub cause: Option<String>,
     /// The model that was requested or served.
     pub model: Option<String>,
@@ -45,17 +45,10 @@ pub struct RequestFilter {
     pub any_of: Option<Vec<(UsageGroup, String)>>,
     /// Requests that were not admitted are found too.
     pub has_refusals: bool,
+    /// The page has the slowest of the admitted requests that were searched, not the newest.
+    pub is_slowest_first: bool,
     /// The `next` of the previous page.
     pub older_than: Option<String>,
-}
-
-/// The times of one request, in milliseconds.
-#[derive(Clone, Copy, Debug)]
-pub struct LatencySample {
-    pub first_byte_ms: u64,
-    /// Only streams have it.
-    pub first_token_ms: Option<u64>,
-    pub duration_ms: u64,
 }
 
 /// Who has chosen an id.
@@ -78,8 +71,10 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Returns the newest requests first.
     pub(crate) fn run(&self) -> Result<UsagePage, StoreError> {
+        if self.filter.is_slowest_first && self.filter.id.is_none() {
+            return self.slowest();
+        }
         let mut refused = refusals::find(self.store, self.filter, self.limit + 1)?;
         let mut page = self.admitted(IdSource::Tyr)?;
         if self.filter.id.is_some() {
@@ -90,8 +85,10 @@ impl Search<'_> {
                 page = self.admitted(IdSource::Provider)?;
             }
             for record in &mut page.records {
-                record.details.get_or_insert_default().node =
-                    node_of(self.store, &record.request_id)?;
+                let timeline = record.timeline();
+                let details = record.details.get_or_insert_default();
+                details.node = node_of(self.store, &record.request_id)?;
+                details.timeline = timeline;
             }
         }
         refused.retain(|it| page.next.as_ref().is_none_or(|next| it.request_id >= *next));
@@ -103,32 +100,62 @@ impl Search<'_> {
     fn admitted(&self, source: IdSource) -> Result<UsagePage, StoreError> {
         let (mut rest, mut records) = (self.filter.ids(), Vec::new());
         loop {
-            let mut last = self.select("SELECT request_id", source, &rest);
-            last.push(" ORDER BY request_id DESC LIMIT 1 OFFSET ")
-                .push_number(self.window - 1);
-            let last = self.store.texts(&last)?.pop();
-
-            let window = last.as_ref().unwrap_or(&rest.start).clone()..rest.end;
-            // The limit keeps the database from choosing another index for the outer conditions.
-            let mut found = self.select("SELECT * FROM (SELECT *", source, &window);
-            found
-                .push(" ORDER BY request_id DESC LIMIT ")
-                .push_number(2 * self.window)
-                .push(") AS candidate WHERE true");
-            self.push_conditions(&mut found, source);
-            found
-                .push(" ORDER BY request_id DESC LIMIT ")
-                .push_number(u64::from(self.limit) + 1 - records.len() as u64);
-            records.append(&mut self.store.records(&found)?);
-
-            if last.is_none()
-                || records.len() > self.limit as usize
-                || Instant::now() >= self.deadline
-            {
-                return Ok(UsagePage::new(records, self.limit, last));
+            let missing = u64::from(self.limit) + 1 - records.len() as u64;
+            let mut window = self.window(source, &rest, "request_id DESC", missing)?;
+            records.append(&mut window.records);
+            match window.next {
+                Some(end) if records.len() <= self.limit as usize && self.has_time() => {
+                    rest.end = end;
+                }
+                searched_to => return Ok(UsagePage::new(records, self.limit, searched_to)),
             }
-            rest.end = window.start;
         }
+    }
+
+    fn slowest(&self) -> Result<UsagePage, StoreError> {
+        let (mut rest, mut records) = (self.filter.ids(), Vec::new());
+        loop {
+            let order = "duration_ms DESC";
+            let mut window = self.window(IdSource::Tyr, &rest, order, self.limit.into())?;
+            records.append(&mut window.records);
+            records.sort_by_key(|record| Reverse(record.duration_ms));
+            records.truncate(self.limit as usize);
+            match window.next {
+                Some(end) if self.has_time() => rest.end = end,
+                next => return Ok(UsagePage { records, next }),
+            }
+        }
+    }
+
+    fn has_time(&self) -> bool {
+        Instant::now() < self.deadline
+    }
+
+    /// Searches the newest window of `ids`. The page's `next` is where that window begins.
+    fn window(
+        &self,
+        source: IdSource,
+        ids: &Range<String>,
+        order: &'static str,
+        limit: u64,
+    ) -> Result<UsagePage, StoreError> {
+        let mut last = self.select("SELECT request_id", source, ids);
+        last.push(" ORDER BY request_id DESC LIMIT 1 OFFSET ")
+            .push_number(self.window - 1);
+        let next = self.store.texts(&last)?.pop();
+
+        let window = next.as_ref().unwrap_or(&ids.start).clone()..ids.end.clone();
+        // The limit keeps the database from choosing another index for the outer conditions.
+        let mut found = self.select("SELECT * FROM (SELECT *", source, &window);
+        found
+            .push(" ORDER BY request_id DESC LIMIT ")
+            .push_number(2 * self.window)
+            .push(") AS candidate WHERE true");
+        self.push_conditions(&mut found, source);
+        found.push(" ORDER BY ").push(order);
+        found.push(" LIMIT ").push_number(limit);
+        let records = self.store.records(&found)?;
+        Ok(UsagePage { records, next })
     }
 
     /// Selects by the condition with an index that is likely to have the fewest rows.
@@ -148,7 +175,10 @@ impl Search<'_> {
                     .push(" = ")
                     .push_text(id);
             }
-            _ if !filter.ends.is_empty() && !filter.ends.contains(&EndReason::Success) => {
+            _ if filter
+                .outcome
+                .is_some_and(|it| it != RequestOutcome::Succeeded) =>
+            {
                 select.push(" AND end_reason <> 'success'");
             }
             _ => {
@@ -171,10 +201,9 @@ impl Search<'_> {
         if let (Some(id), IdSource::Provider) = (&filter.id, source) {
             select.push(" AND upstream_request_id = ").push_text(id);
         }
-        if !filter.ends.is_empty() {
-            select
-                .push(" AND end_reason IN ")
-                .push_list(filter.ends.iter().map(|end| end.as_str()));
+        if let Some(outcome) = filter.outcome {
+            select.push(" AND ").push(RequestOutcome::sql());
+            select.push(" = ").push_text(outcome.as_str());
         }
         if let Some(model) = &filter.model {
             select
@@ -183,7 +212,15 @@ impl Search<'_> {
                 .push(" IN (model_requested, model_served, provider || '/' || model_served)");
         }
         if let Some(provider) = &filter.provider {
-            select.push(" AND provider = ").push_text(provider);
+            let attempt = format!(
+                r#"{{"provider":{},"#,
+                serde_json::Value::from(provider.as_str())
+            );
+            select.push(" AND (provider = ").push_text(provider);
+            select
+                .push(" OR attempts > 1 AND replace(details, ")
+                .push_text(&attempt);
+            select.push(", '') <> details)");
         }
         for (name, value) in filter.tags.clone() {
             select.push_any_of(&[(UsageGroup::Tag(name), value)], self.store.dialect());
@@ -233,12 +270,21 @@ impl RequestFilter {
     /// Matches the text of a JSON column, because Postgres cannot parse one with an escaped NUL.
     pub(super) fn push_cause(&self, select: &mut Statement, column: &'static str) {
         if let Some(cause) = &self.cause {
-            let pattern = format!(r#"%"reason":"{cause}"%"#);
-            select
-                .push(" AND ")
-                .push(column)
-                .push(" LIKE ")
-                .push_text(&pattern);
+            select.push(" AND (false");
+            for pattern in [
+                format!(r#"%"reason":"{cause}"%"#),
+                format!(r#"%"outcome":"{cause}"%"#),
+                // The codes of an error follow its status, with a space before each.
+                format!(r#"%"error":"% {cause}"%"#),
+                format!(r#"%"error":"% {cause} %"#),
+            ] {
+                select
+                    .push(" OR ")
+                    .push(column)
+                    .push(" LIKE ")
+                    .push_text(&pattern);
+            }
+            select.push(")");
         }
     }
 }
@@ -279,11 +325,11 @@ pub(crate) fn oldest(
     store.records(&select)
 }
 
-/// Returns the times of up to 1,000 successful requests, spread over a period.
-pub(crate) fn latencies(
+/// Returns up to 1,000 requests, spread over a period.
+pub(crate) fn sample(
     store: &dyn SqlStore,
     period: &Range<Timestamp>,
-) -> Result<Vec<LatencySample>, StoreError> {
+) -> Result<Vec<UsageRecord>, StoreError> {
     let start_of = |part| {
         first_request_id(Timestamp(
             period.start.0 + (period.end.0 - period.start.0) * part / SAMPLE_PARTS,
@@ -293,27 +339,11 @@ pub(crate) fn latencies(
     for part in 0..SAMPLE_PARTS {
         select
             .push(if part == 0 { "" } else { " UNION ALL " })
-            .push("SELECT first_byte_ms || ' ' || duration_ms || ' ' || coalesce(details, '{}')")
-            .push(" FROM (")
-            .push("SELECT first_byte_ms, duration_ms, details, end_reason FROM usage_record")
+            .push("SELECT * FROM (SELECT * FROM usage_record")
             .push_ids(&(start_of(part)..start_of(part + 1)))
             .push(" ORDER BY request_id LIMIT ")
             .push_number(SAMPLE_SIZE)
-            .push(") AS part WHERE end_reason = 'success' AND first_byte_ms IS NOT NULL");
+            .push(") AS part");
     }
-    let sample = |text: String| {
-        let (first_byte, rest) = text.split_once(' ')?;
-        let (duration, details) = rest.split_once(' ')?;
-        let details: UsageDetails = serde_json::from_str(details).ok()?;
-        Some(LatencySample {
-            first_byte_ms: first_byte.parse().ok()?,
-            first_token_ms: details.first_token_ms,
-            duration_ms: duration.parse().ok()?,
-        })
-    };
-    Ok(store
-        .texts(&select)?
-        .into_iter()
-        .filter_map(sample)
-        .collect())
+    store.records(&select)
 }

@@ -9,6 +9,8 @@ use std::ops::Range;
 
 use policy::Timestamp;
 
+use crate::record::RequestOutcome;
+
 /// A report groups usage by these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum UsageGroup {
@@ -288,8 +290,7 @@ fn select_records(dialect: SqlDialect) -> String {
             coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
             coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential,
             CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
-            CAST(request_id NOT LIKE '%.%' AND end_reason IN ('upstream_error', 'timeout', 'panic')
-                AND (status NOT BETWEEN 400 AND 499 OR status = 429) AS INTEGER) AS failed,
+            CAST(request_id NOT LIKE '%.%' AND {outcome} = 'failed' AS INTEGER) AS failed,
             {input} AS input_tokens, {cache_read} AS cache_read_tokens,
             {cache_write} AS cache_write_tokens, {output} AS output_tokens,
             {least}(cost_nano_usd, {MOST_COST}) AS cost_nano_usd, {duration} AS duration_ms,
@@ -297,6 +298,7 @@ fn select_records(dialect: SqlDialect) -> String {
             CASE WHEN {is_hit} THEN 1 ELSE 0 END AS cache_hits,
             CASE WHEN {is_hit} THEN {saved} ELSE 0 END AS saved_nano_usd
         FROM usage_record",
+        outcome = RequestOutcome::sql(),
         is_hit = r#"details LIKE '{"saved_nano_usd":%'"#,
         saved = dialect.saved,
         input = sum(&["input_tokens", "more_input_tokens"]),

@@ -16,6 +16,7 @@ use proto::site::RefusalTotal;
 use super::first_request_id;
 use super::statement::{SqlStore, Statement, json_rows};
 use crate::error::StoreError;
+use crate::record::RequestOutcome;
 
 const ACTION: &str = "count recent requests";
 /// Requests that began this long before a period are not read.
@@ -102,7 +103,9 @@ fn admitted(
     let mut select = select_array(store);
     select
         .push("(virtual_key, model_requested, coalesce(provider, ''), coalesce(model_served, ''),")
-        .push(" coalesce(rule, ''), end_reason, status, count(*)) AS TEXT) FROM usage_record")
+        .push(" coalesce(rule, ''), outcome, status, count(*)) AS TEXT) FROM (SELECT *, ")
+        .push(RequestOutcome::sql())
+        .push(" AS outcome FROM usage_record) AS judged")
         .push_ids(ids)
         .push(" AND ")
         .push_range(
@@ -112,19 +115,18 @@ fn admitted(
     select
         // Records with a suffix are abandoned attempts and later results.
         .push(" AND request_id NOT LIKE '%.%'")
-        .push(" AND end_reason NOT IN ('refused', 'shutdown')")
-        // A client that leaves before any response has usually waited for a provider that hangs.
-        .push(" AND (end_reason <> 'client_gone' OR first_byte_ms IS NULL)")
-        .push(" GROUP BY virtual_key, model_requested, provider, model_served, rule, end_reason, status");
+        // A change can make providers reject requests, so those count as failures here.
+        .push(" AND outcome NOT IN ('refused', 'cancelled') AND end_reason <> 'shutdown'")
+        .push(" GROUP BY virtual_key, model_requested, provider, model_served, rule, outcome, status");
     let rows: Vec<(_, _, _, _, _, String, u16, _)> = json_rows(store, &select, ACTION)?;
     let rows = rows.into_iter().map(
-        |(key, model, provider, served_model, rule, end, status, requests)| TrafficRow {
+        |(key, model, provider, served_model, rule, outcome, status, requests)| TrafficRow {
             key,
             model,
             provider,
             served_model,
             rule,
-            result: if end == "success" && status < 400 {
+            result: if outcome == RequestOutcome::Succeeded.as_str() {
                 TrafficResult::Served
             } else {
                 TrafficResult::Failed(status)

@@ -13,7 +13,7 @@ use crate::key_usage::{self, KeyUsageQuery};
 use crate::record::{Basis, UsageRecord};
 use crate::refusal_summary::{self, RefusalSummary};
 use crate::retention::Retention;
-use crate::search::{self, LatencySample, RequestFilter, Search};
+use crate::search::{self, RequestFilter, Search};
 use crate::traffic::{self, Traffic};
 use crate::{
     ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
@@ -124,8 +124,8 @@ impl UsageLog {
     }
 
     /// Reads the times of a sample of the successful requests of a period.
-    pub fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, StoreError> {
-        search::latencies(self.sql()?, period)
+    pub fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, StoreError> {
+        search::sample(self.sql()?, period)
     }
 
     /// Counts the requests that ended in a period of the last hour, by key and result.

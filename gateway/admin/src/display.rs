@@ -1,6 +1,6 @@
 //! Numbers, limits and requests in words, for the console and the command line.
 
-use cluster_store::{EndReason, UsageRecord};
+use cluster_store::{AttemptDetails, EndReason, Phase, RequestOutcome, UsageRecord};
 use gateway_proxy::limit_status::{Amount, LimitStanding};
 use policy::{CounterId, NanoUsd, Period, Timestamp};
 
@@ -72,14 +72,17 @@ pub fn amount(amount: &Amount) -> String {
 
 /// The part of a limit that is used.
 pub fn percent_used(limit: &LimitStanding) -> u64 {
-    let percent =
-        (u128::from(number(limit.used())) * 100).checked_div(number(limit.limit()).into());
+    let used = number(limit.used()).saturating_add(limit.stranded.as_ref().map_or(0, number));
+    let percent = (u128::from(used) * 100).checked_div(number(limit.limit()).into());
     percent.and_then(|it| it.try_into().ok()).unwrap_or(100)
 }
 
-/// `$6.31 of $60.00`.
+/// `$6.31 of $60.00`, or `$6.31 + $2.00 stranded of $60.00`.
 pub fn used(limit: &LimitStanding) -> String {
-    format!("{} of {}", amount(limit.used()), amount(limit.limit()))
+    let stranded = limit.stranded.as_ref();
+    let stranded = stranded.map(|it| format!(" + {} stranded", amount(it)));
+    let (used, limit) = (amount(limit.used()), amount(limit.limit()));
+    format!("{used}{} of {limit}", stranded.unwrap_or_default())
 }
 
 /// What edge sites hold of a limit; empty if they cannot lease it.
@@ -152,23 +155,52 @@ fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Optio
     (period != Period::Never && used < limit && spent_at < end).then_some(spent_at)
 }
 
-/// How a request has ended, in a word for people.
-pub fn outcome(end: EndReason) -> &'static str {
-    match end {
-        EndReason::Success => "succeeded",
-        EndReason::Refused => "refused",
-        EndReason::ClientGone => "cancelled",
-        EndReason::UpstreamError | EndReason::Timeout | EndReason::Shutdown | EndReason::Panic => {
-            "failed"
+/// One step of a request's timeline.
+#[derive(Debug)]
+pub struct Step {
+    pub phase: Phase,
+    pub began_ms: u64,
+    pub ms: u64,
+    /// For the phase of a provider.
+    pub attempt: Option<AttemptDetails>,
+}
+
+/// The steps of a request, which add up to its duration.
+pub fn steps(record: &UsageRecord) -> Vec<Step> {
+    let (mut attempts, mut end) = (record.attempt_list().into_iter(), 0_u64);
+    Vec::from_iter(record.timeline().into_iter().map(|step| {
+        let began_ms = end;
+        end = end.saturating_add(step.ms);
+        Step {
+            phase: step.phase,
+            began_ms,
+            ms: step.ms,
+            attempt: (step.phase == Phase::Provider)
+                .then(|| attempts.next())
+                .flatten(),
         }
+    }))
+}
+
+pub fn phase(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Node => "Waiting for the node",
+        Phase::Read => "Reading the request",
+        Phase::Guardrails => "Guardrails",
+        Phase::Queue => "Waiting in a queue",
+        Phase::Cluster => "Waiting for leases and claims",
+        Phase::Backoff => "Backoff before a retry",
+        Phase::Provider => "Waiting for the provider",
+        Phase::Generation => "Generation",
+        Phase::Processing => "Processing in Tyr",
     }
 }
 
 /// For a provider's health, an error that the request has caused is an answer. For people it is not.
-pub fn attempt_outcome(attempt: &cluster_store::AttemptDetails) -> &str {
+pub fn attempt_outcome(attempt: &AttemptDetails) -> &str {
     match (&*attempt.outcome, &attempt.error) {
         _ if attempt.is_quota_exhausted => "out_of_credit",
-        ("answered", Some(_)) => "rejected",
+        (AttemptDetails::ANSWERED, Some(_)) => "rejected",
         (outcome, _) => outcome,
     }
 }
@@ -191,11 +223,17 @@ pub fn cause(record: &UsageRecord) -> String {
     let of_gateway = details
         .and_then(|it| it.reason.as_ref())
         .map(|it| format!("{} {it}", record.status));
+    let attempt = details.and_then(|details| details.attempts.last());
     match record.end {
         EndReason::Success => String::new(),
+        EndReason::ClientGone if record.outcome() == RequestOutcome::Failed => {
+            "the client gave up while the provider did not respond".to_owned()
+        }
         EndReason::ClientGone => "the client disconnected".to_owned(),
-        EndReason::UpstreamError if record.status == 200 && of_provider.is_none() => {
-            "the response broke off".to_owned()
+        EndReason::UpstreamError | EndReason::Timeout if record.status == 200 => {
+            let why = of_provider.or(attempt.map(|it| it.outcome.clone()));
+            let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+            format!("the response broke off{why}")
         }
         end => of_provider
             .or(of_gateway)

@@ -1,5 +1,7 @@
 //! The limits of an entity with their state.
 
+use std::collections::BTreeMap;
+
 use gateway_entities::{EntityKind, EntityView, current_limit};
 use gateway_proxy::limit_status::{HeldBySites, LimitStanding, amount};
 use policy::{CounterId, Enforcement, Scope, ScopeKind, Snapshot, Timestamp, Unit};
@@ -52,8 +54,31 @@ pub(crate) fn entity_statuses(
     scope.map_or_else(Vec::new, |scope| scope_statuses(&scope, now).collect())
 }
 
-/// Adds what edge sites hold of the strict budgets among `limits`.
-pub(crate) async fn add_site_leases(shared: &AdminContext, limits: &mut [LimitStanding]) {
+/// What failed nodes have leased, by the id of the limit.
+pub(crate) struct StrandedAmounts(BTreeMap<String, (Unit, u64)>);
+
+impl StrandedAmounts {
+    pub(crate) fn new(shared: &AdminContext) -> Self {
+        let view = shared.state.cluster.as_ref().map(|cluster| cluster.view());
+        let mut sums = BTreeMap::new();
+        for lease in view.iter().flat_map(|view| view.stranded.iter()) {
+            let id = lease.counter.without_generation().to_string();
+            let (_, sum) = sums.entry(id).or_insert((lease.counter.unit, 0_u64));
+            *sum = sum.saturating_add(lease.amount);
+        }
+        Self(sums)
+    }
+
+    pub(crate) fn add_to(&self, limits: &mut [LimitStanding]) {
+        for limit in limits {
+            limit.stranded = self.0.get(&limit.id).map(|&(unit, sum)| amount(unit, sum));
+        }
+    }
+}
+
+/// Adds what failed nodes and edge sites hold of the strict limits among `limits`.
+pub(crate) async fn add_leases(shared: &AdminContext, limits: &mut [LimitStanding]) {
+    StrandedAmounts::new(shared).add_to(limits);
     let live = shared.state.live.load_full();
     // The leases of a deleted site outlast it.
     let has_port = shared.state.hub.as_ref().is_some_and(|hub| hub.has_port());

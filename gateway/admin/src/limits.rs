@@ -1,7 +1,6 @@
 //! `GET /api/limits` and `POST /api/limits/reset`.
 //!
-//! Limits are listed by their id. Those of end users are found only by a search for their
-//! whole id: they come and go with the users.
+//! Limits are listed by their id. Those of end users are found only by a search: they come and go with the users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +8,17 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::{Extension, Json};
+use gateway_config::live::LiveConfig;
 use gateway_entities::{EntityWriteError, key_of_limit};
 use gateway_proxy::limit_status::LimitStanding;
-use policy::{CounterId, ScopeKind, Snapshot, Timestamp, VirtualKey};
+use policy::{CounterId, ScopeKind, Timestamp, VirtualKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, EntityListQuery, parse};
-use crate::limit_status::{add_site_leases, find, scope_statuses};
+use crate::limit_status::{add_leases, find, scope_statuses};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
@@ -62,8 +62,8 @@ pub(crate) async fn list(
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
     // A million keys take a while: not on the thread that serves the port.
-    let mut page = run_blocking(move || page(&live.policy, &scope, &query, limit, now)).await?;
-    add_site_leases(&shared, &mut page.data).await;
+    let mut page = run_blocking(move || page(&live, &scope, &query, limit, now)).await?;
+    add_leases(&shared, &mut page.data).await;
     Ok(Json(page))
 }
 
@@ -102,13 +102,13 @@ pub(crate) fn refusal(error: EntityWriteError) -> ApiError {
 /// everything except keys, by id, then those of each key and of its providers, by
 /// key.
 fn page(
-    snapshot: &Snapshot,
+    live: &LiveConfig,
     scope: &AccessScope,
     query: &EntityListQuery,
     limit: usize,
     now: Timestamp,
 ) -> LimitPage {
-    let after = query.after.as_deref();
+    let (snapshot, after): (&policy::Snapshot, _) = (&live.policy, query.after.as_deref());
     let has_key = |key: &Arc<VirtualKey>| scope.has_key(key) && query.has_team(key.team.as_deref());
     let has_base = |id: CounterId| {
         scope.has_limit(snapshot, &id)
@@ -124,12 +124,19 @@ fn page(
             next: None,
         };
     }
+    let is_sought = |id: &CounterId| id.scope == ScopeKind::User && query.has_name(&id.entity);
+    let users = query
+        .search
+        .iter()
+        .flat_map(|_| live.counters.ids(is_sought));
+    let of_users = users.filter_map(|id| snapshot.limit(&id, now));
     let after_key = after.and_then(key_of_limit);
     let base: BTreeMap<String, LimitStanding> = match after_key {
         Some(_) => BTreeMap::new(),
         None => snapshot
             .base_scopes()
             .flat_map(|scope| scope_statuses(scope, now))
+            .chain(of_users.map(|limit| LimitStanding::from(&limit.standing(now))))
             .filter(|standing| standing.id.parse().is_ok_and(has_base))
             .filter(|standing| after.is_none_or(|after| *standing.id > *after))
             .map(|standing| (standing.id.clone(), standing))

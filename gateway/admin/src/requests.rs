@@ -1,20 +1,21 @@
 //! `GET /api/requests`, `GET /api/usage` and `GET /api/usage/latency`: the search of single requests.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 use axum::{Extension, Json};
-use cluster_store::{EndReason, RequestFilter};
+use cluster_store::{AttemptDetails, RequestFilter, RequestOutcome, UsageRecord};
 use policy::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::display::outcome;
 use crate::input::ApiQuery;
 use crate::paging::page_size;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 use crate::usage_report::{self, ReportQuery};
-use crate::{AdminContext, usage};
+use crate::{AdminContext, display, usage};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -36,6 +37,16 @@ pub(crate) struct RequestQuery {
     model: Option<String>,
     min_duration_ms: Option<u64>,
     min_attempts: Option<u64>,
+    #[serde(default)]
+    order: Order,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Order {
+    #[default]
+    Newest,
+    Slowest,
 }
 
 pub(crate) async fn list(
@@ -54,12 +65,20 @@ pub(crate) async fn list_admitted(
     search(&shared, &scope, query, false).await
 }
 
+fn outcome(text: &str) -> Result<RequestOutcome, ApiError> {
+    let mut all = RequestOutcome::ALL.into_iter();
+    all.find(|it| it.as_str().eq_ignore_ascii_case(text))
+        .ok_or_else(|| {
+            ApiError::invalid("outcome must be succeeded, failed, rejected, refused or cancelled")
+        })
+}
+
 /// Reads a cause as the API or the console spells it: `rate_limit` or `Rate limit`.
 fn cause(text: &str) -> Result<String, ApiError> {
     let cause = text.trim().to_lowercase().replace([' ', '-'], "_");
     if cause
         .bytes()
-        .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+        .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.'))
     {
         Ok(cause)
     } else {
@@ -84,14 +103,8 @@ async fn search(
             TimeZone::UTC,
         )
     };
-    let is_wanted = |end: &EndReason| {
-        query
-            .outcome
-            .as_ref()
-            .is_some_and(|it| it.eq_ignore_ascii_case(outcome(*end)))
-    };
     let filter = RequestFilter {
-        ends: EndReason::ALL.into_iter().filter(is_wanted).collect(),
+        outcome: query.outcome.as_deref().map(outcome).transpose()?,
         id: query.id.map(|id| id.trim().to_owned()),
         from: time("from", query.from)?,
         to: time("to", query.to)?,
@@ -107,13 +120,9 @@ async fn search(
         min_attempts: query.min_attempts,
         any_of: scope.usage_filter(),
         has_refusals,
+        is_slowest_first: query.order == Order::Slowest,
         older_than: query.after,
     };
-    if query.outcome.is_some() && filter.ends.is_empty() {
-        return Err(ApiError::invalid(
-            "outcome must be succeeded, failed, refused or cancelled",
-        ));
-    }
     let found = usage::read(shared, move |reader| reader.recent(&filter, limit)).await?;
     Ok(Json(json!({"data": found.records, "next": found.next})))
 }
@@ -132,6 +141,58 @@ pub(crate) struct LatencyQuery {
 pub(crate) struct LatencyReport {
     /// One entry for each period, in their order.
     pub(crate) data: Vec<PeriodLatency>,
+    /// The attempts of the samples of all periods, including those of failed requests.
+    #[serde(default)]
+    pub(crate) models: Vec<ModelAttempts>,
+}
+
+/// The attempts at one model. Each counts where it was made, whichever model has served its request.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ModelAttempts {
+    pub(crate) provider: String,
+    pub(crate) model: String,
+    pub(crate) attempts: u64,
+    /// Those that have failed by a fault that is not the request's.
+    pub(crate) failed: u64,
+    /// The percentiles of the others, from their start to their first token or their whole response.
+    pub(crate) response_ms: Option<[u64; 3]>,
+}
+
+/// For each provider and model: the number of failed attempts, and the times of the others.
+#[derive(Default)]
+struct AttemptTimes(BTreeMap<(String, String), (u64, Vec<u64>)>);
+
+impl AttemptTimes {
+    fn add(&mut self, record: &UsageRecord) {
+        let steps = display::steps(record).into_iter();
+        let mut attempts = steps.filter_map(|it| Some((it.attempt?, it.ms))).peekable();
+        while let Some((attempt, ms)) = attempts.next() {
+            let has_failed = match attempts.peek() {
+                Some(_) => attempt.outcome != AttemptDetails::ANSWERED,
+                None => record.outcome() == RequestOutcome::Failed,
+            };
+            let model = attempt.model_served.unwrap_or(attempt.model);
+            let (failed, times) = self.0.entry((attempt.provider, model)).or_default();
+            if has_failed {
+                *failed += 1;
+            } else {
+                times.push(ms);
+            }
+        }
+    }
+
+    fn into_models(self) -> Vec<ModelAttempts> {
+        let models = self.0.into_iter();
+        Vec::from_iter(
+            models.map(|((provider, model), (failed, times))| ModelAttempts {
+                provider,
+                model,
+                attempts: failed + times.len() as u64,
+                failed,
+                response_ms: percentiles(times),
+            }),
+        )
+    }
 }
 
 /// The 50th, 95th and 99th percentiles; null without requests.
@@ -163,24 +224,27 @@ pub(crate) async fn latency(
         timezone,
         ..ReportQuery::default()
     };
-    let mut data = Vec::new();
+    let (mut data, mut attempts) = (Vec::new(), AttemptTimes::default());
     for period in query.resolve(shared.state.clock.now())?.periods {
         let from = period.start.to_rfc3339();
-        let sample = usage::read(&shared, move |reader| reader.latencies(&period)).await?;
+        let mut sample = usage::read(&shared, move |reader| reader.sample(&period)).await?;
+        sample.iter().for_each(|record| attempts.add(record));
+        sample.retain(|it| it.outcome() == RequestOutcome::Succeeded && it.first_byte_ms.is_some());
         data.push(PeriodLatency {
             from,
             samples: sample.len(),
-            first_byte_ms: percentiles(sample.iter().map(|it| it.first_byte_ms).collect()),
+            first_byte_ms: percentiles(sample.iter().filter_map(|it| it.first_byte_ms).collect()),
             first_token_ms: percentiles(
                 sample
                     .iter()
-                    .filter_map(|times| times.first_token_ms)
+                    .filter_map(|it| it.details.as_ref()?.first_token_ms)
                     .collect(),
             ),
             duration_ms: percentiles(sample.iter().map(|it| it.duration_ms).collect()),
         });
     }
-    Ok(Json(LatencyReport { data }))
+    let models = attempts.into_models();
+    Ok(Json(LatencyReport { data, models }))
 }
 
 /// By the nearest rank.

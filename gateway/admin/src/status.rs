@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
 use crate::cluster::DegradedResponse;
-use crate::conditions::{Condition, budgets};
+use crate::conditions::{Condition, ResolvedCondition, budgets};
+use crate::limit_status::StrandedAmounts;
 use crate::{AdminContext, Degraded, provider_health, usage};
 
 /// The budgets of further keys show once they have refused a request.
@@ -29,6 +30,9 @@ pub(crate) struct Status {
     /// The conditions of all nodes, as webhooks and metrics report them.
     #[serde(default)]
     pub(crate) conditions: Vec<Condition>,
+    /// The latest 20 conditions that have ended within a day, since this node's start.
+    #[serde(default)]
+    pub(crate) resolved: Vec<ResolvedCondition>,
     /// False while reports, searches and changes are unavailable.
     pub(crate) has_store: bool,
     /// The `detail` and the `warnings` of `GET /api/cluster`.
@@ -66,10 +70,9 @@ pub(crate) async fn show(
     let keys = readable(AdminResource::VirtualKeys);
     let sees_providers = readable(AdminResource::Providers).is_some();
     let sees_cluster = readable(AdminResource::Cluster).is_some();
-    let mut conditions = shared.conditions(&health);
-    conditions.retain(|condition| match condition.kind {
-        // Evaluated again below, so that a raise shows at once.
-        AlertKind::Budget => false,
+    let sees_budgets = readable(AdminResource::Limits).is_some_and(|scope| scope.is_all);
+    let sees = |condition: &Condition| match condition.kind {
+        AlertKind::Budget => sees_budgets,
         AlertKind::Key => keys
             .as_ref()
             .is_some_and(|scope| scope.has_key_named(&live.policy, &condition.subject)),
@@ -77,9 +80,15 @@ pub(crate) async fn show(
         AlertKind::Node | AlertKind::Store | AlertKind::Certificate | AlertKind::Site => {
             sees_cluster
         }
-    });
+    };
+    let mut conditions = shared.conditions(&health);
+    // Budgets are evaluated again below, so that a raise shows at once.
+    conditions.retain(|condition| condition.kind != AlertKind::Budget && sees(condition));
+    let history = &shared.state.conditions.history;
+    let resolved = Vec::from_iter(history.lock().resolved().filter(|it| sees(&it.condition)));
     let mut status = Status {
         conditions,
+        resolved,
         has_store: !shared.state.readiness.is_degraded(Degraded::Store),
         ..Status::default()
     };
@@ -142,6 +151,8 @@ pub(crate) async fn show(
                 .push(Condition::overflow(AlertKind::Budget));
         }
     }
+    StrandedAmounts::new(&shared).add_to(&mut status.refusing_budgets);
+    history.lock().date(&mut status.conditions, now);
     Json(status)
 }
 

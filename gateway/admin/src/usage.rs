@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use cluster_store::{
-    DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError,
-    StoredUsage, SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
+    DailyUsage, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError, StoredUsage,
+    SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
 };
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -67,7 +67,7 @@ pub trait UsageReader: Send + Sync {
     ) -> Result<Vec<UsageRecord>, UsageUnavailable>;
 
     /// The times of a sample of the successful requests of a period.
-    fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable>;
+    fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, UsageUnavailable>;
 
     /// The requests that ended in a recent period, by key and result.
     fn traffic(

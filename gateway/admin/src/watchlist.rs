@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::input::ApiQuery;
-use crate::limit_status::add_site_leases;
+use crate::limit_status::{StrandedAmounts, add_leases};
 use crate::paging::page_size;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
@@ -46,12 +46,19 @@ pub(crate) async fn show(
     let length = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
-    let mut watchlist = run_blocking(move || scan(&live, &scope, length, now)).await?;
-    add_site_leases(&shared, &mut watchlist.data).await;
+    let stranded = StrandedAmounts::new(&shared);
+    let mut watchlist = run_blocking(move || scan(&live, &scope, &stranded, length, now)).await?;
+    add_leases(&shared, &mut watchlist.data).await;
     Ok(Json(watchlist))
 }
 
-fn scan(live: &LiveConfig, scope: &AccessScope, length: usize, now: Timestamp) -> Watchlist {
+fn scan(
+    live: &LiveConfig,
+    scope: &AccessScope,
+    stranded: &StrandedAmounts,
+    length: usize,
+    now: Timestamp,
+) -> Watchlist {
     let counters = live.counters.ids(|_| true);
     let standings = counters
         .iter()
@@ -60,7 +67,8 @@ fn scan(live: &LiveConfig, scope: &AccessScope, length: usize, now: Timestamp) -
         .map(|limit| LimitStanding::from(&limit.standing(now)));
     let mut fullest = BTreeMap::new();
     let mut total = 0;
-    for standing in standings {
+    for mut standing in standings {
+        stranded.add_to(std::slice::from_mut(&mut standing));
         let percent = display::percent_used(&standing);
         if percent >= WATCHED_FROM_PERCENT || display::runs_out(&standing, now).is_some() {
             total += 1;

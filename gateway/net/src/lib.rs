@@ -7,4 +7,5 @@
 pub mod clock;
 pub mod edge;
 pub mod file_version;
+pub mod socket_wait;
 pub mod upstream;

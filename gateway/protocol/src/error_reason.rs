@@ -51,6 +51,8 @@ pub enum ErrorReason {
     LargerThanLimit,
     /// Every upstream attempt failed.
     UpstreamFailed,
+    /// The last provider is overloaded.
+    UpstreamOverloaded,
     /// The last provider refused the request with a rate limit.
     UpstreamRateLimited,
     /// The upstream did not answer in time.
@@ -90,7 +92,7 @@ impl ErrorReason {
             ErrorReason::NodeQuotaUsed => "node_quota",
             ErrorReason::BudgetSpent => "budget",
             ErrorReason::LargerThanLimit => "larger_than_limit",
-            ErrorReason::UpstreamFailed => "upstream_failed",
+            ErrorReason::UpstreamFailed | ErrorReason::UpstreamOverloaded => "upstream_failed",
             ErrorReason::UpstreamRateLimited => "upstream_rate_limited",
             ErrorReason::UpstreamTimeout => "upstream_timeout",
             ErrorReason::NotReady => "not_ready",

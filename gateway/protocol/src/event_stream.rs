@@ -22,6 +22,12 @@ pub fn is_labelled(headers: &HeaderMap) -> bool {
     })
 }
 
+/// Returns true if the content type is `application/json`.
+pub fn is_labelled_json(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"))
+}
+
 /// Returns true if a body that begins with `bytes` is an event stream, and
 /// `None` if more bytes are needed to decide.
 pub fn begins_with(bytes: &[u8]) -> Option<bool> {
@@ -43,8 +49,10 @@ pub fn begins_with(bytes: &[u8]) -> Option<bool> {
 /// Returns true if a part of a body has only blank lines, comments and ping events. Anything else may
 /// be output, even if the meter does not know its kind.
 pub fn is_keep_alive(data: &[u8]) -> bool {
-    const PINGS: [&[u8]; 3] = [
+    const PINGS: [&[u8]; 5] = [
         b"event: ping",
+        b"event: keepalive",
+        br#"data: {"type":"keepalive""#,
         br#"data: {"type": "ping""#,
         br#"data: {"type":"ping""#,
     ];

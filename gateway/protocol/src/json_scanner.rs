@@ -12,7 +12,7 @@ use crate::json_index::scan_string;
 use crate::openai::svg::{SVG_CALLS_MAX, SVG_USAGE, SVG_USAGE_MAX};
 
 /// Top-level fields whose values are kept, and the longest value of each.
-const KEPT: [(&[u8], usize); 18] = [
+const KEPT: [(&[u8], usize); 19] = [
     (b"id", 258),
     (b"usage", 64 * 1024),
     (b"model", 256),
@@ -31,6 +31,7 @@ const KEPT: [(&[u8], usize); 18] = [
     (b"meta", 4 * 1024),
     (b"stop_details", 16 * 1024),
     (SVG_USAGE, SVG_USAGE_MAX),
+    (b"error", 16 * 1024),
 ];
 /// The place of `id` in `KEPT`. It is kept only on request, because few responses can be read again.
 const ID: usize = 0;
@@ -76,6 +77,7 @@ pub(crate) struct JsonScanner {
     /// The last `finish_reason` or `finishReason` below the response's output.
     finish_reason: Name,
     error: bool,
+    has_items: bool,
 }
 
 /// What the next byte may be.
@@ -117,6 +119,8 @@ enum Field {
     Kept(usize),
     /// Generated text is inside.
     Output,
+    /// Embeddings are inside.
+    Vectors,
     Other,
 }
 
@@ -198,6 +202,7 @@ impl JsonScanner {
             cites: false,
             finish_reason: Name::EMPTY,
             error: false,
+            has_items: false,
         }
     }
 
@@ -264,6 +269,16 @@ impl JsonScanner {
     /// Returns true if there is a top-level `error` other than `null`.
     pub(crate) fn has_error(&self) -> bool {
         self.error
+    }
+
+    /// Returns true if the list of choices, blocks or vectors is not empty.
+    pub(crate) fn has_items(&self) -> bool {
+        self.has_items
+    }
+
+    /// Returns true if the bytes so far cannot begin a JSON object.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.next == Next::Broken
     }
 
     /// Reads the next bytes of the response.
@@ -486,12 +501,14 @@ impl JsonScanner {
             None if matches!(name, b"choices" | b"content" | b"output" | b"candidates") => {
                 Field::Output
             }
+            None if matches!(name, b"data" | b"embedding" | b"embeddings") => Field::Vectors,
             None => Field::Other,
         };
     }
 
     fn value(&mut self, first: u8) -> Next {
         self.error |= self.depth == 1 && first != b'n' && self.name.as_bytes() == b"error";
+        self.has_items |= self.depth == 2 && matches!(self.field, Field::Output | Field::Vectors);
         match first {
             b'"' => {
                 if self.field == Field::Output && self.role == Role::FinishReason {

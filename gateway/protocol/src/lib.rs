@@ -9,6 +9,7 @@ pub mod anthropic;
 mod base_url;
 mod batch_state;
 pub mod bedrock;
+mod call_arguments;
 pub mod conversation;
 pub mod delta_pattern;
 mod error_reason;
@@ -220,6 +221,19 @@ impl ApiOperation {
                     | ApiOperation::BatchEmbedContents
                     | ApiOperation::Moderations
                     | ApiOperation::Decisions
+            )
+    }
+
+    /// Returns true if every server responds with the same JSON object, or with its events. The
+    /// responses of other endpoints differ among servers, or are not JSON.
+    pub fn has_fixed_form(self) -> bool {
+        self.is_translated()
+            || matches!(
+                self,
+                ApiOperation::Completions
+                    | ApiOperation::Embeddings
+                    | ApiOperation::EmbedContent
+                    | ApiOperation::BatchEmbedContents
             )
     }
 
@@ -544,6 +558,40 @@ pub fn stream_refusal(
     }
 }
 
+/// Returns what must follow the error among these events so that the official SDKs raise it. It is
+/// empty if they do so anyway. Returns `None` if the events have no error.
+pub fn error_trailer(
+    endpoint: ApiOperation,
+    events: &[u8],
+    position: Option<StreamPosition<'_>>,
+) -> Option<String> {
+    let trailer = |data: &[u8]| {
+        let [error, response] = json_view::Json(data).pick(["error", "response"]);
+        let is_failure = matches!(
+            json_view::Json(data).at("type").word(),
+            "error" | "response.failed"
+        );
+        match endpoint {
+            // The JavaScript SDK skips an event with an error. It raises for JSON outside of an
+            // event, which is how Google's own servers end a stream that fails.
+            ApiOperation::GenerateContent if error.is_set() => Some(lossy_text(data).into_owned()),
+            _ if error.is_set() => Some(String::new()),
+            // OpenAI's SDKs raise only for an event with the member `error`.
+            ApiOperation::Responses if is_failure => {
+                let nested = Some(response.at("error")).filter(|it| it.is_set());
+                let error: Value = serde_json::from_slice(nested.map_or(data, |it| it.0)).ok()?;
+                let error = json!({"code": error["code"], "message": error["message"]});
+                let number = position.unwrap_or_default().0;
+                Some(openai::responses_error_event(&error, number))
+            }
+            _ => None,
+        }
+    };
+    meter::Events::new(events, false)
+        .filter_map(|event| trailer(&event.data))
+        .last()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -552,6 +600,30 @@ mod tests {
     fn endpoints_are_listed_in_the_order_of_their_declaration() {
         for (index, endpoint) in ApiOperation::ALL.into_iter().enumerate() {
             assert_eq!(endpoint as usize, index, "{endpoint:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_that_sdks_would_skip_gets_a_trailer() {
+        use ApiOperation::{GenerateContent, Responses};
+        let failed = r#"{"type":"response.failed","response":{"error":{"code":"busy"}}}"#;
+        for (endpoint, data, trailer) in [
+            (GenerateContent, r#"{"error":{}}"#, Some(r#"{"error":{}}"#)),
+            (GenerateContent, r#"{"candidates":[]}"#, None),
+            (Responses, failed, Some(r#""error":{"code":"busy""#)),
+            (Responses, r#"{"type":"error","code":"busy"}"#, Some("busy")),
+            (Responses, r#"{"type":"error","error":{}}"#, Some("")),
+        ] {
+            let found = error_trailer(endpoint, format!("data: {data}\n\n").as_bytes(), None);
+            let has = |(found, part): (&String, &str)| {
+                found.contains(part) && found.is_empty() == part.is_empty()
+            };
+            assert_eq!(
+                found.as_ref().zip(trailer).is_some_and(has),
+                found.is_some(),
+                "{data}"
+            );
+            assert_eq!(found.is_some(), trailer.is_some(), "{data}");
         }
     }
 

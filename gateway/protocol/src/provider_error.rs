@@ -6,74 +6,13 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::surrogates::to_unicode;
+use crate::vendor::{ErrorCause, ErrorFacts};
 
 /// Most characters of an error's text that are quoted.
 const TEXT_MAX: usize = 512;
 
 /// Claude Code compacts its conversation after an error with these words.
 pub const TOO_LONG: &str = "prompt is too long";
-
-/// Words in messages about the account behind a credential.
-const OF_ACCOUNT: [&str; 18] = [
-    "api key",
-    "api-key",
-    "apikey",
-    "api_key",
-    "access token",
-    "credential",
-    "organization",
-    "workspace",
-    "project",
-    "your account",
-    "balance",
-    "billing",
-    "credit",
-    "country",
-    // AWS and Azure
-    "security token",
-    "signature",
-    "not authorized",
-    "principal",
-];
-
-/// Messages of providers that report a credential error with status 400.
-const OF_ACCOUNT_IN_400: [&str; 11] = [
-    "reached your specified",
-    "out of extra usage",
-    "your credit balance is too low",
-    "this organization has been disabled",
-    "api key not valid",
-    "api key expired",
-    "api key not found",
-    "incorrect api key provided",
-    // Google. The code `FAILED_PRECONDITION` alone may also be about a file of the client.
-    "free tier is not available in your country",
-    "location is not supported for the api use",
-    "is not allowed to use publisher model",
-];
-
-/// Beginnings of the messages with which Bedrock refuses a blocked account, with status 400 or 404.
-const OF_BLOCKED_ACCOUNT: [&str; 5] = [
-    "operation not allowed",
-    "your account is not authorized",
-    "access to anthropic models is not allowed",
-    "access to bedrock models is not allowed",
-    "model use case details have not been submitted",
-];
-
-/// Parts of codes that blame the request.
-const OF_REQUEST: [&str; 10] = [
-    "invalid",
-    "context_length",
-    "badrequest",
-    "bad_request",
-    "download_image",
-    "image_file",
-    "image_media_type",
-    "image_parse",
-    "image_too_",
-    "request_too_large",
-];
 
 /// The fields of an error body that decide its category, in any protocol.
 #[derive(Debug, Default)]
@@ -84,7 +23,10 @@ pub struct ProviderErrorBody {
     pub codes: Vec<String>,
     /// The HTTP status that vLLM, OpenRouter and Google have as the code.
     stated_status: Option<StatusCode>,
+    /// The status of the response that had the error.
+    status: Option<StatusCode>,
     pub message: String,
+    lowercase_message: String,
     /// The message is that of a provider behind this one, so it is not about our account.
     is_relayed: bool,
     /// The field at fault, if the provider states it.
@@ -127,8 +69,10 @@ impl ProviderErrorBody {
             .as_deref()
             .or(message.as_str())
             .or(detail.as_deref());
+        let message = short(message.map(str::as_bytes));
         ProviderErrorBody {
             is_readable: true,
+            status: None,
             is_relayed: relayed.is_some(),
             codes: codes.into_iter().flatten().collect(),
             param: error["param"]
@@ -137,7 +81,8 @@ impl ProviderErrorBody {
                 .filter(|it| !matches!(*it, "" | "validation_error"))
                 .map(|it| short(Some(it.as_bytes()))),
             stated_status: error_status(&error["code"]),
-            message: short(message.map(str::as_bytes)),
+            lowercase_message: message.to_lowercase(),
+            message,
             retry_delay: details
                 .as_array()
                 .into_iter()
@@ -146,123 +91,42 @@ impl ProviderErrorBody {
         }
     }
 
+    /// Adds the status of the response, on which some causes depend.
+    #[must_use]
+    pub fn with_status(mut self, status: StatusCode) -> Self {
+        self.status = Some(status);
+        self
+    }
+
     /// The status that goes with the codes, for an error without one.
-    pub fn status(&self) -> StatusCode {
-        let is_about = |word: &str| self.codes.iter().any(|code| code.contains(word));
-        match () {
-            () if is_about("overloaded") => {
-                StatusCode::from_u16(529).unwrap_or(StatusCode::SERVICE_UNAVAILABLE)
-            }
-            () if is_about("rate_limit") || is_about("quota") => StatusCode::TOO_MANY_REQUESTS,
-            () if is_about("authentication") || is_about("api_key") => StatusCode::UNAUTHORIZED,
-            () if is_about("billing") => StatusCode::PAYMENT_REQUIRED,
-            () if is_about("permission") => StatusCode::FORBIDDEN,
-            () if OF_REQUEST.into_iter().any(is_about)
-                || self.is_about_context()
-                || self.names_caller() =>
-            {
-                StatusCode::BAD_REQUEST
-            }
-            () => self
-                .stated_status
-                .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+    pub fn implied_status(&self) -> StatusCode {
+        let implied = self.facts().implied_status();
+        implied
+            .and_then(|status| StatusCode::from_u16(status).ok())
+            .or(self.stated_status)
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    pub fn has(&self, cause: ErrorCause) -> bool {
+        self.facts().has(cause)
+    }
+
+    fn facts(&self) -> ErrorFacts<'_> {
+        ErrorFacts {
+            status: self.status.map(|status| status.as_u16()),
+            codes: &self.codes,
+            message: &self.lowercase_message,
         }
     }
 
-    pub(crate) fn names(&self, codes: &[&str]) -> bool {
-        self.codes.iter().any(|code| codes.contains(&&**code))
-    }
-
     pub fn mentions(&self, words: &[&str]) -> bool {
-        let message = self.message.to_lowercase();
+        let message = &self.lowercase_message;
         words.iter().any(|word| message.contains(word))
-    }
-
-    /// Returns true if a model server refuses input that its model cannot read. llama.cpp and Ollama
-    /// report that with the status 500.
-    pub fn is_about_unsupported_input(&self) -> bool {
-        self.mentions(&[
-            "input is not supported",
-            "is too large to process",
-            "missing data required for image input",
-            "is not a multimodal model",
-            "does not support tools",
-        ])
-    }
-
-    /// Returns true if the conversation is longer than the model's context window.
-    pub fn is_about_context(&self) -> bool {
-        self.names(&[
-            "context_length_exceeded",
-            "exceed_context_size_error",
-            "model_max_prompt_tokens_exceeded",
-        ]) || self.mentions(&[
-            TOO_LONG,
-            "context length",
-            "available context size",
-            "exceeded model token limit",
-            "maximum prompt length",
-            "prompt exceeds max length",
-            "prompt too long",
-            "range of input length",
-            "reduce the length of the messages",
-            "too many tokens: size limit",
-            "context window",
-            "input is too long",
-            "exceeds the maximum number of tokens",
-        ])
-    }
-
-    /// Returns true if the output bound is more than the model can generate after this prompt.
-    pub fn is_about_large_bound(&self) -> bool {
-        let excess = [
-            "too large",
-            "exceed",
-            "cannot be greater",
-            "less than or equal",
-            "<=",
-            "at most",
-            "[1, ",
-        ];
-        let is_excess = self.mentions(&["tokens"]) && self.mentions(&excess);
-        // If such a field exceeds the bound, the bound is too small.
-        let is_about_minimum = self.mentions(&["min_", "budget", "thinking", "reasoning"]);
-        (is_excess || self.is_about_context()) && !is_about_minimum
-    }
-
-    /// Returns true if the provider does not know this parameter, whatever its value.
-    pub fn is_about_unknown_parameter(&self, name: &str) -> bool {
-        let unknown = [
-            "unsupported",
-            "not supported",
-            "unknown",
-            "unrecognized",
-            "instead",
-        ];
-        self.is_about_parameter(&[name]) && self.mentions(&unknown)
-    }
-
-    /// Returns true if earlier reasoning is not valid here: its signature, its encrypted content, or
-    /// the ids of the items that go with it.
-    pub fn is_about_reasoning(&self) -> bool {
-        self.names(&["invalid_encrypted_content"])
-            || self.mentions(&["encrypted"]) && self.mentions(&["decrypt", "be verified"])
-            || self.mentions(&[
-                "`signature` in `thinking`",
-                "`data` in `redacted_thinking`",
-                "each thinking block must contain thinking",
-                "final block in an assistant message cannot be `thinking`",
-                "blocks in the latest assistant message cannot be modified",
-                "expected an id that begins with",
-                ".content': array too long. expected an array with maximum length 0",
-                "thought signature",
-            ])
     }
 
     /// Returns true if the error is about a parameter with one of these names.
     pub fn is_about_parameter(&self, names: &[&str]) -> bool {
-        // Groq's codes for an invalid answer, whose fields may have any name.
-        if self.names(&["tool_use_failed", "json_validate_failed"]) {
+        if self.has(ErrorCause::InvalidOutput) {
             return false;
         }
         // The message may name the model or the prompt, too.
@@ -283,97 +147,10 @@ impl ProviderErrorBody {
             || self.mentions(&["anthropic-beta", "anthropic_beta"]) && words.any(|it| it == flag)
     }
 
-    /// Returns true if the account does not have an object that the request refers to.
-    pub fn is_about_unknown_object(&self) -> bool {
-        let objects = ["item with id", "container", "vector store", "cachedcontent"];
-        self.mentions(&objects) && self.mentions(&["not found"])
-            || self.mentions(&["permission to access the file"])
-    }
-
-    /// Returns true if an error with this status says that the model is unknown or retired.
-    pub fn is_about_unknown_model(&self, status: StatusCode) -> bool {
-        status == StatusCode::GONE
-            || self.names(&[
-                "model_not_found",
-                "model_decommissioned",
-                "deploymentnotfound",
-            ])
-            // The second is OpenRouter's.
-            || status == StatusCode::NOT_FOUND && self.mentions(&["model", "no endpoints found"])
-    }
-
-    /// Returns true if the request is larger than the account's limit of tokens per minute.
-    pub fn exceeds_rate_limit(&self) -> bool {
-        self.names(&["rate_limit_exceeded"]) && self.mentions(&["request too large"])
-            // Bedrock has the status 400 for it.
-            || self.mentions(&["exceeds the service quota"])
-    }
-
-    /// Returns true if the account has credit only for smaller requests.
-    pub fn admits_smaller_requests(&self) -> bool {
-        self.mentions(&["fewer max_tokens", "required for long context"])
-    }
-
-    /// Returns true if the quota of the account is spent.
-    pub fn is_quota_spent(&self) -> bool {
-        // The number is Z.ai's code for an empty balance.
-        self.names(&["insufficient_quota", "billing_hard_limit_reached", "1113"])
-            // Alibaba has the same code for its limit of tokens per minute.
-            && !self.mentions(&["#token-limit"])
-            || self.codes.iter().any(|code| code.contains("_spend_limit_"))
-    }
-
-    /// Returns true if the account needs a payment or a larger quota.
-    pub fn is_account_empty(&self, status: StatusCode) -> bool {
-        status == StatusCode::PAYMENT_REQUIRED
-            || self.is_quota_spent()
-            || self.names(&["billing_error", "arrearage", "accountoverdueerror", "insufficient_balance"])
-            // Anthropic has no code for these.
-            || self.mentions(&["credit balance is too low", "reached your specified", "out of extra usage"])
-    }
-
-    /// Returns true if an error with this status is about the credential or its account.
-    pub fn is_about_account(&self, status: StatusCode) -> bool {
-        if self.is_relayed {
-            return self.names_credential();
-        }
-        let message = self.message.to_lowercase();
-        let is_blocked = |words: &&str| message.starts_with(words);
-        self.names_credential()
-            || OF_BLOCKED_ACCOUNT.iter().any(is_blocked)
-            || status == StatusCode::FORBIDDEN && self.mentions(&OF_ACCOUNT)
-            || status == StatusCode::BAD_REQUEST && self.mentions(&OF_ACCOUNT_IN_400)
-    }
-
-    /// Returns true if a code is about the credential, whatever the status.
-    fn names_credential(&self) -> bool {
-        self.names(&[
-            "invalid_api_key",
-            "authentication_error",
-            "billing_error",
-            "account_deactivated",
-            "billing_not_active",
-            "claude_code_key_creator_not_member",
-            "cmek_key_disabled",
-            "ip_not_in_allowed_range",
-            // Unpaid bills at Alibaba, Volcengine and others.
-            "arrearage",
-            "accountoverdueerror",
-            "insufficient_balance",
-            "unsupported_country_region_territory",
-        ])
-    }
-
-    /// Returns true if the user or the content is at fault.
-    pub fn names_caller(&self) -> bool {
-        let mut codes = self.codes.iter();
-        // OpenRouter has no code for it.
-        self.mentions(&["input was flagged"])
-            || codes.any(|code| {
-                ["user", "content", "policy", "safety"]
-                    .iter()
-                    .any(|w| code.contains(w))
-            })
+    /// Returns true if the error is about the credential or its account.
+    pub fn is_about_account(&self) -> bool {
+        self.has(ErrorCause::AccountByCode)
+            || !self.is_relayed && self.has(ErrorCause::AccountByMessage)
     }
 }
 
@@ -441,7 +218,7 @@ mod tests {
             (json!({"code": "server_error"}), 500),
             (json!("broken"), 500),
         ] {
-            assert_eq!(read(&error).status(), status, "{error}");
+            assert_eq!(read(&error).implied_status(), status, "{error}");
         }
     }
 
@@ -451,10 +228,11 @@ mod tests {
             read(&json!({"message": "Provider returned error", "metadata": {"raw": raw}}))
         };
         assert_eq!(relayed(r#"{"error":{"message":"no"}}"#).message, "no");
-        assert!(relayed(TOO_LONG).is_about_context());
-        let (unpaid, status) = (OF_ACCOUNT_IN_400[0], StatusCode::BAD_REQUEST);
-        assert!(read(&json!({"message": unpaid})).is_about_account(status));
-        assert!(!relayed(unpaid).is_about_account(status));
+        assert!(relayed(TOO_LONG).has(ErrorCause::ContextTooLong));
+        let (unpaid, status) = ("reached your specified", StatusCode::BAD_REQUEST);
+        let direct = read(&json!({"message": unpaid}));
+        assert!(direct.with_status(status).is_about_account());
+        assert!(!relayed(unpaid).with_status(status).is_about_account());
     }
 
     #[test]
@@ -468,7 +246,7 @@ mod tests {
             ("Too many tokens, please wait", false),
         ] {
             assert_eq!(
-                read(&json!({"message": message})).is_about_context(),
+                read(&json!({"message": message})).has(ErrorCause::ContextTooLong),
                 is_full,
                 "{message}"
             );
@@ -478,7 +256,7 @@ mod tests {
     #[test]
     fn details_name_faults_of_the_account() {
         let with = |code| read(&json!({"details": {"error_code": code}}));
-        assert!(with("enforced_spend_limit_reached").is_quota_spent());
-        assert!(with("cmek_key_disabled").is_about_account(StatusCode::BAD_REQUEST));
+        assert!(with("enforced_spend_limit_reached").has(ErrorCause::QuotaSpent));
+        assert!(with("cmek_key_disabled").is_about_account());
     }
 }

@@ -8,8 +8,10 @@
 use policy::{BillingUnit, Dialect, Usage};
 
 use crate::anthropic::{AnthropicUsage, Refusals};
+use crate::call_arguments::Arguments;
 use crate::json_scanner::JsonScanner;
 use crate::openai::svg::SvgCalls;
+use crate::vendor::FinishClass;
 use crate::{ApiOperation, PriceTerms, json_view as view, openai};
 
 /// The longest name of a served model that is kept, in bytes.
@@ -31,6 +33,16 @@ pub(crate) struct UsageAccumulator {
     pub(crate) missing: MissingCounts,
     pub(crate) terminal: bool,
     pub(crate) error: bool,
+    /// The event or the field that has the error.
+    pub(crate) error_data: Vec<u8>,
+    /// The response has failed without a reason, which a later event may have.
+    pub(crate) awaits_reason: bool,
+    /// The document is not a response of its protocol.
+    pub(crate) is_invalid: bool,
+    /// The arguments of the latest tool call.
+    pub(crate) call: Option<Arguments>,
+    /// The text of the latest event belongs to those arguments.
+    pub(crate) is_in_call: bool,
     /// The text of the response is complete, in every choice seen so far.
     pub(crate) finish: bool,
     /// Bytes of generated text as written in the events, escapes included.
@@ -40,6 +52,7 @@ pub(crate) struct UsageAccumulator {
     pub(crate) model: Option<String>,
     /// Why the model stopped, in the provider's word.
     pub(crate) finish_reason: Option<String>,
+    pub(crate) finish_class: Option<FinishClass>,
     /// The position of a Responses stream; `None` before its first event.
     pub(crate) position: Option<Position>,
     /// What decides the price besides tokens, as the provider reports it.
@@ -130,16 +143,39 @@ impl UsageAccumulator {
         }
     }
 
-    /// Keeps a finish reason; the last one counts.
+    /// Keeps a finish reason. The last one counts, unless another choice has failed.
     pub(crate) fn stop_for(&mut self, value: &[u8]) {
         if value.len() <= MAX_REASON {
-            self.finish_reason = view::owned_text(value).or(self.finish_reason.take());
+            self.set_finish_reason(view::owned_text(value));
+        }
+    }
+
+    fn set_finish_reason(&mut self, reason: Option<String>) {
+        if reason.is_some() && self.finish_class != Some(FinishClass::Failure) {
+            self.finish_class = reason.as_deref().map(FinishClass::of);
+            self.finish_reason = reason;
         }
     }
 
     pub(crate) fn fail(&mut self) {
         self.error = true;
         self.terminal = true;
+        self.awaits_reason = false;
+    }
+
+    /// Notes the name of a tool call. Some servers repeat it with each piece of the arguments.
+    pub(crate) fn begin_call(&mut self) {
+        if self.call.is_none_or(|call| call.is_complete) {
+            self.call = Some(Arguments::default());
+        }
+    }
+
+    /// Reads a JSON string with a piece of the latest call's arguments.
+    pub(crate) fn add_arguments(&mut self, piece: view::Json<'_>) {
+        if let Some((call, piece)) = self.call.as_mut().zip(piece.arguments()) {
+            call.take(&piece);
+            self.is_in_call |= !piece.is_empty();
+        }
     }
 
     /// Reads `service_tier`.
@@ -205,7 +241,7 @@ impl UsageAccumulator {
                 self.identify(field(b"id"));
             }
             ApiOperation::Converse => {}
-            _ => self.finish_reason = json.finish_reason(),
+            _ => self.set_finish_reason(json.finish_reason()),
         }
         if endpoint.dialect() == Dialect::OpenAi {
             self.read_tier(field(b"service_tier"), Dialect::OpenAi);
@@ -214,6 +250,26 @@ impl UsageAccumulator {
         }
         self.serve_model(field(b"model"));
         self.serve_model(field(b"modelVersion"));
+        self.validate(json, endpoint);
+    }
+
+    /// A proxy may answer 200 with any JSON. Only output, a known finish reason or a count of tokens
+    /// shows that a model has responded.
+    fn validate(&mut self, json: &JsonScanner, endpoint: ApiOperation) {
+        let has_reason = self
+            .finish_class
+            .is_some_and(|it| it != FinishClass::Unknown);
+        let has_finished = has_reason && self.finish_class != Some(FinishClass::Failure);
+        // Some servers have an empty error beside a response.
+        self.error &= !(json.has_items() && has_finished);
+        if self.error {
+            self.error_data = json.field(b"error").unwrap_or_default().to_vec();
+        }
+        let is_response = json.has_items()
+            || has_reason
+            || json.field(b"promptFeedback").is_some()
+            || self.usage.is_some_and(|usage| !usage.is_zero());
+        self.is_invalid = endpoint.has_fixed_form() && !is_response;
     }
 
     /// All that was used, hosted tools included.

@@ -82,6 +82,15 @@ def request_id(trial):
             yield f"the provider got the id {bill.request_id}"
 
 
+def timeline(trial):
+    for record in trial.records:
+        steps = (record.get("details") or {}).get("timeline")
+        if steps and sum(step["ms"] for step in steps) != record["duration_ms"]:
+            yield f"{steps} do not add up to {record['duration_ms']} ms"
+    if trial.served and '"provider_ms"' not in trial.logs:
+        yield "the log has no time of a provider"
+
+
 def feature_applied(trial):
     # A row that serves nothing fails the first check.
     if (
@@ -100,6 +109,7 @@ CHECKS = [
     masked,
     own_response,
     request_id,
+    timeline,
     feature_applied,
 ]
 

@@ -120,7 +120,7 @@ fn usage_and_requests_say_who_spent_and_what_failed() {
     );
     assert_contains(
         &node.printed("requests mine"),
-        &["failed", "openai/gpt-4o-mini", "context_length_exceeded"],
+        &["rejected", "openai/gpt-4o-mini", "context_length_exceeded"],
     );
     assert_eq!(node.command("requests unknown").code, 1);
     assert_contains(&node.printed("completions bash"), &["--slower-than"]);

@@ -177,9 +177,16 @@ fn a_provider_that_does_not_respond_is_avoided() {
 
 #[test]
 fn a_provider_that_sends_only_keep_alives_fails() {
-    for (timeout, client_leaves) in [("idle: 1s", true), ("total: 3s", false)] {
-        let stalled = Upstream::start(|exchange| {
+    for (timeout, has_begun, client_leaves) in [
+        ("idle: 1s", false, false),
+        ("idle: 1s", true, true),
+        ("total: 3s", true, false),
+    ] {
+        let stalled = Upstream::start(move |exchange| {
             exchange.stream();
+            if has_begun {
+                exchange.event(&crate::harness::upstream::chat_chunk("a"));
+            }
             while exchange.chunk(b": ping\n\n") {
                 exchange.left_within(Duration::from_millis(200));
             }
@@ -195,6 +202,10 @@ fn a_provider_that_sends_only_keep_alives_fails() {
             assert_eq!(client.head().expect("a head").status, 200);
         }
         if client_leaves {
+            // Ten keep-alives take twice the timeout.
+            for client in &mut clients {
+                (0..10).for_each(|_| _ = client.piece().expect("the stream goes on"));
+            }
             clients.drain(..).for_each(Connection::leave);
         }
         // A target is failed for only two seconds, and no other state leads to a recovery.

@@ -76,7 +76,8 @@ fn server_timing_leaves_out_the_time_of_the_provider() {
         let response = node.post(path, &body);
         let rest_ms = started.elapsed().as_secs_f64() * 1e3 - 200.0;
         let timing = response.header("server-timing").expect("a header");
-        let ms: f64 = timing
+        let (own, _) = timing.split_once(',').expect("further entries");
+        let ms: f64 = own
             .trim_start_matches("tyr;dur=")
             .parse()
             .expect("a number");

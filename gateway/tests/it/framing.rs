@@ -119,7 +119,6 @@ fn an_answer_without_a_length_that_is_cut_short_stays_cut() {
         (whole.len() - 1, (false, "upstream_error")),
         (whole.len() / 2, (false, "upstream_error")),
         (1, (false, "upstream_error")),
-        (0, (false, "upstream_error")),
     ] {
         let body = whole.clone();
         let found = outcome(false, move |exchange| {

@@ -121,11 +121,16 @@ fn a_document_in_answer_to_a_stream_stays_what_it_is() {
             let node = Node::start(&Conf::for_upstream(upstream.address));
             let answer = node.ask(&chat());
             assert_eq!(answer.text(), body);
-            assert_eq!(answer.header("content-type"), Some(label));
+            let reported = body.contains("prompt_tokens");
+            let head = if reported {
+                (200, Some(label))
+            } else {
+                (500, Some("application/json"))
+            };
+            assert_eq!((answer.status(), answer.header("content-type")), head);
             let length = body.len().to_string();
             assert_eq!(answer.header("content-length"), Some(length.as_str()));
             let record = node.records_exactly(1).remove(0);
-            let reported = body.contains("prompt_tokens");
             assert_eq!(record.basis == "reported", reported, "{record:?}");
         }
     }
@@ -142,5 +147,5 @@ fn a_provider_lost_before_the_first_byte_is_an_error() {
     let answer = node.ask(&chat());
     assert_eq!(answer.status(), 502, "{}", answer.text());
     assert!(answer.json()["error"]["message"].is_string());
-    assert_eq!(node.records_exactly(1)[0].end_reason, "upstream_error");
+    assert_eq!(node.requests_exactly(1)[0].end_reason, "upstream_error");
 }

@@ -118,7 +118,11 @@ fn without_another_choice_the_client_gets_the_stream_as_it_is() {
         let node = protocol.node(&[bad.address]);
         let answer = protocol.ask(&node);
         let sent = format!("{}{}", protocol.opening, protocol.error);
-        assert_eq!((answer.status(), answer.text()), (200, sent));
+        // The SDKs raise nothing for `response.failed`, so an event follows for which they do.
+        let text = answer.text();
+        let added = text.strip_prefix(&sent).expect("the provider's events");
+        let expected = (protocol.path == "/v1/responses").then_some("event: error");
+        assert_eq!((answer.status(), added.lines().next()), (200, expected));
         let record = node.requests_exactly(1).remove(0);
         assert_eq!(record.end_reason, "upstream_error", "{}", protocol.path);
     }
@@ -164,5 +168,5 @@ fn a_whole_answer_that_is_an_error_fails_over() {
     assert!(node.post(chat.path, &body).json()["choices"].is_array());
     assert_eq!((failing.count(), healthy.count()), (1, 1));
     let alone = chat.node(&[failing.address]).post(chat.path, &body);
-    assert_eq!((alone.status(), alone.json()), (200, error));
+    assert_eq!((alone.status(), alone.json()), (502, error));
 }

@@ -105,7 +105,8 @@ pub fn reports_count_every_refusal_by_cause(store: &dyn Store) {
         ("cause=Rate+limit&team=search", true),
         ("cause=rate_limit&team=payroll", false),
         ("provider=openai", true),
-        ("provider=anthropic", false),
+        ("provider=anthropic", true),
+        ("provider=another", false),
         ("customer=x", false),
         ("tag=a=b", false),
     ] {

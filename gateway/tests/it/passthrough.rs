@@ -254,6 +254,7 @@ fn a_repeated_prefix_stays_the_same_bytes() {
 fn usage_is_asked_for_in_streams_by_one_splice() {
     let upstream = Upstream::start(|exchange| {
         exchange.stream();
+        exchange.event(&crate::harness::upstream::chat_chunk("a"));
         exchange.event("[DONE]");
         exchange.end();
     });
@@ -370,7 +371,7 @@ fn headers_of_coding_agents_pass_both_ways() {
         // Of the account behind our credential.
         headers.push(("x-codex-primary-used-percent", "99"));
         headers.push(("anthropic-organization-id", "org"));
-        exchange.reply(200, &headers, b"{}");
+        exchange.reply(200, &headers, br#"{"status":"completed","output":[]}"#);
     });
     let node = Node::start(&Conf::for_upstream(upstream.address));
     let body = json!({"model": "gpt-4o-mini", "input": "hi"});

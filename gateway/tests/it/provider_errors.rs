@@ -300,9 +300,8 @@ fn an_error_in_place_of_an_answer_costs_nothing() {
         body["stream"] = json!(true);
         Ask::post(&ask.path, &body)
     };
-    for ask in [chat(), streamed(chat()), streamed(message())] {
-        assert_eq!(node.ask(&ask).status(), 200);
-    }
+    let asks = [chat(), streamed(chat()), streamed(message())];
+    assert_eq!(asks.map(|ask| node.ask(&ask).status()), [502, 200, 200]);
     for record in node.records_exactly(3) {
         let found = (record.basis.as_str(), record.input, record.cost_nano_usd);
         assert_eq!(found, ("none", 0, 0), "{record:?}");
@@ -399,7 +398,9 @@ fn a_request_that_only_another_account_accepts_goes_to_the_next_key() {
         let upstream =
             Upstream::start(
                 move |exchange| match exchange.seen.header("authorization") {
-                    Some("Bearer sk-second-0001") => exchange.json(200, &json!({"output": []})),
+                    Some("Bearer sk-second-0001") => {
+                        exchange.json(200, &json!({"status": "completed", "output": []}))
+                    }
                     _ => exchange.json(status, &json!({"error": error})),
                 },
             );

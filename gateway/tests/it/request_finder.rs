@@ -1,11 +1,14 @@
 //! `GET /api/requests`, over both stores.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::harness::api::chat;
-use crate::harness::conf::OTHER_KEY;
+use crate::harness::command::assert_contains;
+use crate::harness::conf::{OPENAI_SECRET, OTHER_KEY, provider};
 use crate::harness::store::Store;
-use crate::harness::{Ask, Conf, Mock, Node, Upstream, eventually};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, Upstream, eventually};
 
 /// The clients' ids of all requests that are found, from pages of two.
 fn found(node: &Node, query: &str) -> String {
@@ -61,7 +64,8 @@ pub fn each_filter_finds_its_requests(store: &dyn Store) {
         (&by("id", &refused["request_id"]), "refused"),
         ("outcome=Succeeded", "anns slow"),
         ("outcome=refused", "refused"),
-        ("outcome=failed", "failed"),
+        ("outcome=rejected", "failed"),
+        ("outcome=failed", ""),
         ("key=other", "failed"),
         ("team=search", "anns refused slow"),
         ("user=ann", "anns refused"),
@@ -136,4 +140,60 @@ fn the_status_says_when_it_cannot_check_all_refusing_budgets() {
         (database.execute(copy, []).ok()? > 0).then_some(())
     });
     assert_eq!(node.shown("/api/status")["has_unchecked_budgets"], true);
+}
+
+pub fn records_searches_and_reports_agree_on_outcomes(store: &dyn Store) {
+    let mock = Mock::start();
+    let mut conf = Conf::for_upstream(mock.address);
+    conf.providers = provider(
+        "openai",
+        "openai",
+        mock.address,
+        OPENAI_SECRET,
+        "retries: {max: 0}",
+    ) + &provider("anthropic", "anthropic", mock.address, OPENAI_SECRET, "");
+    let node = Node::start(&store.under(conf));
+    let request = |id, mock| {
+        let mut body = chat("gpt-4o-mini", 20);
+        body["stream"] = true.into();
+        Ask::post("/v1/chat/completions", &body)
+            .header("x-request-id", id)
+            .header("x-mock", mock)
+    };
+    for (id, mock) in [
+        ("slow", "ttft=2000"),
+        ("too-long", "status=400 code=context_length_exceeded"),
+        ("timeout", "status=408"),
+        ("cut", "tokens=20 cut_after=3"),
+    ] {
+        Connection::open(node.data).exchange(&request(id, mock));
+    }
+    // Its client waits until the node has listed the attempt as overdue.
+    let mut waiting = Connection::open(node.data);
+    waiting.ask(&request("hung", "ttft=120000"));
+    assert!(!waiting.closed_within(Duration::from_secs(7)));
+    waiting.leave();
+    eventually("all are stored", || {
+        (node.shown("/api/usage/summary")["total"]["requests"] == 5).then_some(())
+    });
+    for (query, expected) in [
+        ("outcome=succeeded", "slow"),
+        ("outcome=rejected", "too-long"),
+        ("outcome=failed", "cut hung timeout"),
+        ("outcome=cancelled", ""),
+        ("cause=server_error", "timeout"),
+        ("cause=context_length_exceeded", "too-long"),
+        ("cause=hung", "hung"),
+        ("order=slowest", "hung slow"),
+    ] {
+        assert_eq!(found(&node, query), expected, "{store:?}: {query}");
+    }
+    for query in ["", "group_by=key", "from=1h&every=5m"] {
+        let report = node.shown(&format!("/api/usage/summary?{query}"));
+        assert_eq!(report["total"]["failed"], 3, "{store:?}: {query}");
+    }
+    assert_contains(
+        &node.printed("requests hung"),
+        &["failed", "the client gave up"],
+    );
 }

@@ -26,6 +26,7 @@ macro_rules! store_suite {
             races => of_writes_at_once_one_wins,
             reports => a_request_is_in_exactly_one_of_two_adjoining_reports,
             request_finder => each_filter_finds_its_requests,
+            request_finder => records_searches_and_reports_agree_on_outcomes,
             retention => csv_has_all_rows,
             retention => daily_sums_outlive_records_and_reports_say_what_they_lack,
             sorted_lists => keys_sort_by_spend_expiry_and_last_use,

@@ -185,6 +185,8 @@ fn a_comment_ends_no_event_whatever_the_line_ends() {
         ("id: 1\ndata: {}\n\nid: 2\n", "data: [DONE]\n\n"),
         ("", "\u{feff}data: {}\n\ndata: [DONE]\n\n"),
     ] {
+        let [first, rest] = [first, rest].map(|text| text.replace("{}", &chat_chunk("a")));
+        let sent = first.clone() + &rest;
         let (next, wait) = sync_channel::<()>(0);
         let wait = Mutex::new(wait);
         let upstream = Upstream::start(move |exchange| {
@@ -212,7 +214,6 @@ fn a_comment_ends_no_event_whatever_the_line_ends() {
         let without = read
             .replace(": keep-alive\r", "")
             .replace(": keep-alive\n", "");
-        let sent = [first, rest].concat();
         assert_eq!(without, sent.trim_start_matches('\u{feff}'), "{read:?}");
     }
 }

@@ -298,7 +298,7 @@ fn a_request_waits_for_reservations_and_leaves_with_its_client() {
             answer
                 .header("server-timing")
                 .unwrap()
-                .starts_with("queue;dur=")
+                .contains("queue;dur=")
         );
         assert_eq!(waits("outcome=\"admitted\""), 1.0);
         node.limits_at_rest();
@@ -320,7 +320,10 @@ fn a_request_waits_for_reservations_and_leaves_with_its_client() {
                 "{limit}: {}",
                 refused.text()
             );
-            assert_eq!(refused.header("server-timing").is_some(), has_waited);
+            assert_eq!(
+                refused.header("server-timing").unwrap().contains("queue"),
+                has_waited
+            );
         }
         allow.send(()).unwrap();
     }

@@ -94,6 +94,18 @@ export function generationTime(response) {
 }
 
 /**
+ * Divides the wait for the head of a response by its `server-timing`: `overhead` is Tyr's own part, and `outside` is in no
+ * phase of Tyr's timeline. Returns nothing if the header lacks the provider's time, because the rest is then unknown.
+ * @param {import('k6/http').Response} response
+ */
+export function gatewayTimes(response) {
+  const entries = (response.headers['Server-Timing'] ?? '').matchAll(/(\w+);dur=([\d.]+)/g);
+  const { tyr, provider, read = 0, backoff = 0, generation = 0 } = Object.fromEntries([...entries].map(([, name, ms]) => [name, Number(ms)]));
+  if (tyr === undefined || provider === undefined) return undefined;
+  return { overhead: tyr, outside: response.timings.waiting - tyr - provider - read - backoff - generation };
+}
+
+/**
  * @typedef {object} Part a response or an event, of OpenAI or Anthropic
  * @property {{code?: string, type?: string}} [error]
  * @property {Record<string, number> & {prompt_tokens_details?: {cached_tokens?: number}}} [usage]

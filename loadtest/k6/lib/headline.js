@@ -33,6 +33,11 @@ function reason(data, { metric, rule, value }) {
     return `${subject} took ${format(value)} ms at p95, and ${variable} allows ${format(Number(rule.split('=')[1]))}.`;
   }
   if (['served', 'unserved', 'checks'].includes(metric)) return unservedRequests(data);
+  if (metric === 'unexplained_time') {
+    const place = "neither in Tyr's timeline nor in the network's round trip";
+    return `The overhead is unknown: ${format(value)} ms at the median are ${place}. A node, a proxy or k6 may lack CPU time.`;
+  }
+  if (metric === 'untimed_responses') return `The overhead is unknown: ${format(value)} responses had no server-timing header with a timeline.`;
   if (metric === 'failed') return `${format(value)} requests failed.`;
   if (metric === 'dropped_iterations') return `${format(value)} requests were not sent, because all CLIENTS were waiting for responses.`;
   if (metric === 'spending_cap_reached') return 'The run stopped at its spending cap: raise MAX_USD.';
@@ -46,7 +51,6 @@ function caveats(data) {
   return [
     hits && `${format(hits)} of ${format(stat(data, 'served'))} responses came from Tyr's cache and put no load on a provider.`,
     untimed && `${format(untimed)} streams did not report a first token, so their whole duration counts as the wait for it.`,
-    stat(data, 'response_time') && !stat(data, 'gateway_overhead') && 'The overhead is unknown: no response had a server-timing header.',
   ];
 }
 

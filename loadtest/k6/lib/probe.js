@@ -12,6 +12,7 @@ import { number, settings } from './settings.js';
  * @property {string} choice the provider and model that served the probes
  * @property {{input: number, output: number}} price US dollars per million tokens
  * @property {number} probeUsd
+ * @property {number} roundTripMs the time of a TCP handshake, which even a busy node answers at once
  * @property {number} probedAt when the probes ended and the load began
  */
 
@@ -35,6 +36,7 @@ export function probe() {
   // Each probe has its own beginning, so that no cache lowers its cost.
   const ask = (/** @type {string} */ prompt) => send(chat(model, false, `${newRunId()}. ${prompt}`, PROBE_TOKENS));
   let short = ask(PROMPT);
+  const roundTripMs = short.response.timings.connecting;
   if (short.response.status === 400 && String(short.response.body).includes('max_completion_tokens')) {
     model.outputBound = 'max_completion_tokens';
     short = ask(PROMPT);
@@ -53,7 +55,7 @@ export function probe() {
     console.warn('the prices of the model are unknown, so high ones are assumed: set PRICE_INPUT and PRICE_OUTPUT');
   }
   const probeUsd = cost(short.tokens, price) + cost(long.tokens, price);
-  return { ...model, choice: short.detail, price, probeUsd, probedAt: Date.now() };
+  return { ...model, choice: short.detail, price, probeUsd, roundTripMs, probedAt: Date.now() };
 }
 
 /**

@@ -2,7 +2,7 @@
 import { check } from 'k6';
 import exec from 'k6/execution';
 import { Counter, Rate, Trend } from 'k6/metrics';
-import { generationTime, send, sendAtOnce } from './gateway.js';
+import { gatewayTimes, generationTime, send, sendAtOnce } from './gateway.js';
 import { html } from './html.js';
 import { cost, reportedCost } from './probe.js';
 import { count, number, settings } from './settings.js';
@@ -22,6 +22,7 @@ import { summarize, text } from './summary.js';
  * @property {number} [largestBody] in bytes, if requests differ in size
  * @property {() => {bytes: number, output: number}} [sentSoFar] the sums up to and including this iteration, if they are known
  * @property {number} [maxResponseMs] the default of MAX_RESPONSE_MS
+ * @property {boolean} [mayWaitInGateway] requests are meant to wait for limits, so the overhead has no threshold
  * @property {Record<string, import('k6/options').Threshold[]>} [thresholds]
  * @property {(data: import('./summary.js').Data) => string} [conclusion]
  */
@@ -35,6 +36,8 @@ const unserved = new Rate('unserved');
 const firstToken = new Trend('time_to_first_token', true);
 const responseTime = new Trend('response_time', true);
 const overhead = new Trend('gateway_overhead', true);
+const unexplained = new Trend('unexplained_time', true);
+const untimedResponses = new Counter('untimed_responses');
 const tokenRate = new Trend('tokens_per_second');
 const inputTokens = new Counter('input_tokens');
 const cachedTokens = new Counter('cached_input_tokens');
@@ -42,7 +45,7 @@ const outputTokens = new Counter('output_tokens');
 const spent = new Counter('cost_usd');
 const capReached = new Counter('spending_cap_reached');
 
-const CHARTED = [...Object.values(outcomes), failedOver, cacheHits, cacheHitTime, firstToken, responseTime, overhead, tokenRate];
+const CHARTED = [...Object.values(outcomes), failedOver, cacheHits, cacheHitTime, firstToken, responseTime, overhead, unexplained, tokenRate];
 // Prose has about four bytes per token, and source code about three.
 const BYTES_PER_TOKEN = 2.5;
 // The load starts this long after a burst, so that the two do not compete for admission.
@@ -90,6 +93,16 @@ export const fixedRate = (rate, seconds) => ({
   preAllocatedVUs: clientsFor(rate),
 });
 
+/**
+ * The network and k6 itself add outliers to the unexplained time, so its median decides.
+ * @param {number} maxMs
+ */
+const overheadThresholds = (maxMs) => ({
+  gateway_overhead: [`p(95)<=${maxMs}`],
+  unexplained_time: [`med<=${maxMs}`],
+  untimed_responses: ['count==0'],
+});
+
 /** @param {Plan} plan */
 export function scenario(plan) {
   // k6 summarizes a tagged series only if `thresholds` names it.
@@ -101,7 +114,7 @@ export function scenario(plan) {
     unserved: [`rate<=${number('MAX_UNSERVED_PERCENT', 1) / 100}`],
     time_to_first_token: [`p(95)<=${settings.maxFirstTokenMs}`],
     response_time: maxResponseMs ? [`p(95)<=${maxResponseMs}`] : [],
-    gateway_overhead: [`p(95)<=${number('MAX_OVERHEAD_MS', 50)}`],
+    ...(plan.mayWaitInGateway ? {} : overheadThresholds(number('MAX_OVERHEAD_MS', 50))),
     dropped_iterations: ['count==0'],
     spending_cap_reached: ['count==0'],
     ...plan.thresholds,
@@ -207,8 +220,11 @@ function record(model, result, tags) {
   outputTokens.add(tokens.output);
   spent.add(reportedCost(result) || cost(tokens, model.price));
   responseTime.add(response.timings.duration, tags);
-  const timing = /\btyr;dur=([\d.]+)/.exec(response.headers['Server-Timing'] ?? '');
-  if (timing) overhead.add(Number(timing[1]), tags);
+  const times = gatewayTimes(response);
+  untimedResponses.add(Number(!times));
+  if (!times) return;
+  overhead.add(times.overhead, tags);
+  unexplained.add(Math.max(0, times.outside - model.roundTripMs), tags);
 }
 
 /**

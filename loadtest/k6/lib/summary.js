@@ -16,6 +16,7 @@ import { settings } from './settings.js';
 const TRENDS = {
   time_to_first_token: 'Time to first token (ms)',
   gateway_overhead: 'Gateway overhead (ms)',
+  unexplained_time: 'Unexplained time (ms)',
   response_time: 'Whole response (ms)',
   tokens_per_second: 'Tokens per second of a stream',
   cache_hit_time: 'Response from the cache (ms)',

@@ -197,12 +197,17 @@ pub fn route(
     key: &VirtualKey,
     request: &RouteRequest<'_>,
 ) -> Result<RouteDecision, RouteRefusal> {
-    let explained = explain(snapshot, key, request, false);
-    explained.outcome.map(|choices| RouteDecision {
-        choices,
-        trace: explained.trace,
-        skipped: explained.skipped,
-    })
+    route_with_reasons(snapshot, key, request).into_decision()
+}
+
+/// Like `route`, but a refusal keeps the rules that matched and the choices that were skipped.
+#[must_use]
+pub fn route_with_reasons(
+    snapshot: &Snapshot,
+    key: &VirtualKey,
+    request: &RouteRequest<'_>,
+) -> RouteExplanation {
+    explain(snapshot, key, request, false)
 }
 
 /// Like `route`, but returns every evaluated rule, even if the request is
@@ -284,11 +289,35 @@ impl RouteDecision {
     /// The rule that decided: the last of its chain.
     #[must_use]
     pub fn decided_by(&self) -> Option<&Arc<str>> {
-        self.trace
-            .iter()
-            .rfind(|step| step.outcome == RuleOutcome::Matched)
-            .map(|step| &step.rule)
+        deciding_rule(&self.trace)
     }
+}
+
+impl RouteExplanation {
+    /// The rule that decided: the last of its chain.
+    #[must_use]
+    pub fn decided_by(&self) -> Option<&Arc<str>> {
+        deciding_rule(&self.trace)
+    }
+
+    /// Returns the decision.
+    ///
+    /// # Errors
+    /// No upstream can serve the request.
+    pub fn into_decision(self) -> Result<RouteDecision, RouteRefusal> {
+        Ok(RouteDecision {
+            choices: self.outcome?,
+            trace: self.trace,
+            skipped: self.skipped,
+        })
+    }
+}
+
+fn deciding_rule(trace: &[RuleStep]) -> Option<&Arc<str>> {
+    let step = trace
+        .iter()
+        .rfind(|step| step.outcome == RuleOutcome::Matched)?;
+    Some(&step.rule)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use super::{
 use crate::audit::{self, AuditHead, AuditKey, AuditRow};
 use crate::error::{StoreError, WriteError};
 use crate::reconciliation::{CellRow, RecordRow};
-use crate::record::{EndReason, JOB_LEASE, StoredObject, UsageRecord, append_charges};
+use crate::record::{JOB_LEASE, RequestOutcome, StoredObject, UsageRecord, append_charges};
 
 /// A store that keeps everything in maps.
 #[derive(Debug, Default)]
@@ -98,17 +98,12 @@ fn group_of(record: &UsageRecord, group: &UsageGroup) -> Option<String> {
 fn totals_of(record: &UsageRecord) -> UsageTotals {
     let usage = &record.usage;
     let is_request = !record.request_id.contains('.');
-    let is_error = matches!(
-        record.end,
-        EndReason::UpstreamError | EndReason::Timeout | EndReason::Panic
-    );
-    let is_of_client = (400..500).contains(&record.status) && record.status != 429;
     let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);
     UsageTotals {
         cache_hits: saved.is_some().into(),
         saved_nano_usd: saved.unwrap_or(0),
         requests: is_request.into(),
-        failed: (is_request && is_error && !is_of_client).into(),
+        failed: (is_request && record.outcome() == RequestOutcome::Failed).into(),
         input_tokens: usage.input + usage.media_input() + usage.image_cache_read,
         cache_read_tokens: usage.cache_read,
         cache_write_tokens: usage.cache_write + usage.cache_write_1h,

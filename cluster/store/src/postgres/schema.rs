@@ -14,7 +14,7 @@ use super::shared_database;
 use crate::error::StoreError;
 
 /// Migrations in order, never edited after a release. The first is version 1.
-const MIGRATIONS: [&str; 22] = [
+const MIGRATIONS: [&str; 23] = [
     include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
     include_str!("../migrations/postgres/0002_entities.sql"),
     include_str!("../migrations/postgres/0003_fleet.sql"),
@@ -37,6 +37,7 @@ const MIGRATIONS: [&str; 22] = [
     include_str!("../migrations/postgres/0020_folded_processes.sql"),
     include_str!("../migrations/postgres/0021_heartbeat_address.sql"),
     include_str!("../migrations/postgres/0022_usage_gap.sql"),
+    include_str!("../migrations/postgres/0023_failure_concern.sql"),
 ];
 
 /// The oldest schema version whose programs can still use the store after the last migration. Set it

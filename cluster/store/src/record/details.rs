@@ -6,7 +6,7 @@
 use policy::{NanoUsd, Usage};
 use serde::{Deserialize, Serialize};
 
-use super::wire;
+use super::{Concern, TimelineStep, wire};
 
 /// Maximum number of models in a record besides the one that responded.
 const MODELS_MAX: usize = 16;
@@ -55,6 +55,23 @@ pub struct UsageDetails {
     /// The name of the node. Refusals have it, and records that are found by their id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// Whom the fault concerns with which the request has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concern: Option<Concern>,
+    /// The choices that got no attempt, or got it later than planned.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedChoice>,
+    /// Empty if the other fields imply it; read it with `UsageRecord::timeline`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timeline: Vec<TimelineStep>,
+}
+
+/// A choice of a request that was passed over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedChoice {
+    /// `provider/model`.
+    pub choice: String,
+    pub why: String,
 }
 
 /// The limit that has refused a request.
@@ -93,6 +110,11 @@ pub struct AttemptDetails {
     /// attempt, because earlier ones have records of their own.
     #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
+}
+
+impl AttemptDetails {
+    /// The `outcome` of an attempt to which the provider has responded as it should.
+    pub const ANSWERED: &str = "answered";
 }
 
 /// The usage of one model in a request.
@@ -175,6 +197,9 @@ pub(crate) fn to_column(usage: &Usage, details: Option<&UsageDetails>) -> Option
     let more = plain != *usage;
     if !more && details.is_none() {
         return None;
+    }
+    if let Some(details) = details.filter(|_| !more) {
+        return serde_json::to_string(details).ok();
     }
     let column = Column {
         details: details.cloned().unwrap_or_default(),

@@ -7,6 +7,8 @@
 mod details;
 mod json;
 mod object;
+mod outcome;
+mod timeline;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -17,11 +19,13 @@ pub(crate) use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE};
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Serialize};
 
-pub use self::details::{AttemptDetails, ModelUsage, RefusingLimit, UsageDetails};
+pub use self::details::{AttemptDetails, ModelUsage, RefusingLimit, SkippedChoice, UsageDetails};
 pub(crate) use self::details::{from_column, to_column};
 pub use self::json::append as append_json;
 pub(crate) use self::json::append_charges;
 pub use self::object::{OBJECT_TEXT_BYTES, StoredObject};
+pub use self::outcome::{Concern, RequestOutcome};
+pub use self::timeline::{Phase, TimelineStep};
 
 /// Maximum length of a free text, in bytes. Some fields repeat client input, which may be megabytes
 /// long. The queue limits the number of records, so each one must be small.

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use rusqlite::{Transaction, params};
 
 use super::signed;
-use crate::record::{EndReason, UsageRecord};
+use crate::record::{RequestOutcome, UsageRecord};
 use crate::summary::{MOST, MOST_COST, SummaryResolution};
 
 const ADD: &str = "
@@ -138,18 +138,13 @@ fn text(field: Option<&str>) -> Cow<'_, str> {
 fn amounts(record: &UsageRecord) -> Sums {
     // The id of an additional record of a request has a suffix.
     let is_request = !record.request_id.contains('.');
-    let is_fault = matches!(
-        record.end,
-        EndReason::UpstreamError | EndReason::Timeout | EndReason::Panic
-    );
-    let is_refusal = (400..=499).contains(&record.status) && record.status != 429;
     let usage = &record.usage;
     let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);
     let [more_input, more_output] = record.more_tokens().map(Option::unwrap_or_default);
     let sum = |amounts: &[u64]| amounts.iter().map(|amount| (*amount).min(MOST)).sum();
     [
         u64::from(is_request),
-        u64::from(is_request && is_fault && !is_refusal),
+        u64::from(is_request && record.outcome() == RequestOutcome::Failed),
         sum(&[usage.input, more_input]),
         sum(&[usage.cache_read]),
         sum(&[usage.cache_write, usage.cache_write_1h]),

@@ -38,7 +38,10 @@ pub use self::sites::{
 };
 pub(crate) use self::sites::{site_details, sites};
 use crate::AdminContext;
+use crate::display::number;
 use crate::response::{ApiError, json_lines};
+use gateway_entities::current_limit;
+use gateway_proxy::limit_status::amount;
 
 /// Maximum length of a diagnosis; each of its checks has a deadline of its own.
 const DIAGNOSIS: Duration = Duration::from_secs(30);
@@ -101,7 +104,20 @@ impl ClusterBackend for ClusterHandle {
 
 /// The cluster as this node sees it.
 pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResponse> {
-    Json(shared.health())
+    let mut cluster = shared.health();
+    let (live, now) = (shared.state.live.load(), shared.state.clock.now());
+    // The cluster thread learns of a changed amount only with the limit's next request.
+    for shown in &mut cluster.limits {
+        let id = shown.id.parse().ok();
+        if let Some(limit) = id.and_then(|id| current_limit(&live.policy, &id, now)) {
+            shown.limit = amount(limit.id.unit, limit.amount_at(now));
+        }
+    }
+    let fill = |it: &response::ClusterLimitResponse| {
+        number(&it.total) as f64 / number(&it.limit).max(1) as f64
+    };
+    cluster.limits.sort_by(|a, b| fill(b).total_cmp(&fill(a)));
+    Json(cluster)
 }
 
 /// Streams one line of JSON for each finding. The last line says if all checks were made.

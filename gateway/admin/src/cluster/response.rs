@@ -422,7 +422,7 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
             format!("its configuration file differs in {}", parts.join(", "))
         }
         DegradedReason::Partition { .. } => {
-            "they stopped responding without announcing a shutdown: until they return, limits \
+            "no response, and no shutdown was announced: until all nodes are back, limits \
              apply as `cluster.partition` says"
                 .to_owned()
         }
@@ -432,18 +432,18 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
                 .to_owned()
         }
         DegradedReason::ForeignHeartbeats { .. } => {
-            "they use the same database without the secret of this cluster, or with another \
-             `cluster.type`: correct them, or give them a database of their own"
+            "the same database is used without the secret of this cluster, or with another \
+             `cluster.type`: correct that, or use a separate database"
                 .to_owned()
         }
         DegradedReason::OutdatedNodes { .. } => {
-            "they run a version before 0.5, or with `cluster.protocol_max`, and share no limits \
+            "a version before 0.5, or one with `cluster.protocol_max`, shares no limits \
              with this node: upgrade all nodes to 0.5 first, without that field"
                 .to_owned()
         }
         DegradedReason::OtherDatabase { .. } => {
-            "they have this cluster's secret but another database, and are refused: correct \
-             `store`, or give them a `cluster.name` and secret of their own"
+            "a node with this cluster's secret but another database is refused: correct its \
+             `store`, or give it a `cluster.name` and secret of its own"
                 .to_owned()
         }
         DegradedReason::BoundReached { bounds } => {

@@ -5,15 +5,18 @@
 //! or reports of other nodes, so background tasks publish it on the [`ConditionBoard`].
 
 pub mod budgets;
+mod history;
 mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use gateway_config::file::AlertKind;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::history::{ConditionHistory, ResolvedCondition};
 pub use self::node::{LEASES_STRANDED, NODE_DOWN, NodeConditions};
 use crate::AdminContext;
 use crate::cluster::ClusterResponse;
@@ -38,6 +41,13 @@ pub struct Condition {
     pub subject: String,
     /// A description.
     pub text: String,
+    /// When its first failure happened, or else when this node first saw it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The latest failure of a provider. It has the status and codes of the provider's error, but
+    /// not its message, which may quote a prompt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     /// The region in which a provider fails; `unknown` for nodes without one. Absent for other types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
@@ -82,6 +92,8 @@ impl Condition {
             reason: reason.to_owned(),
             subject: subject.to_owned(),
             text,
+            since: None,
+            error: None,
             region: None,
             part: None,
             nodes: Vec::new(),
@@ -126,6 +138,14 @@ impl Condition {
         }
         all.sites.extend(more.into_iter().cloned());
         all
+    }
+
+    /// Returns its text with its error.
+    pub fn description(&self) -> String {
+        match &self.error {
+            Some(error) => format!("{} Latest error: {error}.", self.text),
+            None => self.text.clone(),
+        }
     }
 
     /// Identifies the condition in the whole cluster.
@@ -173,6 +193,7 @@ pub struct ConditionBoard {
     pub announced: ArcSwap<Vec<Condition>>,
     /// Conditions of budgets, keys, certificates and sites; `None` before the first scan.
     pub scanned: ArcSwapOption<Vec<Condition>>,
+    pub history: Mutex<ConditionHistory>,
 }
 
 impl AdminContext {

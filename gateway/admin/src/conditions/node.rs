@@ -43,6 +43,13 @@ impl NodeConditions {
     pub fn current(&self) -> Vec<Condition> {
         self.0.node_conditions(&self.0.health())
     }
+
+    /// Notes which conditions of any kind have begun or ended since the last call.
+    pub fn update_history(&self) {
+        let (current, state) = (self.0.conditions(&self.0.health()), &self.0.state);
+        let now = state.clock.now();
+        state.conditions.history.lock().update(current, now);
+    }
 }
 
 impl fmt::Debug for NodeConditions {

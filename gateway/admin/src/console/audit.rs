@@ -21,7 +21,7 @@ const ACTIONS: [&str; 8] = [
 ];
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
-    let range = TimeRange::of_page(&api, "")?;
+    let range = TimeRange::of_page(&api, "");
     let window = [
         ("from", range.from.as_str()),
         ("to", range.to.as_str()),
@@ -29,7 +29,8 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
         ("order", "newest"),
         ("before", api.parameter("before")),
     ];
-    let found = match api.get(&api.url_with("/audit", &FILTERS, &window)).await {
+    let found = api.get(&api.url_with("/audit", &FILTERS, &window)).await;
+    let found = match found.and_then(|page| range.check(&api).map(|()| page)) {
         Ok(page) => changes(&api, &page),
         Err(refusal) if refusal.status == StatusCode::BAD_REQUEST => problems(&refusal.messages),
         Err(refusal) => return Err(refusal),

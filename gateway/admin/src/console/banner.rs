@@ -2,12 +2,14 @@
 
 use gateway_config::file::AlertKind;
 use maud::{Markup, html};
+use policy::Timestamp;
 
 use super::api::Api;
 use super::limits;
 use super::page::title;
-use super::widgets::entity_url;
-use crate::conditions::{Condition, by_cause};
+use super::time_range::local_time;
+use super::widgets::{entity_url, table};
+use crate::conditions::{Condition, ResolvedCondition, by_cause};
 use crate::display;
 use crate::status::Status;
 
@@ -19,6 +21,7 @@ pub(super) fn render(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     let delisted = &status.delisted_models;
     html! {
         (problems(api, status, alarms))
+        (resolved(api, &status.resolved))
         @if !delisted.is_empty() {
             details.notice {
                 summary { "The price list has dropped " (display::counted(delisted.len() as u64, "model")) ". Tyr charges the last known price." }
@@ -63,7 +66,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     let keys = conditions
         .iter()
         .filter(|condition| condition.kind == AlertKind::Key);
-    let budgets_and_keys: Vec<Markup> = budgets.chain(keys.map(item)).collect();
+    let budgets_and_keys: Vec<Markup> = budgets.chain(keys.map(|key| item(api, key))).collect();
     let (shown, folded) = budgets_and_keys.split_at(budgets_and_keys.len().min(MAX_SHOWN));
     let faults = conditions.iter().filter(|condition| {
         !matches!(
@@ -83,8 +86,8 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
             h2 { "Needs attention" }
             ul {
                 @for alarm in alarms { li { (alarm) } }
-                @for condition in faults { (item(condition)) }
-                @for group in at_sites.iter().take(MAX_SHOWN) { (item(&group[0].with_sites_of(group))) }
+                @for condition in faults { (item(api, condition)) }
+                @for group in at_sites.iter().take(MAX_SHOWN) { (item(api, &group[0].with_sites_of(group))) }
                 @if !sites.is_empty() {
                     li { strong { "Problems at " (display::counted(sites.len() as u64, "edge site")) } ". " a href="/sites" { "Open the list" } }
                 }
@@ -101,18 +104,49 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     }
 }
 
-fn item(condition: &Condition) -> Markup {
-    let Condition {
-        reason,
-        nodes,
-        text,
-        ..
-    } = condition;
+fn item(api: &Api, condition: &Condition) -> Markup {
     html! {
         li {
-            strong { (title(reason)) @if !nodes.is_empty() { " (" (nodes.join(", ")) ")" } }
-            ": " (text) " " a href={ "/runbook#" (reason) } { "What to do" }
+            (described(condition))
+            @if let Some(since) = &condition.since { " Since " (time(api, since)) "." }
+            " " a href={ "/runbook#" (condition.reason) } { "What to do" }
             @if let Some(provider) = condition.provider() { " · " a href=(entity_url("providers", provider)) { "Test it" } }
         }
     }
+}
+
+fn resolved(api: &Api, resolved: &[ResolvedCondition]) -> Markup {
+    let rows = resolved
+        .iter()
+        .map(|ResolvedCondition { condition, until }| {
+            let since = condition.since.as_deref().unwrap_or_default();
+            row![time(api, since), time(api, until), described(condition)]
+        });
+    html! {
+        @if let Some(latest) = resolved.first() {
+            details.notice {
+                summary {
+                    "Recently resolved: " (title(&latest.condition.reason)) " " (latest.condition.subject)
+                    ", until " (time(api, &latest.until))
+                    @if resolved.len() > 1 { ", and " (resolved.len() - 1) " more" }
+                }
+                (table("Resolved within a day", &["From", "Until", "Condition"], rows))
+            }
+        }
+    }
+}
+
+/// The texts of conditions put the names of settings between backticks.
+fn described(condition: &Condition) -> Markup {
+    let Condition { reason, nodes, .. } = condition;
+    html! {
+        strong { (title(reason)) @if !nodes.is_empty() { " (" (nodes.join(", ")) ")" } } ": "
+        @for (index, part) in condition.description().split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
+fn time(api: &Api, rfc3339: &str) -> Markup {
+    html! { @if let Some(at) = Timestamp::from_rfc3339(rfc3339) { (local_time(api, at)) } }
 }

@@ -1,9 +1,13 @@
 //! The cluster: its nodes by region and zone, and the connections of this node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use axum::Form;
+use axum::response::Redirect;
+use gateway_protocol::percent_encoded;
 use http::Method;
 use maud::{Markup, html};
+use serde::Deserialize;
 
 use super::api::{Api, ApiRefusal};
 use super::page::Page;
@@ -23,7 +27,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             (links(&cluster))
             @if !sites.is_empty() { (super::sites::summary(&sites)) }
             (fullest_limits(&api, &cluster))
-            @if !cluster.stranded.is_empty() { (stranded(&cluster)) }
+            @if !cluster.stranded.is_empty() { (stranded(&api, &cluster)) }
         }))
         @if cluster.members.len() == 1 && sites.is_empty() { (empty("This node knows no others. With Postgres and cluster.enabled, several nodes share limits and keys.")) }
         @if api.me.may("cluster:run") { form method="post" { button { "Test every connection" } } }
@@ -104,7 +108,7 @@ fn fullest_limits(api: &Api, cluster: &ClusterResponse) -> Markup {
     let rows = cluster.limits.iter().take(20).map(|limit| {
         let overshoot = limit.overshoot_bound.as_ref().map(amount);
         vec![
-            html! { (limits::owner(api, &limit.id)) br; (limits::name(&limit.id)) },
+            limits::linked(api, &limit.id),
             html! { (amount(&limit.total)) " of " (amount(&limit.limit)) },
             html! { (limit.mode.replace('_', " ")) },
             html! { (overshoot.unwrap_or_else(|| "not known".to_owned())) },
@@ -127,19 +131,41 @@ fn fullest_limits(api: &Api, cluster: &ClusterResponse) -> Markup {
     table("The fullest limits", &columns, rows)
 }
 
-fn stranded(cluster: &ClusterResponse) -> Markup {
+fn stranded(api: &Api, cluster: &ClusterResponse) -> Markup {
     let leases = cluster.stranded.iter().take(100);
-    let rows = leases.map(|lease| {
+    let rows = leases.clone().map(|lease| {
         row![
-            html! { code { (lease.id) } },
+            limits::linked(api, &lease.id),
             lease.node,
             amount(&lease.amount)
         ]
     });
+    let nodes = BTreeSet::from_iter(leases.map(|lease| &lease.node));
     html! {
-        (table("Stranded leases", &["Limit", "Failed node", "Amount"], rows))
-        p { "These amounts count as used. " code { "tyr cluster forget NODE" } " returns them." }
+        div #stranded { (table("Stranded leases", &["Limit", "Failed node", "Amount"], rows)) }
+        p { "These amounts count as used, until their node returns or is forgotten with " code { "tyr cluster forget NODE" } "." }
+        @if api.me.may("cluster:run") {
+            form.filters method="post" action="/cluster/forget" {
+                @for node in nodes {
+                    button.danger name="node" value=(node) data-confirm={ "Forget " (node) "? What it has spent of these leases can then be spent again." } { "Forget " (node) }
+                }
+            }
+        }
     }
+}
+
+#[derive(Deserialize)]
+pub(super) struct FailedNode {
+    node: String,
+}
+
+pub(super) async fn forget(
+    api: Api,
+    Form(failed): Form<FailedNode>,
+) -> Result<Redirect, ApiRefusal> {
+    let path = format!("/cluster/nodes/{}/forget", percent_encoded(&failed.node));
+    api.send(Method::POST, &path, None).await?;
+    Ok(Redirect::to("/cluster"))
 }
 
 /// Tests every connection.

@@ -1,19 +1,20 @@
 //! Limits and budgets: how much is used, and the form to raise one.
 
 use axum::Form;
-use axum::response::Redirect;
+use axum::response::{IntoResponse, Redirect, Response};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
-use http::Method;
+use http::{Method, StatusCode};
 use maud::{Markup, html};
-use policy::CounterId;
+use policy::{CounterId, NanoUsd, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::{Page, title};
 use super::shares;
-use super::widgets::{self, badge, empty, filter, link, live, time};
+use super::time_range::{local_time, parse_local};
+use super::widgets::{self, badge, empty, filter, link, live, problems};
 use crate::client::url;
 use crate::display;
 use crate::watchlist::Watchlist;
@@ -39,12 +40,26 @@ pub(super) fn owner(api: &Api, id: &str) -> Markup {
     html! { span.quiet { (title(id.scope.as_str())) } " " (link(api, &kind, &id.entity)) }
 }
 
+/// A limit with its owner, as a link to the limit.
+pub(super) fn linked(api: &Api, id: &str) -> Markup {
+    html! {
+        (owner(api, id)) ": "
+        @if api.me.may("limits:read") { a href=(page_url(id)) { (name(id)) } } @else { (name(id)) }
+    }
+}
+
+fn time(api: &Api, rfc3339: Option<&str>) -> Markup {
+    html! { @if let Some(at) = rfc3339.and_then(Timestamp::from_rfc3339) { (local_time(api, at)) } }
+}
+
 pub(super) fn gauge(limit: &LimitStanding) -> Markup {
     html! {
         span.gauge {
             meter max="100" low="80" high="95" optimum="0" value=(display::percent_used(limit)) aria-label="Percent used" {}
             " " (display::used(limit))
         }
+        @if let Some(configured) = &limit.configured { br; small { "Configured: " (display::amount(configured)) } }
+        @if limit.stranded.is_some() { br; small { "A failed node has left " a href="/cluster#stranded" { "stranded leases" } } }
         @if limit.held_by_sites.is_some() { br; small { "Held by sites: " (display::held_by_sites(limit)) } }
     }
 }
@@ -61,23 +76,20 @@ pub(super) fn table(api: &Api, caption: &str, limits: &[LimitStanding]) -> Marku
             @if display::percent_used(limit) >= 100 { (badge("used up")) }
             @else if let Some(end) = display::runs_out(limit, api.now) { span.badge.warn { "runs out " (end.to_date()) } }
         };
-        let resets = limit.resets_at().filter(|_| limit.unit == "usd").unwrap_or_default();
-        row![owner(api, &limit.id), name, gauge(limit), outlook, time(resets), html! { a href=(page_url(&limit.id)) { "Raise until…" } }]
+        let resets = limit.resets_at().filter(|_| limit.unit == "usd");
+        row![owner(api, &limit.id), name, gauge(limit), outlook, time(api, resets), html! { a href=(page_url(&limit.id)) { "Raise until…" } }]
     });
     let columns = [
         "Applies to",
         "Limit",
         "Used",
         "At this rate",
-        "Resets (UTC)",
+        "Resets",
         "Change",
     ];
     let may_change = api.me.may("limit-overrides:create") && api.me.may("limits:read");
-    widgets::table(
-        caption,
-        &columns[..columns.len() - usize::from(!may_change)],
-        rows,
-    )
+    let columns = &columns[..columns.len() - usize::from(!may_change)];
+    html! { div.limits data-timezone=(api.zone().name()) { (widgets::table(caption, columns, rows)) } }
 }
 
 pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
@@ -133,38 +145,54 @@ fn override_path(limit: &LimitStanding) -> String {
 }
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
-    let limit = find(&api).await?;
-    let is_budget = limit.unit == "usd";
-    let tomorrow = api
-        .now
-        .plus(std::time::Duration::from_secs(86_400))
-        .to_rfc3339();
-    let until = limit
+    Ok(page(&api, &find(&api).await?, None).await)
+}
+
+/// `refused` is a change that has failed. Its form keeps the input, and shows the problems.
+async fn page(
+    api: &Api,
+    limit: &LimitStanding,
+    refused: Option<(&LimitChange, &[String])>,
+) -> Page {
+    let (is_budget, zone) = (limit.unit == "usd", api.zone());
+    let reset = limit
         .resets_at()
         .filter(|_| is_budget)
-        .unwrap_or(&tomorrow)
-        .get(..16);
+        .and_then(Timestamp::from_rfc3339);
+    let tomorrow = api.now.plus(std::time::Duration::from_hours(24));
+    let default_end = zone.to_rfc3339(reset.unwrap_or(tomorrow));
+    let (amount, until, raise_problems) = match refused {
+        Some((LimitChange::Raise { amount, until }, problems)) => {
+            (&**amount, Some(&**until), problems)
+        }
+        _ => ("", default_end.get(..16), &[][..]),
+    };
+    let (balance, balance_problems) = match refused {
+        Some((LimitChange::OpeningBalance { balance }, problems)) => (&**balance, problems),
+        _ => ("", &[][..]),
+    };
     let current = api
-        .get::<Value>(&override_path(&limit))
+        .get::<Value>(&override_path(limit))
         .await
         .ok()
         .filter(|_| limit.overridden);
     let content = html! {
-        (live("limits", 5, &table(&api, "Now", std::slice::from_ref(&limit))))
-        @if limit.fair { (live("shares", 5, &shares::charts(&api, &limit.id, "").await)) }
+        (live("limits", 5, &table(api, "Now", std::slice::from_ref(limit))))
+        @if limit.fair { (live("shares", 5, &shares::charts(api, &limit.id, "").await)) }
         @if let Some(current) = &current {
-            p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (time(end)) " UTC." } @else { "it is removed." } }
+            p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (time(api, Some(end))) " (" (zone.name()) ")." } @else { "it is removed." } }
         }
         @if api.me.may("limit-overrides:create") {
             form.card method="post" {
                 h2 { "Raise until…" }
                 p.quiet { "The configured amount returns afterwards. Other limits, such as those of the team, still apply." }
+                (problems(raise_problems))
                 div.filters {
                     label {
                         "New amount" @if is_budget { " in dollars" }
-                        input type="number" name="amount" min="0" step=[is_budget.then_some("any")] required;
+                        input type="number" name="amount" value=(amount) min="0" step=[is_budget.then_some("any")] required;
                     }
-                    label { "Until (UTC; empty: no end)" input type="datetime-local" name="until" value=[until]; }
+                    label { "Until (" (zone.name()) "; empty: no end)" input type="datetime-local" name="until" value=[until]; }
                     button.primary name="action" value="raise" { "Raise" }
                 }
             }
@@ -173,8 +201,9 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             form.card method="post" {
                 h2 { "Opening balance" }
                 p.quiet { "A new budget starts at zero. An opening balance counts as used in this period, and replaces an earlier one." }
+                (problems(balance_problems))
                 div.filters {
-                    label { "Dollars (empty: the recorded earlier spend)" input type="number" name="balance" min="0" step="any"; }
+                    label { "Dollars (empty: the recorded earlier spend)" input type="number" name="balance" value=(balance) min="0" step="any"; }
                     button name="action" value="opening_balance" { "Set the opening balance" }
                 }
             }
@@ -186,7 +215,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             }
         }
     };
-    Ok(api.page(format!("{}: {}", limit.name, name(&limit.id)), content))
+    api.page(format!("{}: {}", limit.name, name(&limit.id)), content)
 }
 
 #[derive(Deserialize)]
@@ -201,15 +230,59 @@ pub(super) enum LimitChange {
 pub(super) async fn change(
     api: Api,
     Form(change): Form<LimitChange>,
-) -> Result<Redirect, ApiRefusal> {
+) -> Result<Response, ApiRefusal> {
     let limit = find(&api).await?;
+    let has_input = matches!(
+        change,
+        LimitChange::Raise { .. } | LimitChange::OpeningBalance { .. }
+    );
+    match apply(&api, &limit, &change).await {
+        Ok(()) => Ok(Redirect::to(&page_url(&limit.id)).into_response()),
+        Err(refusal) if has_input && refusal.status != StatusCode::UNAUTHORIZED => {
+            let messages = Vec::from_iter(refusal.problems.into_iter().map(|it| it.message));
+            let page = page(&api, &limit, Some((&change, &messages))).await;
+            Ok((refusal.status, page).into_response())
+        }
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Returns the override that a raise stands for, or what is wrong with its input.
+fn raise(api: &Api, limit: &LimitStanding, amount: &str, until: &str) -> Result<Value, String> {
+    let number = match &*limit.unit {
+        "usd" => NanoUsd::from_decimal(amount).ok().map(|it| it.0),
+        _ => amount.parse().ok(),
+    };
+    let number = number.ok_or("Write the amount with digits only, such as 1000.")?;
+    // With the same amount, an override gets another end.
+    if number < display::number(limit.limit()).saturating_add((!limit.overridden).into()) {
+        let present = display::amount(limit.limit());
+        let remedy = if limit.overridden {
+            "remove the override"
+        } else {
+            "edit its owner"
+        };
+        return Err(format!(
+            "This is no raise, because the limit is {present} now. To lower it, {remedy}."
+        ));
+    }
+    let mut body = crate::client::limit_override(&limit.id, amount);
+    if !until.is_empty() {
+        let end = parse_local(until, api.zone()).filter(|end| *end > api.now);
+        body["until"] = end
+            .ok_or("Choose an end in the future, or none.")?
+            .to_rfc3339()
+            .into();
+    }
+    Ok(body)
+}
+
+async fn apply(api: &Api, limit: &LimitStanding, change: &LimitChange) -> Result<(), ApiRefusal> {
     match change {
         LimitChange::Raise { amount, until } => {
-            let mut body = crate::client::limit_override(&limit.id, &amount);
-            if !until.is_empty() {
-                body["until"] = format!("{until}:00Z").into();
-            }
-            api.send(Method::PUT, &override_path(&limit), Some(&body))
+            let body = raise(api, limit, amount.trim(), until)
+                .map_err(|problem| api.refusal(StatusCode::BAD_REQUEST, vec![problem]))?;
+            api.send(Method::PUT, &override_path(limit), Some(&body))
                 .await?
         }
         LimitChange::OpeningBalance { balance } => {
@@ -219,7 +292,7 @@ pub(super) async fn change(
                 .await?
         }
         LimitChange::Restore => {
-            api.send(Method::DELETE, &override_path(&limit), None)
+            api.send(Method::DELETE, &override_path(limit), None)
                 .await?
         }
         LimitChange::Reset => {
@@ -231,5 +304,5 @@ pub(super) async fn change(
             .await?
         }
     };
-    Ok(Redirect::to(&page_url(&limit.id)))
+    Ok(())
 }

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use axum::Router;
-use axum::routing::get;
+use axum::routing::{get, post};
 use gateway_config::live::LiveConfig;
 use http::header;
 use policy::Clock;
@@ -56,6 +56,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
     Router::new()
         .route("/", get(overview::show))
         .route("/cluster", get(cluster::show).post(cluster::diagnose))
+        .route("/cluster/forget", post(cluster::forget))
         .route("/sites", get(sites::list))
         .route("/sites/one", get(sites::show))
         .route("/usage", get(usage::show))

@@ -13,11 +13,12 @@ use super::widgets::{empty, link, live, or_problems, problems, table};
 use super::{banner, limits, traffic, usage};
 use crate::client::url;
 use crate::display::{self, count, money};
-use crate::requests::{LatencyReport, PeriodLatency};
+use crate::requests::{LatencyReport, ModelAttempts, PeriodLatency};
 use crate::status::Status;
-use crate::usage_report::Report;
+use crate::usage_report::{Report, ReportTotals};
 
 const WATCHED_LIMITS_MAX: usize = 10;
+const FAILING_MODELS_MAX: usize = 20;
 
 pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
     if api.me.is_only_key_holder() {
@@ -29,7 +30,7 @@ pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
     } else {
         ("month", 30)
     };
-    let range = TimeRange::of_page(&api, default_range)?;
+    let range = TimeRange::of_page(&api, default_range);
     let status: Status = api.get("/status").await?;
     let mut alarms = Vec::new();
     let figures = if api.me.may("usage:read") {
@@ -60,6 +61,7 @@ async fn figures(
     range: &TimeRange,
     alarms: &mut Vec<Markup>,
 ) -> Result<Markup, ApiRefusal> {
+    range.check(api)?;
     let every = ("every", range.every);
     let series_url = |group| {
         range.report_url(
@@ -111,36 +113,80 @@ async fn figures(
                 (percentiles("Duration", axis, latency, |period| period.duration_ms))
             }
         }
-        (model_table(api, &models, axis))
+        (model_table(api, &models, latency.as_ref().map_or(&[], |it| &it.models), axis))
     })
 }
 
-fn model_table(api: &Api, models: &Report, axis: &TimeAxis<'_>) -> Markup {
-    let rows = models.data.iter().map(|row| {
-        let (provider, model) = (row.value_of("provider"), row.value_of("model"));
+/// A request counts at the model of its last attempt, and an attempt at the model that it went to.
+fn model_table(
+    api: &Api,
+    models: &Report,
+    attempts: &[ModelAttempts],
+    axis: &TimeAxis<'_>,
+) -> Markup {
+    let served = models.data.iter();
+    let mut all = Vec::from_iter(served.map(|row| {
+        (
+            (row.value_of("provider"), row.value_of("model")),
+            &row.totals,
+        )
+    }));
+    // A model from which every request has failed over has no requests of its own.
+    let none = ReportTotals::default();
+    for failing in attempts
+        .iter()
+        .filter(|it| it.failed > 0)
+        .take(FAILING_MODELS_MAX)
+    {
+        let names = (&*failing.provider, &*failing.model);
+        if all.iter().all(|(known, _)| *known != names) {
+            all.push((names, &none));
+        }
+    }
+    let rows = all.into_iter().map(|((provider, model), totals)| {
         let requests = |number: u64, outcome: &str| {
-            let url = axis.requests_url(&[
-                ("provider", provider),
-                ("model", model),
-                ("outcome", outcome),
-            ]);
+            let url = axis.requests_url(&[("provider", provider), ("model", model), ("outcome", outcome)]);
             html! { @if number == 0 { "0" } @else { a href=(url) { (count(number)) } } }
         };
+        let own = attempts.iter().find(|it| it.provider == provider && it.model == model);
+        let failed_attempts = html! {
+            @if let Some(own) = own {
+                @if own.failed == 0 { "0 %" } @else {
+                    a href=(axis.requests_url(&[("provider", provider)])) { ((own.failed * 100).div_ceil(own.attempts)) " %" }
+                }
+            }
+        };
+        let median = own.and_then(|own| Some(display::duration(own.response_ms?[0])));
         row![
             link(api, "providers", provider),
             model,
-            requests(row.totals.requests, ""),
-            requests(row.totals.failed, "failed"),
-            row.totals
-                .mean_first_byte_ms
-                .map(display::duration)
-                .unwrap_or_default(),
-            money(row.totals.cost_nano_usd)
+            requests(totals.requests, ""),
+            requests(totals.failed, "failed"),
+            money(totals.cost_nano_usd),
+            failed_attempts,
+            median.unwrap_or_default()
         ]
     });
+    let columns = [
+        "Provider",
+        "Model",
+        "#Requests",
+        "#Failed",
+        "#Cost",
+        "#Failed attempts",
+        "#Median time to respond",
+    ];
+    let shown = if attempts.is_empty() {
+        &columns[..5]
+    } else {
+        &columns
+    };
     html! {
-        (table("By provider and model", &["Provider", "Model", "#Requests", "#Failed", "#Mean time to headers", "#Cost"], rows))
-        @if models.has_more { p.quiet { "These are the models with the highest cost. The page Usage has all." } }
+        (table("By provider and model", shown, rows))
+        p.quiet {
+            @if !attempts.is_empty() { "Failed attempts and times come from a sample, and count at the provider that was tried. " }
+            @if models.has_more { "These are the models with the highest cost. The page Usage has all." }
+        }
     }
 }
 

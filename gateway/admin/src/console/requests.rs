@@ -2,11 +2,12 @@
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
-use cluster_store::{EndReason, UsageRecord};
+use cluster_store::{AttemptDetails, EndReason, Phase, UsageRecord};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::content_log::LoggedContent;
 use http::StatusCode;
 use maud::{Markup, Render, html};
+use policy::Timestamp;
 use serde_json::Value;
 
 use super::api::{Api, ApiRefusal, Listed};
@@ -15,9 +16,9 @@ use super::page::{Page, title};
 use super::time_range::{self, TimeRange, local_time};
 use super::widgets::{badge, empty, facts, filter, link, or_problems, select, table};
 use crate::client::url;
-use crate::display::{self, count, duration, money, outcome};
+use crate::display::{self, count, duration, money};
 
-const FILTERS: [&str; 13] = [
+const FILTERS: [&str; 14] = [
     "id",
     "outcome",
     "key",
@@ -31,31 +32,35 @@ const FILTERS: [&str; 13] = [
     "cause",
     "min_duration_ms",
     "min_attempts",
+    "order",
 ];
-const OUTCOMES: [(&str, &str); 5] = [
+const OUTCOMES: [(&str, &str); 6] = [
     ("", "Any"),
     ("succeeded", "Succeeded"),
     ("failed", "Failed"),
+    ("rejected", "Rejected by the provider"),
     ("refused", "Refused"),
     ("cancelled", "Cancelled"),
 ];
+
+const ORDERS: [(&str, &str); 2] = [("", "Newest first"), ("slowest", "Slowest first")];
 
 fn page_url(record: &UsageRecord) -> String {
     format!("/requests/{}", percent_encoded(&record.request_id))
 }
 
 pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
-    let range = TimeRange::of_page(&api, "")?;
+    let range = TimeRange::of_page(&api, "");
     let more = [
         ("from", &*range.from),
         ("to", &range.to),
         ("after", api.parameter("after")),
         ("limit", "50"),
     ];
-    let result = match api
+    let found = api
         .get::<Listed<UsageRecord>>(&api.url_with("/requests", &FILTERS, &more))
-        .await
-    {
+        .await;
+    let result = match found.and_then(|page| range.check(&api).map(|()| page)) {
         Ok(page) if page.data.len() == 1 && !api.parameter("id").is_empty() => {
             return Ok(Redirect::to(&page_url(&page.data[0])).into_response());
         }
@@ -73,6 +78,7 @@ pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
             @for name in ["customer", "tag"] { @if !api.parameter(name).is_empty() { (filter(&api, &title(name), name, "text")) } }
             (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
             (filter(&api, "Attempts (at least)", "min_attempts", "number"))
+            label { "Order" (select("order", api.parameter("order"), ORDERS)) }
             button.primary { "Find" }
         }
         p { span #range { (time_range::describe(&api, &range.from, &range.to)) } ". " span.quiet { "Of refused requests, the list has a sample of the last 7 days." } }
@@ -119,9 +125,9 @@ fn outcome_with_cause(api: &Api, record: &UsageRecord) -> Markup {
         .as_ref()
         .filter(|_| record.end == EndReason::Refused);
     html! {
-        (badge(outcome(record.end))) " " small {
+        (badge(record.outcome().as_str())) " " small {
             (display::cause(record))
-            @if let Some(limit) = record.refusing_limit() { br; (limits::owner(api, &limit.id)) ": " (limits::name(&limit.id)) }
+            @if let Some(limit) = record.refusing_limit() { br; (limits::linked(api, &limit.id)) }
             @else if let Some(details) = refusal { @for finding in &details.guardrails { br; (finding) } }
         }
     }
@@ -146,23 +152,49 @@ fn results(api: &Api, page: &Listed<UsageRecord>) -> Markup {
         .next
         .as_deref()
         .map(|next| api.url_with("/requests", &kept, &[("after", next)]));
+    let caption = if api.parameter("order") == ORDERS[1].0 {
+        ORDERS[1].1
+    } else {
+        ORDERS[0].1
+    };
     html! {
-        (table("Newest first", &["Began", "Outcome", "Key", "Team", "Model", "Provider", "#Tokens", "#Duration", "#Cost"], rows))
+        (table(caption, &["Began", "Outcome", "Key", "Team", "Model", "Provider", "#Tokens", "#Duration", "#Cost"], rows))
         @match (older, page.data.is_empty()) {
             (Some(older), false) => { a.button href=(older) { "Older requests" } }
             (Some(older), true) => { (empty(html! { "No match yet. A key, team or time range speeds this up. " a data-continue href=(older) { "Search older requests" } })) }
-            (None, true) => { (empty("No request matches. A request appears about a second after its end.")) }
+            (None, true) => { (no_match(api, api.parameter("id"))) }
             (None, false) => {}
         }
     }
 }
 
-pub(super) async fn show(api: Api, Path(id): Path<String>) -> Result<Page, ApiRefusal> {
+/// Says why a search may find nothing. Tyr's ids begin with their time, which leads to the refusals
+/// that were kept of the same second.
+fn no_match(api: &Api, id: &str) -> Markup {
+    let second =
+        cluster_store::time_of_request_id(id.trim()).map(|at| Timestamp(at.0 - at.0 % 1_000));
+    empty(html! {
+        "No request matches. A request appears about a second after its end."
+        @if !id.is_empty() { " If Tyr has refused it, it may never appear, because only a sample of the refusals is kept." }
+        @if let Some(from) = second {
+            @let [start, end] = [from, Timestamp(from.0 + 1_000)].map(Timestamp::to_rfc3339);
+            " This one began at " (local_time(api, from)) ". "
+            a href=(url("/requests", [("outcome", "refused"), ("from", &start), ("to", &end)])) { "Show the refusals of that second" }
+        }
+    })
+}
+
+pub(super) async fn show(
+    api: Api,
+    Path(id): Path<String>,
+) -> Result<(StatusCode, Page), ApiRefusal> {
     let page: Listed<UsageRecord> = api
         .get(&url("/requests", [("id", &*id), ("limit", "1")]))
         .await?;
-    let unknown = || api.not_found("No request has this id.");
-    let record = page.data.first().ok_or_else(unknown)?;
+    let Some(record) = page.data.first() else {
+        let page = api.page("No request has this id", no_match(&api, &id));
+        return Ok((StatusCode::NOT_FOUND, page));
+    };
     let usage = serde_json::json!(record)["usage"].take();
     let tokens = usage
         .as_object()
@@ -175,7 +207,10 @@ pub(super) async fn show(api: Api, Path(id): Path<String>) -> Result<Page, ApiRe
         (said)
         (table("Tokens and units", &["Kind", "#Number"], tokens.map(|(kind, it)| row![title(kind), count(it.as_u64().unwrap_or(0))])))
     };
-    Ok(api.page(format!("Request {}", record.request_id), content))
+    Ok((
+        StatusCode::OK,
+        api.page(format!("Request {}", record.request_id), content),
+    ))
 }
 
 /// The content is read only on request, because each read is audited.
@@ -217,12 +252,12 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
     let details = record.details.clone().unwrap_or_default();
     let text = |text: &Option<String>| text.as_deref().unwrap_or_default().render();
     let linked = |kind, name: &Option<String>| link(api, kind, name.as_deref().unwrap_or_default());
-    let limit = html! { @if let Some(it) = &details.limit { (limits::owner(api, &it.id)) ": " (limits::name(&it.id)) } };
+    let limit = html! { @if let Some(it) = &details.limit { (limits::linked(api, &it.id)) } };
     let is_estimate = record.basis == cluster_store::Basis::PartialEstimate;
     facts([
         (
             "Outcome",
-            html! { (badge(outcome(record.end))) " " (record.status) },
+            html! { (badge(record.outcome().as_str())) " " (record.status) },
         ),
         ("Cause", display::cause(record).render()),
         ("Refused by", limit),
@@ -267,66 +302,26 @@ fn timeline(api: &Api, record: &UsageRecord) -> Markup {
         let percent = |it: u64| it as f64 * 99.0 / record.duration_ms.max(1) as f64;
         html! { svg.span.(color) aria-hidden="true" { rect x={ (percent(from)) "%" } width={ (percent(length) + 1.0) "%" } height="100%" rx="2" {} } }
     };
-    let target = |provider: &str, model: &str, key: &str| html! { (link(api, "providers", provider)) "/" (model) " " small { "key " (key) } };
-    let (mut rows, mut end) = (Vec::new(), 0);
-    for it in record.details.iter().flat_map(|it| &it.attempts) {
-        let began = it.began_ms.unwrap_or(end);
-        end = began + it.duration_ms;
-        let result = html! { (badge(display::attempt_outcome(it))) " " small { (it.error.as_deref().unwrap_or_default()) } };
-        let color = if display::attempt_outcome(it) == "answered" {
-            "series-0"
-        } else {
-            "failures"
+    let steps = display::steps(record).into_iter().map(|step| {
+        let (name, result, color) = match &step.attempt {
+            Some(attempt) => {
+                let outcome = display::attempt_outcome(attempt);
+                (
+                    html! { (link(api, "providers", &attempt.provider)) "/" (attempt.model) " " small { "key " (attempt.credential) } },
+                    html! { (badge(outcome)) " " small { (attempt.error.as_deref().unwrap_or_default()) } },
+                    if outcome == AttemptDetails::ANSWERED { "series-0" } else { "failures" },
+                )
+            }
+            None => {
+                let color = if step.phase == Phase::Generation { "series-1" } else { "series-2" };
+                (display::phase(step.phase).render(), html! {}, color)
+            }
         };
-        rows.push(row![
-            target(&it.provider, &it.model, &it.credential),
-            result,
-            duration(it.duration_ms),
-            bar(began, it.duration_ms, color)
-        ]);
+        row![name, result, duration(step.ms), bar(step.began_ms, step.ms, color)]
+    });
+    let skipped = record.details.iter().flat_map(|details| &details.skipped);
+    html! {
+        (table("Timeline", &["Step", "Result", "#Time", "When"], steps))
+        (table("Skipped choices", &["Choice", "Why"], skipped.map(|it| row![it.choice, it.why])))
     }
-    // A record lists its attempts only if one has failed.
-    if let (true, Some(provider), Some(model)) =
-        (rows.is_empty(), &record.provider, &record.model_served)
-    {
-        let waited = record.first_byte_ms.unwrap_or(record.duration_ms);
-        end = waited;
-        let result = if record.status == 200 {
-            "answered"
-        } else {
-            outcome(record.end)
-        };
-        rows.push(row![
-            target(
-                provider,
-                model,
-                record.credential.as_deref().unwrap_or_default()
-            ),
-            badge(result),
-            duration(waited),
-            bar(0, waited, "series-0")
-        ]);
-    }
-    let first_token = record
-        .details
-        .as_ref()
-        .and_then(|details| details.first_token_ms);
-    if let Some(token) = first_token.filter(|token| *token > end) {
-        rows.push(row![
-            "Wait for the first token",
-            "",
-            duration(token - end),
-            bar(end, token - end, "series-2")
-        ]);
-    }
-    if let Some(first) = first_token.or(record.first_byte_ms) {
-        let length = record.duration_ms.saturating_sub(first);
-        rows.push(row![
-            "Response to the client",
-            badge(outcome(record.end)),
-            duration(length),
-            bar(first, length, "series-1")
-        ]);
-    }
-    table("Attempts", &["Step", "Result", "#Time", "Timeline"], rows)
 }

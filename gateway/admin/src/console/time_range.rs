@@ -91,24 +91,18 @@ pub(super) struct TimeRange {
     /// The length of a bar, as the parameter `every` of a report.
     pub(super) every: &'static str,
     preset: Option<&'static str>,
+    /// Why the parameters are no range. The other fields then have the default one.
+    problem: Option<String>,
 }
 
 impl TimeRange {
     /// Reads the range of a page. `default` names a preset; if it is empty, the default is all time.
-    pub(super) fn of_page(api: &Api, default: &str) -> Result<Self, ApiRefusal> {
-        let invalid =
-            |error: ReportError| api.refusal(StatusCode::BAD_REQUEST, vec![error.to_string()]);
-        let zone = match api.parameter("timezone") {
-            "" => api.zone(),
-            name => name.parse().map_err(ReportError::Zone).map_err(invalid)?,
+    pub(super) fn of_page(api: &Api, default: &str) -> Self {
+        let zone = api.zone();
+        let (mut bounds, problem) = match Self::entered_bounds(api) {
+            Ok(bounds) => (bounds, None),
+            Err(error) => ([None; 2], Some(error.to_string())),
         };
-        let bound = |name| match parse_local(api.parameter(name), zone) {
-            None => {
-                usage_report::time(api.now, name, Some(api.parameter(name)), zone).map_err(invalid)
-            }
-            local => Ok(local),
-        };
-        let mut bounds = [bound("from")?, bound("to")?];
         let named = |wanted: &str| PRESETS.iter().find(|(name, ..)| *name == wanted);
         let preset = named(api.parameter("range"))
             .or(named(default))
@@ -120,7 +114,8 @@ impl TimeRange {
         let hours = from.map(|from| to.unwrap_or(api.now).0.saturating_sub(from.0) / HOUR_MS);
         let text =
             |bound: Option<Timestamp>| bound.map(|at| zone.to_rfc3339(at)).unwrap_or_default();
-        Ok(Self {
+        Self {
+            problem,
             from: text(from),
             to: text(to),
             zone,
@@ -131,7 +126,27 @@ impl TimeRange {
                 Some(_) => "1M",
             },
             preset: preset.map(|(name, ..)| *name),
-        })
+        }
+    }
+
+    fn entered_bounds(api: &Api) -> Result<[Option<Timestamp>; 2], ReportError> {
+        let zone = match api.parameter("timezone") {
+            "" => api.zone(),
+            name => name.parse().map_err(ReportError::Zone)?,
+        };
+        let bound = |name| match parse_local(api.parameter(name), zone) {
+            None => usage_report::time(api.now, name, Some(api.parameter(name)), zone),
+            local => Ok(local),
+        };
+        Ok([bound("from")?, bound("to")?])
+    }
+
+    /// Fails if the reader has entered no valid range. The page shows that below its form.
+    pub(super) fn check(&self, api: &Api) -> Result<(), ApiRefusal> {
+        match &self.problem {
+            Some(problem) => Err(api.refusal(StatusCode::BAD_REQUEST, vec![problem.clone()])),
+            None => Ok(()),
+        }
     }
 
     /// Returns the path of a report on this range.
@@ -166,7 +181,8 @@ impl TimeRange {
         html! {
             @if let Some(preset) = self.preset { input type="hidden" name="range" value=(preset); }
             @for (label, name, time) in [("From", "from", &self.from), ("Before", "to", &self.to)] {
-                label { (label) input type="datetime-local" name=(name) value=[time.get(..16).filter(|_| self.preset.is_none())]; }
+                @let time = if self.problem.is_some() { Some(api.parameter(name)) } else { time.get(..16).filter(|_| self.preset.is_none()) };
+                label { (label) input type="datetime-local" name=(name) value=[time]; }
             }
             label { "Time zone" input name="timezone" value=(api.parameter("timezone")) placeholder=(self.zone.name()); }
         }
@@ -206,7 +222,7 @@ pub(super) fn local_time(api: &Api, at: Timestamp) -> Markup {
 
 /// Reads the value of a browser's field, which has no offset: `2026-11-30T18:00`. A time that
 /// clocks repeat or skip gets the offset from before their change.
-fn parse_local(text: &str, zone: TimeZone) -> Option<Timestamp> {
+pub(super) fn parse_local(text: &str, zone: TimeZone) -> Option<Timestamp> {
     let seconds = if text.len() == 16 { ":00" } else { "" };
     let as_utc = Timestamp::from_rfc3339(&format!("{text}{seconds}Z"))?;
     let with_offset_at = |millis: u64| {

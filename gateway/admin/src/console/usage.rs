@@ -1,5 +1,7 @@
 //! Who used and spent what.
 
+use gateway_protocol::percent_encoded;
+use http::{Method, StatusCode};
 use maud::{Markup, html};
 
 use super::api::{Api, ApiRefusal};
@@ -46,9 +48,9 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
             .to_owned(),
         );
     }
-    let range = TimeRange::of_page(&api, "month")?;
+    let range = TimeRange::of_page(&api, "month");
     let result = match report(&api, &range, &groups).await {
-        Err(refusal) if refusal.status == http::StatusCode::FORBIDDEN => return Err(refusal),
+        Err(refusal) if refusal.status == StatusCode::FORBIDDEN => return Err(refusal),
         result => or_problems(result),
     };
     Ok(api
@@ -57,6 +59,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
 }
 
 async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Markup, ApiRefusal> {
+    range.check(api)?;
     let filters = FILTERS.map(|name| (name, api.parameter(name)));
     let path = |groups: &[String], every: &str| {
         let groups = groups.join(",");
@@ -65,6 +68,9 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
     };
     let every = api.parameter("every");
     let report: Report = api.get(&path(groups, every)).await?;
+    if traffic::is_empty(&report) {
+        check_names(api).await?;
+    }
     let bars = if every.is_empty() { range.every } else { every };
     let axis = &TimeAxis::new(api, &report, bars, &filters);
     let series = api
@@ -94,6 +100,29 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         (rows(api, &report, !every.is_empty()))
         (traffic::refused_groups(&report, axis))
     })
+}
+
+/// Fails if a filter names nothing that exists, because $0.00 for a misspelt team looks like a fact.
+async fn check_names(api: &Api) -> Result<(), ApiRefusal> {
+    for (filter, kind) in [
+        ("team", "teams"),
+        ("customer", "customers"),
+        ("key", "virtual-keys"),
+        ("provider", "providers"),
+    ] {
+        let name = api.parameter(filter);
+        if name.is_empty() {
+            continue;
+        }
+        let path = format!("/{kind}/{}", percent_encoded(name));
+        let found = api.send(Method::GET, &path, None).await;
+        if found.is_err_and(|refusal| refusal.status == StatusCode::NOT_FOUND) {
+            return Err(api.not_found(&format!(
+                "No {filter} is named '{name}', and none with this name has usage in this range."
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The totals and daily cost of one key, team, customer or provider.

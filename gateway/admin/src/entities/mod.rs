@@ -136,7 +136,7 @@ pub(crate) async fn show(
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
     let mut standing = standing_of(&shared, &shown);
-    limit_status::add_site_leases(&shared, &mut standing).await;
+    limit_status::add_leases(&shared, &mut standing).await;
     let body = entity_body(&shared, shown, &standing);
     Ok(([(header::ETAG, tag)], Json(body)).into_response())
 }

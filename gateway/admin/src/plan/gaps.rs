@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use cluster_store::{EndReason, RequestFilter, UsageRecord};
+use cluster_store::{RequestFilter, RequestOutcome, UsageRecord};
 use gateway_proxy::simulation::{Simulation, Uncertainty};
 use policy::{LimitCheck, Snapshot, Timestamp};
 
@@ -97,7 +97,7 @@ impl Gaps {
     ) -> Result<(), UsageUnavailable> {
         let mut filter = RequestFilter {
             from: Some(period.start),
-            ends: vec![EndReason::Refused],
+            outcome: Some(RequestOutcome::Refused),
             has_refusals: true,
             ..RequestFilter::default()
         };

@@ -45,7 +45,7 @@ pub(crate) struct ApiRoute {
     serve: MethodRouter<AdminContext>,
 }
 
-const REQUEST_FILTERS: [&Parameter; 17] = [
+const REQUEST_FILTERS: [&Parameter; 18] = [
     &LIMIT,
     &AFTER,
     &REQUEST_ID,
@@ -63,6 +63,7 @@ const REQUEST_FILTERS: [&Parameter; 17] = [
     &CAUSE,
     &MIN_DURATION,
     &MIN_ATTEMPTS,
+    &REQUEST_ORDER,
 ];
 
 /// Errors that any call may return.

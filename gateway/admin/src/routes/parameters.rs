@@ -51,7 +51,7 @@ pub(super) const UTC_FALLBACK: Parameter = Parameter {
 };
 pub(super) const CAUSE: Parameter = text(
     "cause",
-    "Only requests that got an error for this reason, such as `rate_limit`.",
+    "Only requests with this reason, or with an attempt that has this outcome or error code, such as `rate_limit` or `server_error`.",
 );
 pub(super) const FORMAT: Parameter = text("format", "`json` (default) or `csv`.");
 pub(super) const ONLY_KEY: Parameter = text("key", "Only requests of this virtual key.");
@@ -112,7 +112,7 @@ pub(super) const SINCE: Parameter = text(
 );
 pub(super) const OUTCOME: Parameter = text(
     "outcome",
-    "`succeeded`, `failed`, `refused` or `cancelled`.",
+    "`succeeded`, `failed`, `rejected` (by the provider), `refused` (by Tyr) or `cancelled`.",
 );
 pub(super) const MIN_DURATION: Parameter = integer(
     "min_duration_ms",
@@ -121,6 +121,10 @@ pub(super) const MIN_DURATION: Parameter = integer(
 pub(super) const MIN_ATTEMPTS: Parameter = integer(
     "min_attempts",
     "Only requests with at least this many attempts; 2 finds retries and failovers.",
+);
+pub(super) const REQUEST_ORDER: Parameter = text(
+    "order",
+    "`newest` (default) or `slowest`. The latter has a `next` only if older requests were not searched.",
 );
 pub(super) const MODELS_OF_KEY: Parameter =
     text("key", "Only the models that this virtual key may request.");

@@ -108,10 +108,10 @@ impl UsageReader for Records {
         Ok(cluster_store::Traffic::default())
     }
 
-    fn latencies(
+    fn sample(
         &self,
         _: &std::ops::Range<Timestamp>,
-    ) -> Result<Vec<cluster_store::LatencySample>, UsageUnavailable> {
+    ) -> Result<Vec<cluster_store::UsageRecord>, UsageUnavailable> {
         Ok(Vec::new())
     }
 

@@ -117,7 +117,7 @@ impl DeliveryLog {
             Some(delivery) => format!("{} after {}", condition.key(), delivery.sent_at),
             None => condition.key(),
         };
-        let mut text = format!("{prefix}{}", condition.text);
+        let mut text = format!("{prefix}{}", condition.description());
         // Chats show only the text.
         if status == AlertStatus::Firing
             && condition.provider().is_none()

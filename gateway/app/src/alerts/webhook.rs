@@ -128,6 +128,8 @@ fn request(message: &Message<'_>, node: &str, now: Timestamp) -> Request<Full<By
         "status": message.status,
         "reason": condition.reason,
         "subject": condition.subject,
+        "since": condition.since,
+        "error": condition.error,
         "part": condition.part,
         "region": condition.named_region(),
         "nodes": condition.nodes,

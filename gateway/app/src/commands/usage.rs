@@ -74,10 +74,10 @@ pub(crate) struct UsageArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RequestsArgs {
-    /// Show one request with its attempts, by the id of Tyr, the client or the provider.
+    /// Show one request with its route and timeline, by the id of Tyr, the client or the provider.
     id: Option<String>,
     /// Only requests that ended like this.
-    #[arg(long, ignore_case = true, value_parser = ["succeeded", "failed", "refused", "cancelled"])]
+    #[arg(long, ignore_case = true, value_parser = ["succeeded", "failed", "rejected", "refused", "cancelled"])]
     outcome: Option<String>,
     /// Only requests that took at least so many milliseconds.
     #[arg(long, value_name = "MS")]
@@ -85,9 +85,12 @@ pub(crate) struct RequestsArgs {
     /// Only requests with at least this many attempts; 2 finds retries and failovers.
     #[arg(long, value_name = "N")]
     min_attempts: Option<String>,
+    /// Which requests come first.
+    #[arg(long, value_parser = ["newest", "slowest"], conflicts_with_all = ["trace", "id"])]
+    order: Option<String>,
     #[command(flatten)]
     filters: Filters,
-    /// The number of requests, the newest ones.
+    /// The number of requests.
     #[arg(long, default_value_t = 20, default_value_if("trace", "true", "10000"))]
     limit: usize,
     /// Print only arrival times and token counts, as CSV for k6's replay.js. The default limit is then 10000.
@@ -189,6 +192,7 @@ pub(super) fn requests(
         outcome,
         slower_than,
         min_attempts,
+        order,
         filters,
         limit,
         trace,
@@ -198,6 +202,7 @@ pub(super) fn requests(
         ("outcome", outcome),
         ("min_duration_ms", slower_than),
         ("min_attempts", min_attempts),
+        ("order", order),
     ]);
     let found = node.list(
         "/api/requests",
@@ -212,7 +217,11 @@ pub(super) fn requests(
     if *trace {
         return node.format(found, |records| as_trace(records, *limit));
     }
-    node.format(found, |records: Vec<UsageRecord>| {
+    node.format(found, |mut records: Vec<UsageRecord>| {
+        // Each page has the slowest of the requests that it covers.
+        if order.as_deref() == Some("slowest") {
+            records.sort_by_key(|it| std::cmp::Reverse(it.duration_ms));
+        }
         let rows = records.iter().map(|it| {
             [
                 display::time(&it.started_at.to_rfc3339()),
@@ -221,7 +230,7 @@ pub(super) fn requests(
                 it.model_requested.clone(),
                 duration(it.duration_ms),
                 money(it.cost.0),
-                display::outcome(it.end).to_owned(),
+                it.outcome().as_str().to_owned(),
                 display::cause(it),
             ]
         });
@@ -273,6 +282,7 @@ fn details(record: &UsageRecord) -> String {
     let details = record.details.clone().unwrap_or_default();
     let facts = [
         details.node,
+        record.rule.clone(),
         record.provider.clone(),
         record.first_byte_ms.map(duration),
         details.first_token_ms.map(duration),
@@ -282,6 +292,7 @@ fn details(record: &UsageRecord) -> String {
     let facts = table(
         [
             "NODE",
+            "RULE",
             "PROVIDER",
             "FIRST BYTE",
             "FIRST TOKEN",
@@ -290,20 +301,26 @@ fn details(record: &UsageRecord) -> String {
         ],
         [facts.map(Option::unwrap_or_default)],
     );
-    if details.attempts.is_empty() {
-        return format!("\n{facts}");
-    }
-    let attempts = details.attempts.into_iter().map(|it| {
+    let steps = display::steps(record).into_iter().map(|step| {
+        let attempt = step.attempt.as_ref();
         [
-            format!("{}/{}", it.provider, it.model),
-            it.began_ms.map(duration).unwrap_or_default(),
-            duration(it.duration_ms),
-            display::attempt_outcome(&it).to_owned(),
-            it.error.unwrap_or_default(),
+            step.phase.as_str().to_owned(),
+            duration(step.began_ms),
+            duration(step.ms),
+            attempt
+                .map(|it| format!("{}/{}", it.provider, it.model))
+                .unwrap_or_default(),
+            attempt
+                .map(display::attempt_outcome)
+                .unwrap_or_default()
+                .to_owned(),
+            attempt.and_then(|it| it.error.clone()).unwrap_or_default(),
         ]
     });
-    format!(
-        "\n{facts}\n{}",
-        table(["ATTEMPT", "AT", "TIME", "OUTCOME", "ERROR"], attempts)
-    )
+    let steps = table(["STEP", "AT", "TIME", "ATTEMPT", "OUTCOME", "ERROR"], steps);
+    if details.skipped.is_empty() {
+        return format!("\n{facts}\n{steps}");
+    }
+    let skipped = details.skipped.into_iter().map(|it| [it.choice, it.why]);
+    format!("\n{facts}\n{steps}\n{}", table(["SKIPPED", "WHY"], skipped))
 }

@@ -187,9 +187,12 @@ impl IncidentEntry {
             // It keeps firing while the nodes recover one by one.
             let is_firing = self.state == IncidentState::Firing
                 || (lasted >= earliest.pending_for && self.last_failure > self.covered_until);
+            let latest = observations.clone().max_by_key(|it| it.last_failure);
             let nodes = observations.flat_map(|observation| observation.condition.nodes.clone());
             self.condition = Condition {
                 nodes: nodes.collect(),
+                since: Some(Timestamp(earliest.first_failure).to_rfc3339()),
+                error: latest.and_then(|latest| latest.condition.error.clone()),
                 ..earliest.condition.clone()
             };
             self.state = if is_firing {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_admin::AdminState;
+use gateway_admin::conditions::NodeConditions;
 use tokio::sync::watch;
 
 pub(crate) use self::exchange::PeerExchange;
@@ -43,6 +44,7 @@ pub(crate) async fn track_incidents(
 ) {
     let mut observer = Observer::new(state.clone());
     let mut table = IncidentTable::default();
+    let all_conditions = NodeConditions::new(state.clone());
     let mut open_before = 0;
     loop {
         tokio::time::sleep(OBSERVE_INTERVAL).await;
@@ -69,6 +71,7 @@ pub(crate) async fn track_incidents(
             .filter(|incident| incident.state == IncidentState::Firing);
         let conditions = firing.map(|incident| incident.condition.clone()).collect();
         state.conditions.incidents.store(Arc::new(conditions));
+        all_conditions.update_history();
         incidents.send_replace(current);
     }
 }

@@ -29,6 +29,9 @@ const UP_FOR: Duration = Duration::from_secs(10);
 /// An outage that vanishes later than this after its last failure may only have been forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_500);
 
+/// An observation must fit into one notice.
+const MAX_ERROR_CHARS: usize = 200;
+
 pub(super) struct ProviderObserver {
     state: AdminState,
     /// By the id of the condition.
@@ -184,6 +187,8 @@ impl ProviderObserver {
             _ => (provider.wall_time(outage.since), PENDING_FOR),
         };
         condition.nodes = vec![self.state.node.to_string()];
+        let error = outage.error.as_ref();
+        condition.error = error.map(|error| error.chars().take(MAX_ERROR_CHARS).collect());
         let id = condition.id.clone();
         let mut watched = WatchedOutage {
             observation: Observation {

@@ -11,8 +11,8 @@ use ::cluster::{EntityLog, StatusSnapshot};
 use anyhow::Context;
 use cluster_store::audit::AuditRow;
 use cluster_store::{
-    DailyUsage, LatencySample, ReconciliationQuery, RefusalSummary, RequestFilter, StoredUsage,
-    SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
+    DailyUsage, ReconciliationQuery, RefusalSummary, RequestFilter, StoredUsage, SummaryQuery,
+    UsageCoverage, UsageLog, UsageRecord, UsageSummary,
 };
 use gateway_admin::{
     AdminServer, AdminState, AuditReader, AuditUnavailable, AuditedChange, ReloadProblem,
@@ -184,8 +184,8 @@ impl UsageReader for UsageLogReader {
         Ok(self.current().traffic(period)?)
     }
 
-    fn latencies(&self, period: &Range<Timestamp>) -> Result<Vec<LatencySample>, UsageUnavailable> {
-        Ok(self.current().latencies(period)?)
+    fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, UsageUnavailable> {
+        Ok(self.current().sample(period)?)
     }
 
     fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable> {

@@ -16,7 +16,7 @@ use super::base_path::BasePath;
 use super::client::Client;
 use super::cloud::CloudCredential;
 use super::error::SendError;
-use super::health::{Circuits, TargetHealth};
+use super::health::{Circuits, OverdueAttempts, TargetHealth};
 use super::response_body::ResponseBody;
 use super::send_progress::SendProgress;
 
@@ -42,6 +42,7 @@ pub struct EndpointConfig {
 pub struct EndpointState {
     pub circuits: Circuits,
     pub health: TargetHealth,
+    pub(super) overdue: OverdueAttempts,
     pub conversations: super::CachedConversations,
     /// The used part of its capacity.
     pub(super) slots: std::sync::atomic::AtomicU32,

@@ -92,18 +92,6 @@ impl SendError {
         matches!(self, SendError::Closed(_))
             && !find::<h2::Error>(self).is_some_and(h2::Error::is_reset)
     }
-
-    /// A short constant for metrics.
-    pub fn label(&self) -> &'static str {
-        match self {
-            SendError::Connect(_) => "connect",
-            SendError::ConnectTimeout => "connect_timeout",
-            SendError::EgressDenied { .. } => "egress_denied",
-            SendError::Credential(_) => "no_credential",
-            SendError::Closed(_) => "closed",
-            SendError::Protocol(_) => "protocol",
-        }
-    }
 }
 
 impl From<hyper::Error> for SendError {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -14,6 +15,7 @@ pub struct SendProgress {
     /// The address whose connection has accepted the current attempt.
     current: Mutex<Option<Arc<Address>>>,
     failed: Mutex<Vec<SocketAddr>>,
+    read_delay: Mutex<Option<Duration>>,
     /// The one address that the request is for.
     pub(super) only: Option<SocketAddr>,
     /// The model that its failures count for, as the provider names it.
@@ -48,6 +50,15 @@ impl SendProgress {
             address.record_failure(self);
             self.failed.lock().push(address.socket);
         }
+    }
+
+    /// Returns how long the head of the latest response has waited for this node, if noticeably.
+    pub fn read_delay(&self) -> Option<Duration> {
+        *self.read_delay.lock()
+    }
+
+    pub(super) fn note_read_delay(&self, delay: Option<Duration>) {
+        *self.read_delay.lock() = delay;
     }
 
     pub(super) fn begin_attempt(&self) {

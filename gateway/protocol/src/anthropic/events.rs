@@ -23,10 +23,10 @@ impl UsageAccumulator {
             }
         }
         match kind {
-            b"content_block_delta" => self.output_bytes += block_text(delta.unwrap_or(b"")),
+            b"content_block_delta" => self.block(delta.unwrap_or(b"")),
             b"content_block_start" => {
                 let block = block.unwrap_or(b"");
-                self.output_bytes += block_text(block);
+                self.block(block);
                 self.refusals.read(view::field(block, b"trigger"));
             }
             b"message_start" => {
@@ -59,6 +59,19 @@ impl UsageAccumulator {
         }
     }
 
+    /// Reads the generated text in a content block or its delta.
+    fn block(&mut self, block: &[u8]) {
+        for (name, value) in view::fields(block) {
+            match name {
+                b"text" | b"thinking" => {}
+                b"name" => self.begin_call(),
+                b"partial_json" => self.add_arguments(view::Json(value)),
+                _ => continue,
+            }
+            self.output_bytes += view::text_len(value);
+        }
+    }
+
     /// Reads the usage of an Anthropic message.
     pub(crate) fn message_usage(&mut self, value: &[u8]) {
         for (name, value) in view::fields(value) {
@@ -71,12 +84,4 @@ impl UsageAccumulator {
         }
         self.usage = self.message.buckets();
     }
-}
-
-/// Bytes of generated text in a content block or its delta.
-fn block_text(block: &[u8]) -> u64 {
-    view::fields(block)
-        .filter(|(name, _)| matches!(*name, b"text" | b"thinking" | b"partial_json" | b"name"))
-        .map(|(_, value)| view::text_len(value))
-        .sum()
 }

@@ -59,7 +59,7 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
         ErrorReason::GuardrailBlocked => (400, BAD),
         ErrorReason::GuardrailUnavailable => (503, "api_error"),
         ErrorReason::NotReady => (529, "overloaded_error"),
-        ErrorReason::Overloaded => (529, "overloaded_error"),
+        ErrorReason::Overloaded | ErrorReason::UpstreamOverloaded => (529, "overloaded_error"),
         ErrorReason::Internal => (500, "api_error"),
     }
 }

@@ -47,18 +47,15 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
 /// Why the model stopped; `None` if its output was malformed. `fields` are those of the model's own
 /// response that the request asked for.
 fn stop_reason(reason: &str, fields: &[u8], has_calls: bool) -> Option<StopReason> {
-    Some(match reason {
-        "max_tokens" => StopReason::MaxTokens,
-        "model_context_window_exceeded" => StopReason::ContextWindow,
-        "guardrail_intervened" | "content_filtered" | "refusal" => StopReason::Refusal,
-        "malformed_model_output" | "malformed_tool_use" => return None,
-        "stop_sequence" => {
+    Some(match StopReason::read(reason)? {
+        _ if reason == "stop_sequence" => {
             let text = view::field(fields, b"stop_sequence").and_then(view::owned_text);
             StopReason::StopSequence(text)
         }
         // Some models end their turn although they call tools.
-        _ if has_calls => StopReason::ToolCalls,
-        _ => StopReason::End,
+        StopReason::End | StopReason::ToolCalls if has_calls => StopReason::ToolCalls,
+        StopReason::ToolCalls => StopReason::End,
+        stop => stop,
     })
 }
 

@@ -6,6 +6,7 @@ use policy::Usage;
 
 use super::{Citation, CitationsByPart, Content, Event, Part, Signature, ToolCall, ToolNames};
 use crate::JsonObject;
+use crate::vendor::FinishClass;
 
 /// A complete response.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,6 +39,20 @@ pub enum StopReason {
     ToolCalls,
     /// It refuses, or a filter of the provider stopped it.
     Refusal,
+}
+
+impl StopReason {
+    /// Reads the finish reason of any protocol; `None` for a failure.
+    pub(crate) fn read(reason: &str) -> Option<Self> {
+        Some(match FinishClass::of(reason) {
+            FinishClass::BadOutput | FinishClass::Failure => return None,
+            FinishClass::ContextWindow => Self::ContextWindow,
+            FinishClass::Length => Self::MaxTokens,
+            FinishClass::Refusal => Self::Refusal,
+            FinishClass::ToolCalls => Self::ToolCalls,
+            FinishClass::Complete | FinishClass::Pending | FinishClass::Unknown => Self::End,
+        })
+    }
 }
 
 /// An event of a streamed response. Parts follow one another: `Begin` ends the part before it.

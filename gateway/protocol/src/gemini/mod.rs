@@ -90,7 +90,7 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
         ErrorReason::GuardrailBlocked => (400, BAD),
         ErrorReason::GuardrailUnavailable => (503, "UNAVAILABLE"),
         ErrorReason::NotReady => (503, "UNAVAILABLE"),
-        ErrorReason::Overloaded => (503, "UNAVAILABLE"),
+        ErrorReason::Overloaded | ErrorReason::UpstreamOverloaded => (503, "UNAVAILABLE"),
         ErrorReason::Internal => (500, "INTERNAL"),
     }
 }

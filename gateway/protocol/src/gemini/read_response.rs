@@ -13,6 +13,7 @@ use crate::conversation::{
     StreamEvent, StreamReader, ToolCall,
 };
 use crate::json_view::Json;
+use crate::vendor::FinishClass;
 
 /// Reads a whole response. `None` if it is not one.
 pub fn read_response(body: &[u8]) -> Option<Response> {
@@ -230,28 +231,11 @@ impl Reader {
     }
 
     fn stop(&mut self, reason: String, message: Option<String>, events: &mut Vec<StreamEvent>) {
-        let stop = match &*reason {
-            "STOP" | "FINISH_REASON_UNSPECIFIED" => StopReason::End,
-            "MAX_TOKENS" | "CONTINUATION" => StopReason::MaxTokens,
-            "SAFETY"
-            | "RECITATION"
-            | "LANGUAGE"
-            | "BLOCKLIST"
-            | "PROHIBITED_CONTENT"
-            | "SPII"
-            | "IMAGE_SAFETY"
-            | "IMAGE_PROHIBITED_CONTENT"
-            | "IMAGE_RECITATION"
-            | "ESCALATION"
-            | "PUP_LIMITED_DISABLED"
-            | "MODEL_ARMOR" => StopReason::Refusal,
-            // The rest are failures, such as a call that the provider could not parse. A response
-            // before them is kept.
-            _ if !self.has_answer => {
-                let message = message.unwrap_or_else(|| format!("the model stopped: {reason}"));
-                return self.fail(Some(message), Some(reason), events);
-            }
-            _ => StopReason::End,
+        // Gemini has many reasons for giving up. A response before an unknown one is kept.
+        let has_given_up = !self.has_answer && FinishClass::of(&reason) == FinishClass::Unknown;
+        let Some(stop) = StopReason::read(&reason).filter(|_| !has_given_up) else {
+            let message = message.unwrap_or_else(|| format!("the model stopped: {reason}"));
+            return self.fail(Some(message), Some(reason), events);
         };
         self.stop = Some(match stop {
             StopReason::End if self.calls > 0 => StopReason::ToolCalls,

@@ -1,7 +1,7 @@
 //! Measures the usage of one provider response while it is relayed.
 //!
-//! The meter returns the provider's bytes unchanged, except that a usage chunk
-//! that only the gateway asked for is left out. Usage is reported in disjoint
+//! The meter returns the provider's bytes unchanged. It leaves out only a usage chunk that the
+//! gateway asked for, and the closing event of a broken stream. Usage is reported in disjoint
 //! buckets. Memory is bounded, and no response causes a panic. If the usage
 //! cannot be read, `reported` returns `None` and `partial` returns an estimate.
 
@@ -14,12 +14,14 @@ use crate::delta_pattern::DeltaPattern;
 use crate::{ApiOperation, JsonScanner, PriceTerms, UsageAccumulator, json_view};
 
 mod digest;
+mod ending;
 mod large_event;
 mod sse;
 #[cfg(test)]
 mod tests;
 mod whole_events;
 
+pub use ending::Ending;
 use large_event::LargeEvent;
 use sse::Event;
 pub use sse::{Batch, EventSplitter, Events};
@@ -120,6 +122,15 @@ impl Meter {
         }
     }
 
+    /// For a response that is not streamed. Media and plain text are not read.
+    pub fn for_body(endpoint: ApiOperation, is_json: bool) -> Self {
+        if is_json || endpoint.unit() == BillingUnit::Token {
+            Self::for_json(endpoint)
+        } else {
+            Self::for_bytes(endpoint)
+        }
+    }
+
     /// For a response that is neither JSON nor a stream of events.
     pub fn for_bytes(endpoint: ApiOperation) -> Self {
         Self {
@@ -165,7 +176,7 @@ impl Meter {
     }
 
     /// Reads a batch of whole events and returns the bytes for the client: the
-    /// same `Bytes`, uncopied, unless a usage chunk is hidden; then they may be
+    /// same `Bytes`, uncopied, unless an event is hidden; then they may be
     /// empty. An event without its blank line (the remainder of a stream that
     /// ended) is read like a whole one.
     pub fn on_events(&mut self, whole_events: Bytes) -> Bytes {
@@ -181,7 +192,7 @@ impl Meter {
         let at_start = !batch.is_empty() && !std::mem::replace(&mut self.began, true);
         let mut events = Events::new(&batch, at_start);
         while let Some(event) = self.next_to_parse(&mut events) {
-            if self.parse(&batch, &event) && self.hide_usage_chunk {
+            if self.parse(&batch, &event) {
                 kept.extend_from_slice(&batch[kept_to.unwrap_or(0)..event.span.start]);
                 kept_to = Some(event.span.end);
             }
@@ -201,6 +212,9 @@ impl Meter {
     fn next_to_parse<'a>(&mut self, events: &mut Events<'a>) -> Option<Event<'a>> {
         while let Some(delta) = self.pattern.read(events.rest()) {
             self.tally.output_bytes += json_view::text_len(delta.text);
+            if self.tally.is_in_call {
+                self.tally.add_arguments(json_view::Json(delta.text));
+            }
             if self.endpoint == ApiOperation::Responses {
                 self.tally.advance(json_view::number(delta.sequence_number));
             }
@@ -209,9 +223,9 @@ impl Meter {
         events.next()
     }
 
-    /// Reads an event of `batch` in full. Returns true if it contains nothing but usage.
+    /// Reads an event of `batch` in full. Returns true if the client must not get it.
     fn parse(&mut self, batch: &[u8], event: &Event<'_>) -> bool {
-        let before = self.tally.output_bytes;
+        let (before, had_ended) = (self.tally.output_bytes, self.tally.terminal);
         let is_usage = read(self.endpoint, &mut self.tally, event);
         let added = self.tally.output_bytes - before;
         match (&event.data, event.terminated_bytes(batch)) {
@@ -222,30 +236,22 @@ impl Meter {
             }
             _ => self.pattern.forget(),
         }
-        is_usage
+        is_usage && self.hide_usage_chunk
+            || self.tally.terminal && !had_ended && self.has_false_end()
     }
 
-    /// Reads a batch only until `is_enough`. Returns the data of an error that comes before any
-    /// output.
-    pub fn on_first_events(
-        &mut self,
-        batch: Batch,
-        is_enough: impl Fn(&Self) -> bool,
-    ) -> Option<Vec<u8>> {
+    /// Reads a batch only until `is_enough`.
+    pub fn on_first_events(&mut self, batch: Batch, is_enough: impl Fn(&Self) -> bool) {
         let Batch::Events(events) = batch else {
             self.on_batch(batch);
-            return None;
+            return;
         };
         for event in Events::new(&events, !std::mem::replace(&mut self.began, true)) {
             if is_enough(self) {
                 break;
             }
             read(self.endpoint, &mut self.tally, &event);
-            if self.saw_error() && !self.output_seen() {
-                return Some(event.data.into_owned());
-            }
         }
-        None
     }
 
     /// Reads the next bytes of a response that the client gets unchanged: a
@@ -286,6 +292,7 @@ impl Meter {
         tally.terminal = json.is_complete();
         tally.finish = json.is_complete();
         tally.error = json.has_error();
+        tally.is_invalid = json.is_broken() && self.endpoint.has_fixed_form();
         if json.is_complete() {
             // Space may follow a complete document, so this can be the second time.
             tally.document(json, self.endpoint);
@@ -472,6 +479,20 @@ pub fn is_whole(events: &[u8]) -> bool {
 
 /// Reads one event. Returns true for a chunk that contains nothing but usage.
 fn read(endpoint: ApiOperation, tally: &mut UsageAccumulator, event: &Event<'_>) -> bool {
+    let before = (tally.error, tally.awaits_reason);
+    tally.is_in_call = false;
+    let is_usage = read_in_protocol(endpoint, tally, event);
+    if (tally.error, tally.awaits_reason) != before {
+        tally.error_data = event.data.to_vec();
+    }
+    is_usage
+}
+
+fn read_in_protocol(
+    endpoint: ApiOperation,
+    tally: &mut UsageAccumulator,
+    event: &Event<'_>,
+) -> bool {
     match endpoint {
         ApiOperation::ChatCompletions | ApiOperation::Completions => {
             return tally.chat(event.name, &event.data);

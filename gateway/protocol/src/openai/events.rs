@@ -97,7 +97,7 @@ impl UsageAccumulator {
         for (name, value) in view::fields(choice) {
             match name {
                 b"delta" => {
-                    self.output_bytes += chat_delta(value);
+                    self.chat_delta(value);
                     self.cite(value);
                 }
                 b"usage" => usage = self.openai_usage(value),
@@ -114,6 +114,40 @@ impl UsageAccumulator {
         self.choices.see(index, finished);
         self.finish = self.choices.have_finished();
         usage
+    }
+
+    /// Reads the generated text in the `delta` of a chat choice.
+    fn chat_delta(&mut self, delta: &[u8]) {
+        let (mut bytes, mut reasoning) = (0, 0);
+        for (name, value) in view::fields(delta) {
+            match name {
+                b"content" | b"refusal" => bytes += view::text_len(value),
+                // Two spellings of one text; some servers send both.
+                b"reasoning_content" | b"reasoning" => {
+                    reasoning = view::text_len(value).max(reasoning);
+                }
+                b"tool_calls" => {
+                    for call in view::Json(value).items() {
+                        bytes += self.function(call.at("function"));
+                    }
+                }
+                b"function_call" => bytes += self.function(view::Json(value)),
+                b"audio" => bytes += view::field(value, b"transcript").map_or(0, view::text_len),
+                _ => {}
+            }
+        }
+        self.output_bytes += bytes + reasoning;
+    }
+
+    /// Reads a piece of a call, and returns the bytes of its name and arguments.
+    pub(crate) fn function(&mut self, function: view::Json<'_>) -> u64 {
+        let [name, arguments] = function.pick(["name", "arguments"]);
+        let name_bytes = view::text_len(name.0);
+        if name_bytes > 0 {
+            self.begin_call();
+        }
+        self.add_arguments(arguments);
+        name_bytes + view::text_len(arguments.0)
     }
 
     /// Chat answers do not count searches: one that cites pages made one.
@@ -144,7 +178,11 @@ impl UsageAccumulator {
             b"response.completed" | b"response.incomplete" | b"response.failed" => {
                 self.terminal = true;
                 self.finish = true;
-                self.error |= kind == b"response.failed";
+                if kind == b"response.failed" && !self.error {
+                    self.error = true;
+                    let response = view::Json(response.unwrap_or_default());
+                    self.awaits_reason = !response.at("error").is_set();
+                }
                 self.response(response.unwrap_or(b""));
             }
             b"response.created" | b"response.in_progress" => {
@@ -256,39 +294,6 @@ fn is_search(item: &[u8]) -> bool {
             action.and_then(view::text),
             Some(b"open_page" | b"find_in_page")
         )
-}
-
-/// Bytes of generated text in the `delta` of a chat choice.
-fn chat_delta(delta: &[u8]) -> u64 {
-    let mut bytes = 0;
-    let mut reasoning = 0;
-    for (name, value) in view::fields(delta) {
-        match name {
-            b"content" | b"refusal" => bytes += view::text_len(value),
-            // Two spellings of one text; some servers send both.
-            b"reasoning_content" | b"reasoning" => {
-                reasoning = view::text_len(value).max(reasoning);
-            }
-            b"tool_calls" => {
-                for call in view::items(value) {
-                    let function = view::field(call, b"function");
-                    bytes += function.map_or(0, function_text);
-                }
-            }
-            b"function_call" => bytes += function_text(value),
-            b"audio" => bytes += view::field(value, b"transcript").map_or(0, view::text_len),
-            _ => {}
-        }
-    }
-    bytes + reasoning
-}
-
-/// Bytes of a function's name and arguments.
-fn function_text(function: &[u8]) -> u64 {
-    view::fields(function)
-        .filter(|(name, _)| matches!(*name, b"name" | b"arguments"))
-        .map(|(_, value)| view::text_len(value))
-        .sum()
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str, Option<&'static 
         ErrorReason::GuardrailBlocked => (400, BAD, Some("guardrail_blocked")),
         ErrorReason::GuardrailUnavailable => (503, "server_error", Some("guardrail_unavailable")),
         ErrorReason::NotReady => (503, "server_error", Some("not_ready")),
-        ErrorReason::Overloaded => (503, "server_error", Some("overloaded")),
+        ErrorReason::Overloaded | ErrorReason::UpstreamOverloaded => (503, "server_error", Some("overloaded")),
         ErrorReason::Internal => (500, "server_error", Some("internal_error")),
     }
 }

@@ -14,7 +14,7 @@ use policy::{Dialect, Timestamp, VirtualKey};
 
 use crate::intake::auth::CallerIdentity;
 use crate::intake::route::ObjectKind;
-use crate::provider::attempt::error::AttemptError;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::side_call::{ObjectAccount, SideCall, SideTargets};
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::services::Services;

@@ -142,6 +142,7 @@ async fn find(
     }
     if let Some(mut first) = first.filter(|_| !directives.max_age.is_zero()) {
         let waiting = call.services.metrics.content().cache_wait();
+        let _queued = call.origin.timeline.during(cluster_store::Phase::Queue);
         let _closed = until_disconnect(session, first.changed()).await?;
         drop(waiting);
         if let found @ Some(_) = cache.find(&key, directives.max_age) {

@@ -1,6 +1,6 @@
 //! Reads what a request asks of a model.
 
-use gateway_net::clock;
+use cluster_store::Phase;
 use gateway_protocol::request::{BodyReader, Separator};
 use pingora_core::protocols::http::ServerSession;
 
@@ -18,9 +18,9 @@ pub(super) async fn read_body(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
 ) -> HookResult {
-    let started = clock::monotonic();
+    request.ctx.origin.timeline.enter(Phase::Read);
     request.model.body = body::read(session, &mut request.ctx).await?;
-    request.model.upload_time = started.elapsed();
+    request.ctx.origin.timeline.enter(Phase::Processing);
     Ok(Flow::Continue)
 }
 

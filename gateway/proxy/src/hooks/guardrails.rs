@@ -7,12 +7,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_store::Phase;
 use gateway_content::checker::Direction;
 use pingora_core::protocols::http::ServerSession;
 use policy::Reservation;
 
 use super::{Flow, HookResult, content, limits};
 use crate::content::guardrails::Guardrails;
+use crate::provider::outcome::error::KEPT_BY_GUARDRAIL;
 use crate::reply::error_reply::ErrorReply;
 use crate::settlement::guard::RequestGuard;
 use crate::state::request::ProxyRequest;
@@ -89,6 +91,7 @@ async fn check_choices(
                 if reservation.is_none() && guardrails.calls_a_service(Direction::Request) {
                     *reservation = Some(limits::try_reserve(session, request).await?);
                 }
+                let _checking = request.ctx.origin.timeline.during(Phase::Guardrails);
                 let model = &request.model;
                 let facts = model.facts()?;
                 let checking = guardrails.check_model_request(
@@ -108,6 +111,8 @@ async fn check_choices(
         if checked.is_ok() || route.choices.len() <= 1 || !guardrails.depend_on_destination() {
             return Ok(checked?);
         }
-        route.choices.remove(0);
+        let (ctx, refused) = (&request.ctx, route.choices.remove(0));
+        ctx.origin
+            .skip_choice(&ctx.live.policy, refused.model, KEPT_BY_GUARDRAIL);
     }
 }

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_store::Phase;
 use gateway_net::edge::{HEADERS_MAX, URI_MAX};
+use gateway_net::socket_wait;
 use gateway_protocol::openai::azure;
 use gateway_protocol::{ApiOperation, ErrorReason};
 use http::StatusCode;
 use http::header::{ALLOW, UPGRADE};
 use pingora_core::protocols::http::ServerSession;
+use policy::Timestamp;
 
 use crate::endpoints::websocket;
 use crate::hooks::{Flow, HookResult};
@@ -18,6 +21,7 @@ use crate::intake::route::{RequestTarget, route};
 use crate::intake::{auth, headers, overload};
 use crate::reply::error_reply::ErrorReply;
 use crate::reply::response;
+use crate::settlement::guard::millis;
 use crate::state::request::ProxyRequest;
 
 /// Normalizes the head, and finds the origin and the route of the request.
@@ -34,10 +38,22 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
         session.req_header_mut().set_uri(uri);
     }
     if !ctx.is_child {
+        let now = ctx.started_at;
+        let socket = || session.digest()?.socket_digest.as_ref()?.tcp_info();
+        let wait = socket_wait::measure(ctx.started, socket);
+        // The request began when it arrived, and not when this thread had time for it.
+        let arrived = wait.and_then(|wait| ctx.started.checked_sub(wait));
+        if let Some((wait, arrived)) = wait.zip(arrived) {
+            ctx.started = arrived;
+            ctx.started_at = Timestamp(now.0.saturating_sub(millis(wait)));
+        }
         ctx.origin = Arc::new(Origin {
             pinned: ctx.origin.pinned.clone(),
-            ..Origin::from_session(session, &ctx.services, ctx.started_at)
+            ..Origin::from_session(session, &ctx.services, now, ctx.started)
         });
+        if arrived.is_some() {
+            ctx.origin.timeline.assign(Phase::Node, ctx.started);
+        }
     }
     let head = session.req_header();
     ctx.cross_origin = CrossOrigin::new(&head.headers, &ctx.live.cors);
@@ -82,7 +98,14 @@ pub(super) async fn shed_load(
     let ctx = &request.ctx;
     if ctx.endpoint.is_some() {
         let running = ctx.services.metrics.in_flight_now();
-        overload::admit(session, &ctx.services.overload, running, &ctx.live.bounds).await?;
+        overload::admit(
+            session,
+            &ctx.services.overload,
+            running,
+            &ctx.live.bounds,
+            &ctx.origin.timeline,
+        )
+        .await?;
     }
     Ok(Flow::Continue)
 }

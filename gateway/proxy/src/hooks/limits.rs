@@ -56,6 +56,17 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
         candidates,
         ..
     } = estimate;
+    for full in route.choices.iter().take(admitted.chosen) {
+        let why = "one of its limits has no room";
+        call.origin.skip_choice(&call.live.policy, full.model, why);
+    }
+    tracing::debug!(
+        request_id = %call.origin.request_id,
+        key = &*call.caller.key.name,
+        limits = admitted.reservation.limits().count(),
+        reserved_tokens = admitted.reservation.reserved_tokens().0,
+        "a request is admitted"
+    );
     let clamp = profile.clamp;
     let chosen = route.choices.get(admitted.chosen);
     if chosen.is_some_and(|choice| clamp.of(call.live.policy.model(choice.model)).is_some()) {
@@ -345,15 +356,15 @@ impl<'a> Estimate<'a> {
             }
             let clamps = rejection.on_tight == OnTight::Clamp;
             let least = clamps.then(|| self.least_of_choices().max(*least_of_body));
-            let choices = &mut self.route.choices;
-            if clamp::narrow(
-                &mut self.profile,
-                least,
-                choices,
-                &self.candidates,
-                &rejection,
-            )
-            .is_none()
+            let why = "a budget or a strict limit has no room for it";
+            let (profile, candidates) = (&mut self.profile, &self.candidates);
+            let narrow = |choices: &mut Vec<Choice>| {
+                clamp::narrow(profile, least, choices, candidates, &rejection)
+            };
+            let CallContext { origin, live, .. } = &self.call;
+            if origin
+                .filter_choices(&live.policy, &mut self.route.choices, why, narrow)
+                .is_none()
             {
                 return Err(rejection);
             }

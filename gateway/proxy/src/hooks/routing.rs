@@ -15,6 +15,7 @@ use crate::routing::rule_demand;
 use crate::routing::rule_input::RuleInput;
 use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
+use crate::state::routing_notes::choice_name;
 
 /// A request that refers to a stored object can go only to the provider account that has it.
 pub(super) async fn find_stored_objects(
@@ -71,12 +72,26 @@ pub(super) fn route(
         request.find_affinity(call);
     }
     if let Some(holder) = &request.holder {
-        holder.keep_account(&call.live, &mut route.choices)?;
+        let why = "another account has an object that the request refers to";
+        call.origin
+            .filter_choices(policy, &mut route.choices, why, |choices| {
+                holder.keep_account(&call.live, choices)
+            })?;
     }
     let named = NamedModels {
         named: &facts.named_models,
         terms: &facts.named_terms,
     };
-    named_models::keep_allowed(&call.live, &call.caller.key, &mut route.choices, named)?;
+    let why = "the key may not use another model there that the request names";
+    call.origin
+        .filter_choices(policy, &mut route.choices, why, |choices| {
+            named_models::keep_allowed(&call.live, &call.caller.key, choices, named)
+        })?;
+    tracing::debug!(
+        request_id = %call.origin.request_id,
+        rule = route.decided_by().map(|rule| &**rule),
+        choices = ?Vec::from_iter(route.choices.iter().map(|it| choice_name(policy, it.model))),
+        "a request is routed"
+    );
     Ok(route)
 }

@@ -23,7 +23,7 @@ pub(super) async fn authenticate(
     let ctx = &mut request.ctx;
     check_readiness(ctx)?;
     if let Some(freezes) = &ctx.services.freezes {
-        Box::pin(freezes.wait()).await;
+        Box::pin(freezes.wait(&ctx.origin.timeline)).await;
         // A subrequest keeps the configuration of its parent.
         if ctx.caller.is_none() {
             ctx.live = ctx.services.live.load_full();

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster_store::Phase;
 use gateway_net::clock;
 use tokio::sync::Notify;
+
+use crate::state::timeline::Timeline;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A longer time without a heartbeat is a freeze.
@@ -68,8 +71,9 @@ impl FreezeDetector {
     }
 
     /// Returns when the node has caught up after a freeze, or has tried for long enough.
-    pub(crate) async fn wait(&self) {
+    pub(crate) async fn wait(&self, timeline: &Timeline) {
         while self.must_wait(self.now_ms()) {
+            let _waiting = timeline.during(Phase::Node);
             tokio::time::sleep(WAIT_STEP).await;
         }
     }

@@ -4,17 +4,18 @@
 use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gateway_telemetry::otlp::TraceContext;
 use http::Method;
 use pingora_core::protocols::http::ServerSession;
-use policy::Timestamp;
+use policy::{Choice, ModelId, Snapshot, Timestamp};
 use uuid::{ContextV7, Uuid};
 
 use crate::intake::headers::accepted_request_id;
+use crate::state::routing_notes::{RoutingNotes, choice_name};
 use crate::state::services::Services;
+use crate::state::timeline::Timeline;
 
 /// The ids of one request and its client's address.
 #[derive(Clone, Debug, Default)]
@@ -29,46 +30,17 @@ pub(crate) struct Origin {
     pub method: Method,
     /// Its trace, if traces are exported.
     pub trace: Option<TraceContext>,
-    /// How long it has waited in queues, and how long for leases and claims.
-    pub queue_time: WaitTime,
-    pub cluster_time: WaitTime,
+    pub timeline: Timeline,
+    pub routing: RoutingNotes,
     pub pinned: Option<Arc<PinnedRequest>>,
 }
 
 /// A request of a model test. It keeps its caller and its configuration, and has only one choice.
 #[derive(Debug)]
 pub(crate) struct PinnedRequest {
-    pub model: policy::ModelId,
+    pub model: ModelId,
     /// Gets its usage record, and its cost with that of earlier attempts.
     pub settlements: tokio::sync::mpsc::Sender<(cluster_store::UsageRecord, policy::NanoUsd)>,
-}
-
-/// The time that a request has waited for one thing.
-#[derive(Debug, Default)]
-pub(crate) struct WaitTime {
-    micros: AtomicU64,
-}
-
-impl WaitTime {
-    pub(crate) fn add(&self, time: Duration) {
-        let micros = u64::try_from(time.as_micros()).unwrap_or_default();
-        self.micros.fetch_add(micros, Ordering::Relaxed);
-    }
-
-    /// `None` if the request has not waited.
-    pub(crate) fn total(&self) -> Option<Duration> {
-        match self.micros.load(Ordering::Relaxed) {
-            0 => None,
-            micros => Some(Duration::from_micros(micros)),
-        }
-    }
-}
-
-impl Clone for WaitTime {
-    /// A further call has not waited yet.
-    fn clone(&self) -> Self {
-        Self::default()
-    }
 }
 
 impl Origin {
@@ -77,6 +49,7 @@ impl Origin {
         session: &ServerSession,
         services: &Services,
         now: Timestamp,
+        started: Instant,
     ) -> Self {
         let headers = &session.req_header().headers;
         let record_id = new_record_id(services, now);
@@ -94,10 +67,35 @@ impl Origin {
                 .exporter
                 .as_ref()
                 .map(|exporter| exporter.trace(headers)),
-            queue_time: WaitTime::default(),
-            cluster_time: WaitTime::default(),
+            timeline: Timeline::new(started),
+            routing: RoutingNotes::default(),
             pinned: None,
         }
+    }
+
+    /// Notes why a choice gets no attempt now. `why` must not quote the request.
+    pub(crate) fn skip_choice(&self, policy: &Snapshot, model: ModelId, why: &str) {
+        let choice = choice_name(policy, model);
+        self.routing.skip(&self.request_id, choice, why);
+    }
+
+    /// Applies a filter to the choices, and notes those that it removes.
+    pub(crate) fn filter_choices<T>(
+        &self,
+        policy: &Snapshot,
+        choices: &mut Vec<Choice>,
+        why: &str,
+        filter: impl FnOnce(&mut Vec<Choice>) -> T,
+    ) -> T {
+        // A filter that removes the only choice refuses the request, and says why itself.
+        let before = (choices.len() > 1).then(|| choices.clone());
+        let result = filter(choices);
+        for choice in before.iter().flatten() {
+            if choices.iter().all(|kept| kept.model != choice.model) {
+                self.skip_choice(policy, choice.model, why);
+            }
+        }
+        result
     }
 
     /// The origin of a further call of this request, which has its own usage record and span.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster_store::Phase;
 use gateway_config::live::RequestBounds;
 use gateway_net::clock;
 use parking_lot::{Mutex, MutexGuard};
@@ -22,6 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::reply::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
 use crate::state::request_error::RequestError;
+use crate::state::timeline::Timeline;
 use queue::{AdmissionQueue, Verdict};
 
 /// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
@@ -100,6 +102,7 @@ pub(crate) async fn admit(
     overload: &Overload,
     running: u64,
     bounds: &RequestBounds,
+    timeline: &Timeline,
 ) -> Result<(), RequestError> {
     if let Some(message) = overload.reason(running, bounds) {
         return Err(refusal(message).into());
@@ -114,6 +117,7 @@ pub(crate) async fn admit(
     }
     let verdict = QUEUE.with(|queue| queue.enter(bounds.max_thread_delay));
     let verdict = verdict.await;
+    timeline.assign(Phase::Node, entered);
     if is_busy || entered.elapsed() > SHORT_WAIT {
         check_open(session)?;
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cluster_store::Phase;
 use policy::{LimitQueue, Rejection, Unit};
 use tokio::time::Instant;
 
@@ -128,9 +129,9 @@ impl<'a> Waiter<'a> {
         let _waits = services.metrics.queued();
         // This stays if the future is dropped.
         self.outcome = "client_gone";
+        let _queued = origin.timeline.during(Phase::Queue);
         let turn = tokio::time::timeout_at(until, &mut place.turn).await;
         self.outcome = "refused";
-        origin.queue_time.add(now.elapsed());
         turn.map_err(|_| WaitError::TimedOut)?
             .map_err(|_| WaitError::Displaced)?;
         self.place = Some(place);

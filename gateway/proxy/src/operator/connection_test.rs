@@ -1,7 +1,7 @@
 //! Tests a provider's endpoints and credentials with a request for its list of models, which is free.
 //!
 //! Each test pins its target and makes one attempt, because a failover would hide the fault that
-//! the operator looks for. The result does not change the provider's health.
+//! the operator looks for. A failure does not change the provider's health.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use serde_json::Value;
 
 use crate::intake::headers::REQUEST_ID;
 use crate::operator::model_list;
-use crate::provider::attempt::error::AttemptError;
-use crate::provider::provider_error::ProviderError;
+use crate::provider::outcome::error::AttemptError;
+use crate::provider::provider_error::{ErrorCategory, ErrorSource, ProviderError};
 use crate::settlement::guard::millis;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +83,10 @@ pub async fn run(live: &LiveConfig, provider: ProviderId, now: Timestamp) -> Vec
         };
         let (result, detail, listed) = outcome
             .unwrap_or(Err(AttemptError::FirstByteTimeout))
-            .unwrap_or_else(|error| (ConnectionResult::Failed, error.text(), Value::Null));
+            .unwrap_or_else(|error| (ConnectionResult::Failed, error.detail(), Value::Null));
+        if result == ConnectionResult::Passed {
+            upstream.note_passed_test(endpoint, place, clock::monotonic());
+        }
         let mut names = model_names(upstream, &listed);
         ConnectionTest {
             models: names
@@ -155,12 +158,23 @@ async fn list_models(
                 .unwrap_or_default(),
         ));
     }
-    let error = ProviderError::read(response, upstream, true, now).await;
+    let source = ErrorSource {
+        upstream,
+        has_own_credential: true,
+        now,
+    };
+    let error = ProviderError::read(response, source).await;
     let (result, cause) = match error.status {
-        _ if error.is_credential_error() => (
-            ConnectionResult::Failed,
-            "the provider refuses the credential",
-        ),
+        _ if matches!(
+            error.category,
+            ErrorCategory::Credential | ErrorCategory::Limit
+        ) =>
+        {
+            (
+                ConnectionResult::Failed,
+                "the provider refuses the credential",
+            )
+        }
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => (
             ConnectionResult::Unverified,
             "there is no list of models at this base URL",

@@ -119,11 +119,7 @@ fn decide(
         now,
     );
     explanation.rules = routed.trace.iter().map(of_rule).collect();
-    let decided = routed.trace.iter().rev();
-    explanation.decided_by = decided
-        .clone()
-        .find(|step| step.outcome == RuleOutcome::Matched)
-        .map(|step| step.rule.as_ref().to_owned());
+    explanation.decided_by = routed.decided_by().map(|rule| rule.as_ref().to_owned());
     explanation.region = region(policy);
     explanation.skipped = routed.skipped.iter().map(of_skipped).collect();
     let choices = routed

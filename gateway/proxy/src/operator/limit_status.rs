@@ -64,6 +64,13 @@ pub struct LimitStanding {
     answers_may_exceed_hold: bool,
     /// True if an override replaces the limit's own amount.
     pub overridden: bool,
+    /// The limit's own amount, while an override replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured: Option<Amount>,
+    /// What failed nodes have leased of a strict limit. It counts as used, but is not in `used`. Only
+    /// the admin API has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stranded: Option<Amount>,
     /// True if it counts without refusing requests.
     shadow: bool,
     /// True if it is divided into fair shares, which `GET /api/limits/shares` shows.
@@ -183,6 +190,8 @@ impl From<&Standing> for LimitStanding {
             answers_may_exceed_hold: standing.enforcement == Enforcement::Eventual
                 && matches!(standing.unit, Unit::Tokens | Unit::Usd),
             overridden: standing.overridden,
+            configured: standing.overridden.then(|| amount(standing.configured)),
+            stranded: None,
             shadow: standing.shadow,
             fair: standing.fair,
             held_by_sites: None,

@@ -56,7 +56,6 @@ async fn send(
     request: &ModelRequest,
 ) -> Result<UpstreamResponse, RequestError> {
     let endpoint = account.request.profile.endpoint;
-    account.overhead = account.elapsed().saturating_sub(request.upload_time);
     account.shows_attempts = request.headers.contains_key(ATTEMPTS_HEADER);
     let mut query = request.query.clone();
     // The handshake of a session has filtered its query already.

@@ -3,6 +3,7 @@
 pub(crate) mod attempt;
 pub(crate) mod embedding_parts;
 pub(crate) mod forward;
+pub(crate) mod outcome;
 pub(crate) mod parameters;
 pub(crate) mod provider_error;
 pub(crate) mod side_call;

@@ -1,5 +1,4 @@
-//! Error responses of providers: what they are about, whether to retry, and
-//! what the client may see.
+//! Error responses of providers: what they say, and what the client may see of it.
 //!
 //! Status, type, code and details reach the client as the provider wrote them.
 //! Our credentials never do, and neither does text about them or their account.
@@ -8,15 +7,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use gateway_net::upstream::{ResponseBody, SECRET_MIN, Secret, Upstream, mask_secrets};
-use gateway_protocol::PriceTerms;
 use gateway_protocol::conversation::Parameter;
 use gateway_protocol::provider_error::{ProviderErrorBody, TOO_LONG, seconds, short};
 use gateway_protocol::surrogates::to_unicode;
+use gateway_protocol::vendor::ErrorCause;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::response::Parts;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use policy::{FailedAttempt, Fault, Timestamp};
+use policy::Timestamp;
 use serde_json::Value;
 
 use crate::intake::encoding::Coding;
@@ -29,8 +28,7 @@ const BODY_MAX: usize = 1024 * 1024;
 /// How long reading it may take.
 const BODY_TIME: Duration = Duration::from_secs(2);
 
-/// What an error is about. This decides on retries and on what the client may
-/// see.
+/// What the provider says that an error is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorCategory {
     /// The request, its user or its content: any provider would refuse it.
@@ -43,6 +41,15 @@ pub(crate) enum ErrorCategory {
     Provider,
     /// A redirect: the configured `base_url` is not the final address.
     Address,
+}
+
+/// Who has sent an error, and when.
+#[derive(Clone, Copy)]
+pub(crate) struct ErrorSource<'a> {
+    pub upstream: &'a Upstream,
+    /// False if the request had the client's own credential.
+    pub has_own_credential: bool,
+    pub now: Timestamp,
 }
 
 /// An error as a provider sent it, without our credentials.
@@ -58,20 +65,16 @@ pub(crate) struct ProviderError {
     pub(crate) stream: Option<(Parts, Body)>,
     /// True if a model on the operator's own server is too small for the request. Another may not be.
     pub(crate) exceeds_model: bool,
+    /// Model servers return 500 for many bad requests, so their health check decides.
+    pub(crate) is_left_to_checks: bool,
     headers: HeaderMap,
     body: Option<Bytes>,
     said: ProviderErrorBody,
 }
 
 impl ProviderError {
-    /// Reads an unsuccessful response. `ours`: the request carried our own
-    /// credential, not the client's.
-    pub(crate) async fn read(
-        response: Response<ResponseBody>,
-        upstream: &Upstream,
-        ours: bool,
-        now: Timestamp,
-    ) -> Self {
+    /// Reads an unsuccessful response.
+    pub(crate) async fn read(response: Response<ResponseBody>, source: ErrorSource<'_>) -> Self {
         let (parts, body) = response.into_parts();
         // Read to its end, so that the connection can be reused.
         let reading = Limited::new(body, BODY_MAX).collect();
@@ -79,27 +82,38 @@ impl ProviderError {
             Ok(Ok(collected)) => Some(collected.to_bytes()),
             _ => None,
         };
-        Self::new(parts, body, &texts(&upstream.secrets()), ours, now).at(upstream)
+        Self::of_source(parts, body, source)
     }
 
-    /// An error that came as an event of a stream, with its data.
-    pub(crate) fn in_stream(data: Bytes, upstream: &Upstream, ours: bool, now: Timestamp) -> Self {
+    /// An error that came with the status 200, as a document or as the data of an event.
+    pub(crate) fn in_body(data: &[u8], source: ErrorSource<'_>) -> Self {
         let mut parts = Response::new(()).into_parts().0;
-        parts.status = ProviderErrorBody::read(&data).status();
-        Self::new(parts, Some(data), &texts(&upstream.secrets()), ours, now).at(upstream)
+        parts.status = ProviderErrorBody::read(data).implied_status();
+        Self::of_source(parts, Some(Bytes::copy_from_slice(data)), source)
     }
 
-    fn at(mut self, upstream: &Upstream) -> Self {
-        self.exceeds_model = upstream.config.is_self_hosted
+    fn of_source(parts: Parts, body: Option<Bytes>, source: ErrorSource<'_>) -> Self {
+        let (config, secrets) = (&source.upstream.config, source.upstream.secrets());
+        let mut error = Self::new(
+            parts,
+            body,
+            &texts(&secrets),
+            source.has_own_credential,
+            source.now,
+        );
+        error.exceeds_model = config.is_self_hosted
             && matches!(
-                self.category,
+                error.category,
                 ErrorCategory::Request | ErrorCategory::Provider
             )
-            && (self.said.is_about_context() || self.said.is_about_unsupported_input());
-        if self.exceeds_model {
-            self.category = ErrorCategory::Request;
+            && (error.has(ErrorCause::ContextTooLong) || error.has(ErrorCause::UnsupportedInput));
+        if error.exceeds_model {
+            error.category = ErrorCategory::Request;
         }
-        self
+        error.is_left_to_checks = error.status == StatusCode::INTERNAL_SERVER_ERROR
+            && config.is_self_hosted
+            && config.health_check.is_some();
+        error
     }
 
     pub(crate) fn new(
@@ -112,6 +126,7 @@ impl ProviderError {
         let body = body.and_then(|body| decoded(&parts.headers, &body));
         let body = body.map(|body| without(secrets, body));
         let said = ProviderErrorBody::read(body.as_deref().unwrap_or_default());
+        let said = said.with_status(parts.status);
         ProviderError {
             status: parts.status,
             category: category(parts.status, &said, ours),
@@ -119,6 +134,7 @@ impl ProviderError {
             should_retry: should_retry(&parts.headers),
             stream: None,
             exceeds_model: false,
+            is_left_to_checks: false,
             headers: parts.headers,
             body,
             said,
@@ -128,12 +144,7 @@ impl ProviderError {
     /// The status and the codes, as in `400 invalid_request_error context_length_exceeded`. Some
     /// servers put a sentence there, which may quote the prompt and is left out.
     pub(crate) fn codes(&self) -> String {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-        let codes = self
-            .said
-            .codes
-            .iter()
-            .filter(|code| code.len() <= 64 && code.bytes().all(is_plain));
+        let codes = self.said.codes.iter().filter(|code| is_plain_code(code));
         let mut words: Vec<&str> = [self.status.as_str()]
             .into_iter()
             .chain(codes.map(String::as_str))
@@ -142,25 +153,26 @@ impl ProviderError {
         words.join(" ")
     }
 
-    /// Returns true if another credential of the provider may succeed at once.
-    pub(crate) fn is_credential_error(&self) -> bool {
-        matches!(
-            self.category,
-            ErrorCategory::Credential | ErrorCategory::Limit
-        )
+    /// The type and the codes, for retry rules.
+    pub(crate) fn all_codes(&self) -> &[String] {
+        &self.said.codes
+    }
+
+    pub(crate) fn has(&self, cause: ErrorCause) -> bool {
+        self.said.has(cause)
     }
 
     /// Returns true if the provider refuses the reasoning in the request.
     pub(crate) fn is_about_reasoning(&self) -> bool {
-        self.category == ErrorCategory::Request && self.said.is_about_reasoning()
+        self.category == ErrorCategory::Request && self.has(ErrorCause::InvalidReasoning)
     }
 
     /// Returns true if the provider refuses this parameter, or its value.
     pub(crate) fn refuses(&self, parameter: Parameter) -> bool {
         self.is_invalid_request()
             && self.said.is_about_parameter(parameter.spellings())
-            && !(self.said.is_about_context()
-                || self.said.names_caller()
+            && !(self.has(ErrorCause::ContextTooLong)
+                || self.has(ErrorCause::Caller)
                 || self.needs_other_account())
     }
 
@@ -170,13 +182,15 @@ impl ProviderError {
 
     /// Returns true if the model cannot generate as much as the output bound allows.
     pub(crate) fn refuses_large_bound(&self) -> bool {
-        self.is_invalid_request() && self.said.is_about_large_bound()
+        self.is_invalid_request() && self.has(ErrorCause::LargeBound)
     }
 
     /// Returns true if the provider refuses the field `max_tokens` and not its value, as OpenAI's
     /// reasoning models do.
     pub(crate) fn refuses_max_tokens(&self) -> bool {
-        self.is_invalid_request() && self.said.is_about_unknown_parameter("max_tokens")
+        self.is_invalid_request()
+            && self.said.is_about_parameter(&["max_tokens"])
+            && self.has(ErrorCause::UnknownParameter)
     }
 
     fn is_invalid_request(&self) -> bool {
@@ -187,65 +201,19 @@ impl ProviderError {
     /// can read the reasoning of the conversation, or its limit of tokens per minute is larger than
     /// the request.
     pub(crate) fn needs_other_account(&self) -> bool {
-        let said = &self.said;
         self.category == ErrorCategory::Request
-            && (said.is_about_unknown_model(self.status)
-                || said.is_about_unknown_object()
-                || said.is_about_reasoning()
-                || said.exceeds_rate_limit())
-    }
-
-    /// The fault and the details of the error, for the retry policy.
-    pub(crate) fn as_failed_attempt(&self) -> FailedAttempt<'_> {
-        FailedAttempt {
-            fault: match self.category {
-                ErrorCategory::Request if self.needs_other_account() => Fault::Credential,
-                ErrorCategory::Request => Fault::Request,
-                ErrorCategory::Credential => Fault::Credential,
-                ErrorCategory::Limit => Fault::RateLimit,
-                ErrorCategory::Provider => Fault::ServerError,
-                ErrorCategory::Address => Fault::Redirect,
-            },
-            status: Some(self.status.as_u16()),
-            codes: &self.said.codes,
-        }
-    }
-
-    /// Returns true if the same credential may be used again for the request,
-    /// provided that the retry policy wants it.
-    pub(crate) fn may_repeat(&self) -> bool {
-        match self.category {
-            ErrorCategory::Credential | ErrorCategory::Address => false,
-            ErrorCategory::Request => {
-                self.should_retry != Some(false) && !self.needs_other_account()
-            }
-            ErrorCategory::Limit | ErrorCategory::Provider => self.is_retryable(),
-        }
-    }
-
-    /// Returns true if the provider does not offer the model, or not to this account.
-    pub(crate) fn is_model_unknown(&self) -> bool {
-        self.said.is_about_unknown_model(self.status)
-    }
-
-    /// Returns true if the quota of the account is spent. Waiting does not restore
-    /// it.
-    pub(crate) fn is_quota_spent(&self) -> bool {
-        self.said.is_quota_spent()
+            && (self.has(ErrorCause::UnknownModel)
+                || self.has(ErrorCause::UnknownObject)
+                || self.has(ErrorCause::InvalidReasoning)
+                || self.has(ErrorCause::LargerThanRateLimit))
     }
 
     /// Returns true if the account behind the credential has no credit or quota left.
     pub(crate) fn is_account_empty(&self) -> bool {
-        self.is_credential_error() && self.said.is_account_empty(self.status)
-    }
-
-    /// Returns true if the error of a request with these terms says nothing about other requests.
-    pub(crate) fn spares_others(&self, terms: &PriceTerms) -> bool {
-        let is_of_capacity = match self.category {
-            ErrorCategory::Limit => !self.is_quota_spent(),
-            category => category == ErrorCategory::Provider,
-        };
-        is_of_capacity && terms.has_own_capacity() || self.said.admits_smaller_requests()
+        matches!(
+            self.category,
+            ErrorCategory::Credential | ErrorCategory::Limit
+        ) && self.has(ErrorCause::AccountEmpty)
     }
 
     /// Returns true if a retry with the same credential may succeed.
@@ -253,12 +221,12 @@ impl ProviderError {
         match (self.category, self.status.as_u16()) {
             (ErrorCategory::Credential | ErrorCategory::Address, _)
             | (ErrorCategory::Request, 401 | 403 | 404) => false,
-            (ErrorCategory::Limit, _) => self.should_retry.unwrap_or(!self.is_quota_spent()),
+            (ErrorCategory::Limit, _) => self
+                .should_retry
+                .unwrap_or(!self.has(ErrorCause::QuotaSpent)),
             (ErrorCategory::Provider, _) => self.should_retry.unwrap_or(true),
-            // The official SDKs repeat a timeout and a conflict.
-            (ErrorCategory::Request, status) => {
-                self.should_retry.unwrap_or(matches!(status, 408 | 409))
-            }
+            // The official SDKs repeat a conflict.
+            (ErrorCategory::Request, status) => self.should_retry.unwrap_or(status == 409),
         }
     }
 
@@ -282,7 +250,7 @@ impl ProviderError {
     }
 
     pub(crate) fn replace_body(&mut self, body: Bytes) {
-        self.said = ProviderErrorBody::read(&body);
+        self.said = ProviderErrorBody::read(&body).with_status(self.status);
         self.body = Some(body);
     }
 
@@ -317,7 +285,7 @@ impl ProviderError {
                 let colon = if said.is_empty() { "" } else { ": " };
                 let status = self.status.as_u16();
                 let message = format!("provider '{provider}' returned {status}{colon}{said}");
-                let mut reply = ErrorReply::new(reason_of(self.status), message);
+                let mut reply = ErrorReply::new(reason_of(self.status, self.category), message);
                 reply.status = Some(status);
                 reply
             }
@@ -334,9 +302,9 @@ impl ProviderError {
         let mut reply = match self.replacement(provider) {
             Some(message) => ErrorReply::new(ErrorReason::UpstreamFailed, message),
             None => {
-                let reason = match self.said.is_about_context() {
+                let reason = match self.has(ErrorCause::ContextTooLong) {
                     true => ErrorReason::ContextTooLong,
-                    false => reason_of(self.status),
+                    false => reason_of(self.status, self.category),
                 };
                 let said = &self.said.message;
                 let message = match reason {
@@ -392,39 +360,54 @@ pub(crate) fn not_available(provider: &str) -> String {
     )
 }
 
+/// Returns true for a text that can be no sentence, and so cannot quote a prompt.
+pub(crate) fn is_plain_code(code: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    code.len() <= 64 && code.bytes().all(is_plain)
+}
+
+/// Returns true if a service that is no provider may succeed at the next attempt.
+pub(crate) fn is_transient(status: StatusCode) -> bool {
+    let error = ProviderErrorBody::default().with_status(status);
+    matches!(
+        category(status, &error, true),
+        ErrorCategory::Provider | ErrorCategory::Limit
+    )
+}
+
+/// `ours`: the request carried our own credential, not the client's.
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {
     match status.as_u16() {
         ..=399 => ErrorCategory::Address,
+        429 | 500.. if error.has(ErrorCause::Filtered) => ErrorCategory::Request,
         // Waiting does not help, and smaller requests pass.
-        429 if error.exceeds_rate_limit() => ErrorCategory::Request,
+        429 if error.has(ErrorCause::LargerThanRateLimit) => ErrorCategory::Request,
         429 => ErrorCategory::Limit,
-        // 498 is Groq's status for a service tier without capacity.
-        498 | 500.. => ErrorCategory::Provider,
-        // A model of Bedrock has failed. With a code, it is OpenAI about an MCP server of the client.
-        424 if error.codes.is_empty() => ErrorCategory::Provider,
+        500.. => ErrorCategory::Provider,
+        _ if error.has(ErrorCause::ProviderFailure) => ErrorCategory::Provider,
         // Errors about the client's own credential are for the client.
         _ if !ours => ErrorCategory::Request,
         401 | 407 => ErrorCategory::Credential,
-        _ if error.names_caller() => ErrorCategory::Request,
+        _ if error.has(ErrorCause::Caller) => ErrorCategory::Request,
         402 => ErrorCategory::Credential,
         // Without a readable body, a proxy in front of the API refused the
         // request.
         403 if !error.is_readable => ErrorCategory::Credential,
-        _ if error.is_about_account(status) => ErrorCategory::Credential,
+        _ if error.is_about_account() => ErrorCategory::Credential,
         _ => ErrorCategory::Request,
     }
 }
 
 /// The reason that corresponds to a status.
-fn reason_of(status: StatusCode) -> ErrorReason {
+fn reason_of(status: StatusCode, category: ErrorCategory) -> ErrorReason {
     match status.as_u16() {
         403 => ErrorReason::Forbidden,
         404 => ErrorReason::NotFound,
         413 => ErrorReason::BodyTooLarge,
         429 => ErrorReason::UpstreamRateLimited,
-        504 => ErrorReason::UpstreamTimeout,
-        503 | 529 => ErrorReason::Overloaded,
-        500.. => ErrorReason::UpstreamFailed,
+        503 | 529 => ErrorReason::UpstreamOverloaded,
+        408 | 504 => ErrorReason::UpstreamTimeout,
+        _ if category == ErrorCategory::Provider => ErrorReason::UpstreamFailed,
         _ => ErrorReason::InvalidRequest,
     }
 }

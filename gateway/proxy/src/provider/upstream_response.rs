@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use gateway_net::upstream::{ActiveRequest, ResponseBody, ResponseError, Upstream};
+use gateway_net::upstream::{ResponseBody, ResponseError, Upstream};
 use gateway_protocol::ApiOperation;
 use gateway_protocol::translation::ResponseTranslation;
 use http::response::Parts;
@@ -17,8 +17,8 @@ pub(crate) struct UpstreamResponse {
     pub parts: Parts,
     pub body: Body,
     pub upstream: Arc<Upstream>,
-    /// Counts the request as in flight; `None` for an error.
-    pub active: Option<ActiveRequest>,
+    /// For a response that is not streamed: until when it may have only keep-alives.
+    pub content_by: Option<Instant>,
     pub hide_usage: bool,
     /// The provider's endpoint.
     pub endpoint: ApiOperation,

@@ -45,6 +45,7 @@ fn is_passing(reason: ErrorReason) -> bool {
         ErrorReason::RequestTimeout
         | ErrorReason::RateLimited
         | ErrorReason::UpstreamFailed
+        | ErrorReason::UpstreamOverloaded
         | ErrorReason::UpstreamRateLimited
         | ErrorReason::GuardrailUnavailable
         | ErrorReason::NotReady

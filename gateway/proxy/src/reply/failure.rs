@@ -106,7 +106,9 @@ async fn refuse(
     {
         Some(endpoint) => {
             let event = early_head::error_event(endpoint, &request.ctx.origin.request_id, &error);
-            response::write_body(session, event, true).await
+            let trailer = gateway_protocol::error_trailer(endpoint, &event, None);
+            let end = [&event[..], trailer.unwrap_or_default().as_bytes()].concat();
+            response::write_body(session, end.into(), true).await
         }
         None => response::send_whole(session, head, error).await,
     };
@@ -123,6 +125,7 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
         .account
         .as_ref()
         .is_some_and(|it| it.next_attempt() > 1);
+    let of_attempt = request.account.as_ref().map(|it| it.outcome().end);
     let guard = match &mut request.account {
         Some(account) => &mut account.guard,
         None => request.guard.get_or_insert_with(|| {
@@ -146,12 +149,14 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
         .clone_from(&reply.refusing_limit);
     guard.status = reply.status(request.ctx.protocol).as_u16();
     guard.end = match reply.reason {
-        ErrorReason::UpstreamTimeout => EndReason::Timeout,
+        ErrorReason::UpstreamTimeout if of_attempt.is_none() => EndReason::Timeout,
         ErrorReason::Internal => EndReason::Panic,
         ErrorReason::GuardrailBlocked => EndReason::Refused,
         _ if !guard.is_admitted() => EndReason::Refused,
         // It could not be translated.
         ErrorReason::InvalidRequest if !is_sent => EndReason::Refused,
-        _ => EndReason::UpstreamError,
+        _ => of_attempt
+            .filter(|end| *end != EndReason::Success)
+            .unwrap_or(EndReason::UpstreamError),
     };
 }

@@ -1,12 +1,15 @@
 //! Gets the upstream choices for a model from `policy::route`, and reports what the rules did.
 
 use gateway_protocol::ApiOperation;
-use policy::{Choice, RouteDecision, RouteRefusal, RuleOutcome, RuleStep};
+use policy::{Choice, RouteDecision, RouteExplanation, RouteRefusal, RuleOutcome, RuleStep};
 
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::routing::provider_api::keep_serving;
 use crate::routing::rule_input::RuleInput;
 use crate::state::context::CallContext;
+
+const NOT_SERVING: &str = "its provider does not serve this endpoint";
+const NOT_AT_SITE: &str = "this node cannot use its provider";
 
 /// With `is_translated`, providers with another protocol are choices too.
 pub(crate) fn find_route(
@@ -17,17 +20,33 @@ pub(crate) fn find_route(
     is_translated: bool,
     conversation: Option<u64>,
 ) -> Result<RouteDecision, ErrorReply> {
-    let mut routed = route(
-        call,
-        input,
-        model,
-        endpoint,
-        is_translated,
-        conversation.unwrap_or_else(rand::random),
-    )
-    .map_err(|refusal| route_error_reply(refusal, model))?;
+    let seed = conversation.unwrap_or_else(rand::random);
+    let routed = route(call, input, model, endpoint, is_translated, seed);
+    let (origin, policy) = (&call.origin, &call.live.policy);
+    let rule = routed.decided_by();
+    origin.routing.set_rule(rule.cloned());
+    for skipped in &routed.skipped {
+        let choice = skipped.name.clone();
+        origin.routing.skip(&origin.request_id, choice, skipped.why);
+    }
+    let is_redirected = rule.is_some();
+    let mut routed = routed.into_decision().map_err(|refusal| {
+        let mut reply = route_error_reply(refusal, model);
+        if is_redirected {
+            reply.message.push_str(", as a routing rule routes it");
+        }
+        reply
+    })?;
+    origin
+        .filter_choices(policy, &mut routed.choices, NOT_SERVING, |choices| {
+            *choices = keep_serving(&call.live, endpoint, std::mem::take(choices))?;
+            Ok(())
+        })
+        .map_err(|refusal| route_error_reply(refusal, model))?;
     record_rule_matches(call, &routed.trace);
-    crate::intake::site::keep_usable(call, &mut routed.choices)?;
+    origin.filter_choices(policy, &mut routed.choices, NOT_AT_SITE, |choices| {
+        crate::intake::site::keep_usable(call, choices)
+    })?;
     Ok(routed)
 }
 
@@ -46,7 +65,9 @@ pub(crate) fn configured_order(
         endpoint.crosses_protocols(),
         0,
     );
-    routed.map(|routed| routed.choices).unwrap_or_default()
+    let choices = routed.outcome;
+    let choices = choices.and_then(|choices| keep_serving(&call.live, endpoint, choices));
+    choices.unwrap_or_default()
 }
 
 fn route(
@@ -56,16 +77,16 @@ fn route(
     endpoint: ApiOperation,
     is_translated: bool,
     seed: u64,
-) -> Result<RouteDecision, RouteRefusal> {
+) -> RouteExplanation {
     if let Some(pinned) = &call.origin.pinned {
-        return Ok(RouteDecision {
-            choices: vec![Choice {
+        return RouteExplanation {
+            outcome: Ok(vec![Choice {
                 model: pinned.model,
                 credential: None,
-            }],
+            }]),
             trace: Vec::new(),
             skipped: Vec::new(),
-        });
+        };
     }
     let rule_fields = input.rule_fields(&call.live.policy);
     let request = policy::RouteRequest {
@@ -77,9 +98,7 @@ fn route(
         demand: input.demand,
         ..route_request(model, endpoint, seed, call.services.clock.now())
     };
-    let mut routed = policy::route(&call.live.policy, &call.caller.key, &request)?;
-    routed.choices = keep_serving(&call.live, endpoint, routed.choices)?;
-    Ok(routed)
+    policy::route_with_reasons(&call.live.policy, &call.caller.key, &request)
 }
 
 /// What routing reads of a request without headers, parameters, tokens or an end user.

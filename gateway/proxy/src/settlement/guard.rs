@@ -12,9 +12,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster::site::CLOCK_STEP_MS;
 use cluster_store::{
-    Basis, EndReason, RefusedCaller, RefusingLimit, StoredObject, UsageDetails, UsageRecord,
+    Basis, Concern, EndReason, Phase, RefusedCaller, RefusingLimit, SkippedChoice, StoredObject,
+    TimelineStep, UsageDetails, UsageRecord,
 };
 use gateway_config::live::LiveConfig;
+use gateway_net::clock;
 use gateway_protocol::json_index::JsonIndex;
 use gateway_protocol::{ApiOperation, ErrorReason};
 use gateway_telemetry::otlp::{RequestExporter, TraceContext};
@@ -27,7 +29,9 @@ use crate::intake::auth::CallerIdentity;
 use crate::intake::origin::Origin;
 use crate::limits::wait_queue::RunningRequest;
 use crate::state::context::{CallContext, RequestContext};
+use crate::state::routing_notes::Routing;
 use crate::state::services::Services;
+use crate::state::timeline::Phases;
 
 /// What a request asked for and what it used. Fields that do not apply keep their default.
 #[derive(Debug, Default)]
@@ -68,8 +72,10 @@ pub(crate) struct Outcome {
     pub first_byte: Option<Duration>,
     /// Until the client got the first output of a stream.
     pub first_token: Option<Duration>,
-    /// The time spent in the gateway.
-    pub overhead: Option<Duration>,
+    /// Whom the fault concerns with which the last attempt has ended.
+    pub concern: Option<Concern>,
+    /// True for a request to a model, whose time in the gateway is a metric.
+    pub has_overhead: bool,
     pub trace: TraceDetails,
     /// For the trace and the content log.
     pub content: Option<Box<otlp::Content>>,
@@ -105,6 +111,8 @@ pub(crate) struct RequestGuard {
     pub outcome: Outcome,
     /// Set by the settlement.
     duration: Option<Duration>,
+    /// Set by the settlement, unless the usage record implies it.
+    timeline: Vec<TimelineStep>,
     is_finished: bool,
 }
 
@@ -126,6 +134,7 @@ impl RequestGuard {
             end: EndReason::Shutdown,
             outcome: Outcome::default(),
             duration: None,
+            timeline: Vec::new(),
             is_finished: false,
         }
     }
@@ -150,6 +159,7 @@ impl RequestGuard {
                 ..Outcome::default()
             },
             duration: None,
+            timeline: Vec::new(),
             is_finished: false,
         }
     }
@@ -265,7 +275,11 @@ impl RequestGuard {
         if self.is_settled() {
             return;
         }
-        self.duration = Some(self.started.elapsed());
+        let overhead = self.stop_clock();
+        let Routing { rule, skipped } = self.origin.routing.take();
+        if !self.is_admitted {
+            self.outcome.rule = rule;
+        }
         self.running.clear();
         let reservation = self.reservation.take();
         let charges = reservation.map(|reservation| {
@@ -273,7 +287,17 @@ impl RequestGuard {
             self.services.queues.wake();
             charges
         });
-        self.count();
+        self.count(overhead);
+        tracing::debug!(
+            request_id = %self.origin.request_id,
+            status = self.status,
+            end = self.end.as_str(),
+            reason = self.outcome.reason,
+            limit = self.outcome.limit.as_deref(),
+            concern = self.outcome.concern.map(Concern::as_str),
+            timeline = ?self.phases(),
+            "a request has ended"
+        );
         if let Some(pinned) = &self.origin.pinned {
             // The test may have stopped waiting.
             let _ = pinned
@@ -293,7 +317,7 @@ impl RequestGuard {
                 details.get_or_insert_default().has_content = true;
             }
             self.services.recorder.record(UsageRecord {
-                details: self.with_diagnosis(details),
+                details: self.with_diagnosis(details, skipped),
                 objects: std::mem::take(&mut self.outcome.objects),
                 charges: charges.unwrap_or_default(),
                 ..self.record()
@@ -302,15 +326,60 @@ impl RequestGuard {
             self.count_refusal(cause, false);
             let key = self.key().map_or("", |key| &key.name);
             self.services.refusals.record(key, cause, || UsageRecord {
-                details: self.with_diagnosis(None),
+                details: self.with_diagnosis(None, skipped),
                 end: EndReason::Refused,
                 ..self.record()
             });
         }
     }
 
+    /// Fixes the duration and the timeline, and returns the part that was Tyr's.
+    fn stop_clock(&mut self) -> Duration {
+        let now = clock::monotonic();
+        let duration = *self.duration.insert(now - self.started);
+        let overhead = self.origin.timeline.totals(now).overhead;
+        let steps = self.origin.timeline.steps(millis(duration));
+        let is_implied = |step: &TimelineStep| match step.phase {
+            Phase::Provider => self.outcome.attempts == 1,
+            Phase::Generation => self.outcome.first_token.is_some(),
+            Phase::Processing => self.outcome.attempts == 0,
+            _ => false,
+        };
+        if !steps.iter().all(is_implied) {
+            self.timeline = steps;
+        }
+        overhead
+    }
+
+    /// Returns the milliseconds of each phase that the usage record shows.
+    fn phases(&self) -> Phases {
+        if !self.timeline.is_empty() {
+            return Phases::new(&self.timeline);
+        }
+        let (first_token, duration) = (
+            self.outcome.first_token.map(millis),
+            millis(self.duration()),
+        );
+        Phases::new(&TimelineStep::implied(
+            self.outcome.attempts,
+            first_token,
+            duration,
+        ))
+    }
+
     /// Adds what an operator needs to find the request and its fault.
-    fn with_diagnosis(&self, mut details: Option<Box<UsageDetails>>) -> Option<Box<UsageDetails>> {
+    fn with_diagnosis(
+        &self,
+        mut details: Option<Box<UsageDetails>>,
+        skipped: Vec<SkippedChoice>,
+    ) -> Option<Box<UsageDetails>> {
+        let concern = self.outcome.concern;
+        if concern.is_some() || !skipped.is_empty() || !self.timeline.is_empty() {
+            let details = details.get_or_insert_default();
+            details.concern = concern;
+            details.skipped = skipped;
+            details.timeline.clone_from(&self.timeline);
+        }
         if self.origin.request_id != self.origin.record_id {
             details.get_or_insert_default().client_request_id =
                 Some(self.origin.request_id.clone());
@@ -394,7 +463,7 @@ impl RequestGuard {
         }
     }
 
-    fn count(&self) {
+    fn count(&self, overhead: Duration) {
         let Some(endpoint) = self.endpoint else {
             return;
         };
@@ -417,7 +486,7 @@ impl RequestGuard {
             total: self.duration(),
             first_byte: outcome.first_byte,
             first_token: outcome.first_token,
-            overhead: outcome.overhead,
+            overhead: outcome.has_overhead.then_some(overhead),
         });
         series.tokens(&outcome.usage);
         series.cost(outcome.cost);
@@ -459,6 +528,11 @@ impl RequestGuard {
         let outcome = &self.outcome;
         let is_served = self.is_admitted || outcome.reason.is_none();
         let tokens = outcome.usage.total().saturating_add(outcome.earlier_tokens);
+        let phases = if is_served {
+            self.phases()
+        } else {
+            Phases::default()
+        };
         tracing::info!(
             target: "tyr::access",
             request_id = &*self.origin.request_id,
@@ -479,6 +553,7 @@ impl RequestGuard {
             detail = outcome.detail.as_deref(),
             limit = outcome.limit.as_deref(),
             end = is_served.then_some(self.end.as_str()),
+            concern = outcome.concern.map(Concern::as_str),
             stream = self.is_admitted.then_some(outcome.stream),
             attempts = self.is_admitted.then_some(outcome.attempts),
             tokens = self.is_admitted.then_some(tokens),
@@ -486,6 +561,15 @@ impl RequestGuard {
             first_byte_ms = outcome.first_byte.map(millis),
             first_token_ms = outcome.first_token.map(millis),
             duration_ms = is_served.then_some(millis(self.duration())),
+            node_ms = phases.of(Phase::Node),
+            read_ms = phases.of(Phase::Read),
+            guardrails_ms = phases.of(Phase::Guardrails),
+            queue_ms = phases.of(Phase::Queue),
+            cluster_ms = phases.of(Phase::Cluster),
+            backoff_ms = phases.of(Phase::Backoff),
+            provider_ms = phases.of(Phase::Provider),
+            generation_ms = phases.of(Phase::Generation),
+            processing_ms = phases.of(Phase::Processing),
             "{}",
             if is_served { "request" } else { "refused" },
         );
@@ -497,7 +581,7 @@ impl RequestGuard {
         else {
             return;
         };
-        let cost = self.total_cost();
+        let (cost, phases) = (self.total_cost(), self.phases());
         let outcome = std::mem::take(&mut self.outcome);
         exporter.export(otlp::FinishedRequest {
             trace: trace.clone(),
@@ -524,6 +608,7 @@ impl RequestGuard {
             cost,
             first_byte: outcome.first_byte,
             first_token: outcome.first_token,
+            phases: phases.named().collect(),
             finish_reason: outcome.trace.finish_reason,
             response_model: outcome.trace.response_model,
             content: outcome

@@ -5,5 +5,7 @@ pub(crate) mod held_bytes;
 pub(crate) mod offload;
 pub(crate) mod request;
 pub(crate) mod request_error;
+pub(crate) mod routing_notes;
 pub(crate) mod services;
 pub(crate) mod subrequest;
+pub(crate) mod timeline;

@@ -1,7 +1,6 @@
 //! The state that Pingora passes from one phase of a request to the next.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_config::live::LiveConfig;
@@ -38,8 +37,6 @@ pub(crate) struct ModelRequest {
     pub body: Bytes,
     /// The body before the guardrails, if they depend on the provider.
     pub unchecked_body: Option<Bytes>,
-    /// How long the client took to send the body. This is not overhead of the gateway.
-    pub upload_time: Duration,
     /// The headers and the query for routing rules and providers.
     pub headers: HeaderMap,
     pub query: Option<String>,

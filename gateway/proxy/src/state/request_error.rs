@@ -1,7 +1,6 @@
 //! Why a request ends without a complete response of a provider.
 
 use std::future::Future;
-use std::pin::Pin;
 
 use futures_util::FutureExt;
 use pingora_core::ErrorType;
@@ -41,23 +40,6 @@ pub(crate) async fn until_disconnect<F: Future>(
         output = future => Ok(output),
         () = client_disconnected(session) => Err(RequestError::ClientGone),
     }
-}
-
-/// The same, but goes on waiting after a disconnect if `must_complete` returns true. `is_gone` is
-/// set then.
-pub(crate) async fn until_cancel<F: Future>(
-    session: &mut ServerSession,
-    is_gone: &mut bool,
-    must_complete: impl FnOnce() -> bool,
-    mut future: Pin<&mut F>,
-) -> Result<F::Output, RequestError> {
-    if !*is_gone {
-        match until_disconnect(session, future.as_mut()).await {
-            Err(_) if must_complete() => *is_gone = true,
-            ended => return ended,
-        }
-    }
-    Ok(future.await)
 }
 
 /// Fails if the client is known to have disconnected. The request's body must have been read.

@@ -143,6 +143,8 @@ pub struct FinishedRequest {
     pub first_byte: Option<Duration>,
     /// From the beginning until the first generated output of a stream.
     pub first_token: Option<Duration>,
+    /// The milliseconds of each phase that took any. They add up to `duration`.
+    pub phases: Vec<(&'static str, u64)>,
     /// Why the model stopped, in the provider's word.
     pub finish_reason: Option<String>,
     /// The model that the response names.

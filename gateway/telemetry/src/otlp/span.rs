@@ -144,6 +144,12 @@ fn server_span(request: &FinishedRequest) -> SpanData {
     if let Some(time) = request.first_token {
         own.push(KeyValue::new("tyr.time_to_first_token", time.as_secs_f64()));
     }
+    for (phase, ms) in &request.phases {
+        own.push(KeyValue::new(
+            format!("tyr.{phase}_ms"),
+            saturating_i64(*ms),
+        ));
+    }
     for (name, value) in &request.tags {
         own.push(KeyValue::new(format!("tyr.tag.{name}"), value.clone()));
     }

@@ -28,6 +28,7 @@ fn request(content: Option<Content>) -> FinishedRequest {
         cost: NanoUsd::ZERO,
         first_byte: None,
         first_token: None,
+        phases: Vec::new(),
         finish_reason: None,
         response_model: None,
         content,

@@ -1,6 +1,9 @@
 """What clients see of errors, broken streams and requests that a provider cannot serve."""
 
+import json
+import subprocess
 from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
 from typing import Any
 
 import anthropic
@@ -77,13 +80,28 @@ def test_errors_have_their_status(stack: Stack, ask: Ask) -> None:
 
 
 @asks
-def test_an_error_in_a_stream_is_raised(stack: Stack, ask: Ask) -> None:
+@pytest.mark.parametrize("fault", ["error", "end", "half"])
+def test_a_broken_stream_is_raised(stack: Stack, ask: Ask, fault: str) -> None:
     for provider, model in MODELS.items():
         seen = ""
         with pytest.raises(ERRORS):
-            for text in ask(stack.url, model, "[[then=error]]"):
+            for text in ask(stack.url, model, f"[[then={fault}]]"):
                 seen += text
         assert seen == "Hello, ", provider
+
+
+@pytest.mark.parametrize("client", ASKS)
+def test_a_broken_stream_is_raised_in_javascript(stack: Stack, client: str) -> None:
+    cases = [
+        {"model": model, "text": f"[[then={fault}]]"}
+        for model in MODELS.values()
+        for fault in ("error", "end", "half")
+    ]
+    script = Path(__file__).parents[1] / "js" / "read_streams.mjs"
+    command = ["node", script, client, stack.url, key("raw"), json.dumps(cases)]
+    results = json.loads(subprocess.check_output(command, timeout=300))
+    for case, result in zip(cases, results, strict=True):
+        assert result["error"] and result["text"] == "Hello, ", (case, result)
 
 
 @asks

@@ -10,6 +10,20 @@ const all = (selector, within = document.body) => /** @type {HTMLElement[]} */ (
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
+ * Returns the controls of a part, each with a name that it keeps when rows are added or change their order.
+ * @param {HTMLElement} part
+ * @returns {[string, HTMLElement][]}
+ */
+function controlsOf(part) {
+  const counts = new Map();
+  return all("a, button, [tabindex], details, summary", part).map((it) => {
+    const name = [it.tagName, it.closest("details")?.className, ...["href", "value", "aria-label"].map((each) => it.getAttribute(each))].join();
+    counts.set(name, (counts.get(name) ?? 0) + 1);
+    return [`${name} ${counts.get(name)}`, it];
+  });
+}
+
+/**
  * Replaces the content of a part by that of the same part of another page. Returns false if that has none.
  * @param {HTMLElement} part
  * @param {string} url
@@ -19,17 +33,16 @@ async function load(part, url, options) {
   const response = await fetch(new URL(url, root), { signal: AbortSignal.timeout(30_000), ...options });
   const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(part.id);
   if (!fresh) return false;
-  const controls = () => all("a, [tabindex], details, summary", part);
-  const states = controls().map((it) => ({
-    hasFocus: it === document.activeElement,
-    isOpen: it.hasAttribute("open"),
-    scrollLeft: it.scrollLeft,
-  }));
+  const states = new Map(
+    controlsOf(part).map(([name, it]) => [name, { hasFocus: it === document.activeElement, isOpen: it.hasAttribute("open"), scrollLeft: it.scrollLeft }]),
+  );
   part.replaceChildren(...fresh.childNodes);
-  for (const [index, it] of controls().slice(0, states.length).entries()) {
-    it.toggleAttribute("open", states[index].isOpen);
-    it.scrollLeft = states[index].scrollLeft;
-    if (states[index].hasFocus) it.focus({ preventScroll: true });
+  for (const [name, it] of controlsOf(part)) {
+    const state = states.get(name);
+    if (!state) continue;
+    it.toggleAttribute("open", state.isOpen);
+    it.scrollLeft = state.scrollLeft;
+    if (state.hasFocus) it.focus({ preventScroll: true });
   }
   return true;
 }

@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use outbound::OutboundProxy;
 
 use super::connector::Io;
-use super::socket::Cork;
+use super::socket::{Cork, WeakSocket};
 use crate::upstream::SendError;
 
 /// Maximum buffer of a connection; also limits the head of a response.
@@ -30,6 +30,7 @@ pub(super) struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once the connection has ended.
     driver: Option<Driver>,
+    pub(super) socket: WeakSocket,
     forwarder: Option<OutboundProxy>,
     /// An intermediary may disagree about where the last response ended.
     is_ambiguous: bool,
@@ -47,12 +48,14 @@ impl Http1Connection {
             .handshake(TokioIo::new(io));
         let (sender, driver) = handshake.await.map_err(io::Error::other)?;
         let mut driver = driver.with_upgrades();
+        let socket = cork.socket();
         let driver: Driver = Box::pin(poll_fn(move |cx| {
             cork.batch(cx, |cx| Pin::new(&mut driver).poll(cx))
         }));
         Ok(Http1Connection {
             sender,
             driver: Some(driver),
+            socket,
             forwarder,
             is_ambiguous: false,
         })

@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connector::Io;
 use super::frame_filter::{FrameFilter, ReadSignals, SMALL_FRAME_BUDGET};
-use super::socket::Cork;
+use super::socket::{Cork, WeakSocket};
 
 /// Most concurrent requests on a connection, unless the server allows fewer.
 pub(super) const STREAMS_MAX: usize = 64;
@@ -65,6 +65,7 @@ struct Activity {
     streams: AtomicUsize,
     cancellations: AtomicUsize,
     responded_at: Mutex<Instant>,
+    socket: WeakSocket,
 }
 
 /// One of the concurrent streams of a connection. Dropping it cancels an unfinished request.
@@ -99,6 +100,7 @@ impl Http2Connection {
             .handshake(io);
         let (sender, mut connection) = handshake.await.map_err(io::Error::other)?;
         let pings = connection.ping_pong();
+        let socket = cork.socket();
         let mut drive =
             move |cx: &mut Context<'_>| cork.batch(cx, |cx| Pin::new(&mut connection).poll(cx));
         let settings = poll_fn(|cx| match drive(cx) {
@@ -125,6 +127,7 @@ impl Http2Connection {
                 streams: 0.into(),
                 cancellations: 0.into(),
                 responded_at: Instant::now().into(),
+                socket,
             }),
             signals,
         })
@@ -168,6 +171,10 @@ impl Http2Stream {
 
     pub(super) fn note_response(&self) {
         *self.activity.responded_at.lock() = Instant::now();
+    }
+
+    pub(super) fn socket(&self) -> &WeakSocket {
+        &self.activity.socket
     }
 
     pub(super) fn send(

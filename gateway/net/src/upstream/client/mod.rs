@@ -115,7 +115,7 @@ impl Client {
             let (Slot::Http1(Pooled { address, .. }) | Slot::Http2(_, address)) = &slot;
             let address = Arc::clone(address);
             progress.note_started(&address);
-            let response = self.exchange(slot, &pool, request).await;
+            let response = self.exchange(slot, &pool, request, progress).await;
             match &response {
                 Err(error) if resends < RESENDS_MAX && error.is_unprocessed() => {
                     resends += 1;
@@ -139,6 +139,7 @@ impl Client {
         slot: Slot,
         pool: &SharedPool,
         request: &mut Request<Full<Bytes>>,
+        progress: &SendProgress,
     ) -> Result<Response<WireBody>, SendError> {
         let response = match slot {
             Slot::Http1(mut pooled) => {
@@ -147,6 +148,7 @@ impl Client {
                     .connection
                     .send(std::mem::take(request), &self.host)
                     .await?;
+                progress.note_read_delay(pooled.connection.socket.read_delay());
                 response.map(|body| Source::Http1(body, pooled, Arc::clone(pool)))
             }
             Slot::Http2(mut stream, _) => {
@@ -155,6 +157,7 @@ impl Client {
                 self.capacity.store(stream.limit(), Relaxed);
                 let response = response?;
                 stream.note_response();
+                progress.note_read_delay(stream.socket().read_delay());
                 response.map(|body| Source::Http2(body, stream))
             }
         };

@@ -4,16 +4,21 @@
 //! calls cost more than the encryption. The buffers here exist only while they hold data.
 
 use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
+use pingora_core::protocols::l4::ext::get_tcp_info;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::io::{poll_read_buf, poll_write_buf};
+
+use crate::{clock, socket_wait};
 
 /// Most bytes that are read ahead, and about the most that are held back.
 const BUFFER: usize = 64 * 1024;
@@ -73,9 +78,19 @@ impl WeakSocket {
         let writer = self.0.upgrade()?;
         Some(work(writer.lock().half.as_ref()))
     }
+
+    /// Returns how long the data that was just read has waited for this node.
+    pub(super) fn read_delay(&self) -> Option<Duration> {
+        let read_info = || self.with(|tcp| get_tcp_info(tcp.as_raw_fd()).ok())?;
+        socket_wait::measure(clock::monotonic(), read_info)
+    }
 }
 
 impl Cork {
+    pub(super) fn socket(&self) -> WeakSocket {
+        WeakSocket(Arc::downgrade(&self.0))
+    }
+
     /// Holds back what `work` writes, and then sends it. The task is woken if some is left.
     pub(super) fn batch<T>(
         &self,

@@ -58,6 +58,9 @@ pub struct ActiveRequest {
     has_other_credentials: bool,
     max_backoff: Duration,
     began: Instant,
+    /// Its response has begun, and was counted as a success.
+    has_succeeded: bool,
+    is_overdue: bool,
     /// How long the response, or the first output of a stream, took.
     pub latency: Duration,
     /// Its part of the endpoint's capacity, if there is one.
@@ -91,6 +94,8 @@ impl Upstream {
             has_other_credentials: credential_id.is_some() && self.credentials.len() > 1,
             max_backoff: self.config.longest_pause(),
             began: now,
+            has_succeeded: false,
+            is_overdue: false,
             latency: Duration::ZERO,
             slot: None,
         };
@@ -109,10 +114,30 @@ impl ActiveRequest {
         self.began
     }
 
-    /// Records that a successful response has begun.
-    pub fn succeeded(&self) {
+    /// Returns false if the request has the client's credential.
+    pub fn has_own_credential(&self) -> bool {
+        self.credential.is_some()
+    }
+
+    /// Lists the attempt among those that have waited long for their response to begin.
+    pub fn note_overdue(&mut self) {
+        if let Some(model) = self.scope.model.as_ref().filter(|_| !self.has_succeeded)
+            && !std::mem::replace(&mut self.is_overdue, true)
+        {
+            self.endpoint.overdue.add(model, self.began);
+        }
+    }
+
+    /// Records that the model has begun to respond. A long stream must close a circuit before its
+    /// end, so a failure may still follow. Only the first call has an effect.
+    pub fn succeeded(&mut self) {
+        if std::mem::replace(&mut self.has_succeeded, true) {
+            return;
+        }
         let now = clock::monotonic();
-        if self.scope.model.is_some() {
+        if let Some(model) = &self.scope.model {
+            let overdue_for = std::mem::take(&mut self.is_overdue).then(|| now - self.began);
+            self.endpoint.overdue.note_success(model, overdue_for);
             self.targets().for_each(|target| target.note_success(now));
         }
         self.for_each_circuit(|circuit| self.record_success(circuit, now));
@@ -125,22 +150,29 @@ impl ActiveRequest {
         }
     }
 
-    /// Records a failure. Returns the part whose outage begins with it, if any.
+    /// Records a failure, which operators read as `error`. Returns the part whose outage begins with
+    /// it, if any.
     pub fn failed(
         &self,
         culprit: Culprit,
         reason: CooldownReason,
         retry_after: Option<Duration>,
+        error: String,
     ) -> Option<Scope> {
-        let mut failure = Failure {
+        // An endpoint has not seen the request. After a late failure, the beginning of a probe's
+        // response would prove nothing.
+        let is_of_any_request = culprit == Culprit::Endpoint || self.has_succeeded;
+        let failure = Failure {
+            reason,
             retry_after,
-            ..self.failure(reason)
+            request: Some(self.request)
+                .filter(|_| !is_of_any_request)
+                .unwrap_or_default(),
+            began: self.began,
+            follows_success: self.has_succeeded,
+            max_backoff: self.max_backoff,
         };
-        if culprit == Culprit::Endpoint {
-            // The endpoint has not seen the request.
-            failure.request = RequestTraits::default();
-        }
-        let outage = self.charge(culprit, &failure);
+        let outage = self.charge(culprit, &failure, &Arc::new(error));
         self.mark_target_failed();
         outage
     }
@@ -152,17 +184,6 @@ impl ActiveRequest {
             self.circuit(&self.scope, now)
                 .update(|breaker| breaker.record_inconclusive(now));
         }
-    }
-
-    /// Records that a response which had begun has failed.
-    pub fn broke_off(&self) {
-        let failure = Failure {
-            follows_success: true,
-            // The head of a probe's response would prove nothing.
-            request: RequestTraits::default(),
-            ..self.failure(CooldownReason::Errors)
-        };
-        self.charge(Culprit::Model, &failure);
     }
 
     /// Returns true if the model may have served another request since this one began. Its
@@ -206,23 +227,12 @@ impl ActiveRequest {
             .for_each(|target| target.note_latency(log_ratio));
     }
 
-    fn failure(&self, reason: CooldownReason) -> Failure {
-        Failure {
-            reason,
-            retry_after: None,
-            request: self.request,
-            began: self.began,
-            follows_success: false,
-            max_backoff: self.max_backoff,
-        }
-    }
-
-    fn charge(&self, culprit: Culprit, failure: &Failure) -> Option<Scope> {
+    fn charge(&self, culprit: Culprit, failure: &Failure, error: &Arc<String>) -> Option<Scope> {
         let (scope, is_repeat) = match culprit {
             Culprit::Endpoint => (Scope::default(), false),
             _ if self.scope.model.is_none() => return None,
             Culprit::ModelOrCredential if self.has_other_credentials => {
-                return self.charge_model_or_credential(failure);
+                return self.charge_model_or_credential(failure, error);
             }
             Culprit::Model | Culprit::ModelOrCredential => {
                 (self.model_scope(), self.repeats_endpoint)
@@ -240,6 +250,7 @@ impl ActiveRequest {
         };
         let now = clock::monotonic();
         let circuit = self.circuit(&scope, now);
+        circuit.last_error.store(Some(error.clone()));
         let before = circuit.update(|breaker| {
             if is_repeat && !failure.reason.is_conclusive() {
                 breaker.record_inconclusive(now);
@@ -250,7 +261,7 @@ impl ActiveRequest {
         (before.outage(now).is_none() && circuit.breaker().outage(now).is_some()).then_some(scope)
     }
 
-    fn charge_model_or_credential(&self, failure: &Failure) -> Option<Scope> {
+    fn charge_model_or_credential(&self, failure: &Failure, error: &Arc<String>) -> Option<Scope> {
         let circuits = &self.endpoint.circuits;
         let is_model_open = || {
             let circuit = circuits.get(&self.model_scope());
@@ -270,14 +281,14 @@ impl ActiveRequest {
             .iter()
             .any(|circuit| circuit.scope != self.scope && is_failing_credential(circuit));
         if has_witness || is_model_open() {
-            let outage = self.charge(Culprit::Model, failure);
+            let outage = self.charge(Culprit::Model, failure, error);
             if is_model_open() {
                 // The model's outage explains their failures, and one probe should end it.
                 circuits.remove(is_failing_credential);
                 return outage;
             }
         }
-        self.charge(Culprit::ModelWithCredential, failure)
+        self.charge(Culprit::ModelWithCredential, failure, error)
     }
 
     fn record_success(&self, circuit: &Circuit, now: Instant) {
@@ -312,6 +323,9 @@ impl ActiveRequest {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
+        if let Some(model) = self.scope.model.as_ref().filter(|_| self.is_overdue) {
+            self.endpoint.overdue.remove(model, self.began);
+        }
         self.targets().for_each(TargetHealth::end_request);
     }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 
 use super::breaker::{Availability, Breaker};
 use super::failure::RequestTraits;
@@ -38,6 +38,8 @@ impl Scope {
 pub(super) struct Circuit {
     pub scope: Scope,
     breaker: ArcSwap<Breaker>,
+    /// The latest failure, in words for operators.
+    pub last_error: ArcSwapOption<String>,
 }
 
 impl Circuit {
@@ -168,6 +170,7 @@ impl Circuits {
         let new = Arc::new(Circuit {
             scope: scope.clone(),
             breaker: ArcSwap::from_pointee(Breaker::new(last_success, now)),
+            last_error: ArcSwapOption::empty(),
         });
         let before = self.0.rcu(|current| {
             let mut circuits = current.to_vec();

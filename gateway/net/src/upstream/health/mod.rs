@@ -16,6 +16,7 @@ mod error_rate;
 mod failure;
 mod notice;
 mod outage;
+mod overdue;
 mod report;
 mod target;
 
@@ -25,13 +26,14 @@ pub use circuits::{CircuitStatus, Circuits, FailureHistory, Scope};
 pub use failure::{CooldownReason, RequestTraits};
 pub use notice::{CooldownNotice, CooldownSharing, apply_notice};
 pub use outage::Outage;
+pub(super) use overdue::OverdueAttempts;
 pub use report::{HealthCause, HealthReport};
 pub(super) use target::ExpectedLatency;
 pub use target::TargetHealth;
 
 use std::time::{Duration, Instant};
 
-use super::Upstream;
+use super::{Endpoint, Upstream};
 
 /// The least factor for the weight of a part that works, so that its recovery is noticed.
 const MIN_WEIGHT: f64 = 0.02;
@@ -54,6 +56,34 @@ impl Upstream {
                 circuit.scope.credential.is_some_and(is_replaced)
                     || circuit.breaker().expires_at(now) <= now
             });
+        }
+    }
+
+    /// Forgets the failures that an operator's test of an endpoint and a credential has disproved,
+    /// if no request has come to probe them. Otherwise they would be reported until the next request.
+    pub fn note_passed_test(&self, endpoint: &Endpoint, credential: usize, now: Instant) {
+        use CooldownReason::{CredentialRefused, Errors, Overloaded, Unreachable};
+        let tested = self.credential_ids.get(credential).copied();
+        let circuits = &endpoint.state.circuits;
+        let is_disproved = |circuit: &circuits::Circuit| {
+            let breaker = circuit.breaker();
+            circuit.scope.credential.is_none_or(|id| Some(id) == tested)
+                && breaker.admits_probe(RequestTraits::default(), now)
+                && breaker.cooldown().is_some_and(|cooldown| {
+                    // A list of models is free, so it says nothing about quotas.
+                    cooldown.until <= now
+                        && matches!(
+                            cooldown.reason,
+                            Unreachable | Errors | Overloaded | CredentialRefused
+                        )
+                })
+        };
+        if circuits.all().iter().any(|circuit| is_disproved(circuit)) {
+            circuits.remove(is_disproved);
+            let targets = self.credentials.get(credential).map(|target| &**target);
+            for target in targets.into_iter().chain([&endpoint.state.health]) {
+                target.note_success(now);
+            }
         }
     }
 

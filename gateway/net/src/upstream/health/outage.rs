@@ -30,6 +30,9 @@ pub struct Outage {
     pub last_failure: Instant,
     /// True while a cooldown keeps requests away, so that the failure cannot repeat.
     pub is_in_cooldown: bool,
+    /// The latest failure in words. It has neither a secret nor the provider's message, which may
+    /// quote a prompt.
+    pub error: Option<String>,
 }
 
 impl Upstream {
@@ -37,7 +40,7 @@ impl Upstream {
     pub fn outages(&self, now: Instant) -> Vec<Outage> {
         let mut outages = Vec::new();
         for (index, endpoint) in self.endpoints.iter().enumerate() {
-            let failed_check = |target: &TargetHealth, credential, reason| {
+            let failed_check = |target: &TargetHealth, credential, reason, error: &str| {
                 Some(Outage {
                     endpoint: index,
                     credential,
@@ -46,18 +49,21 @@ impl Upstream {
                     since: target.checks_fail_since()?,
                     last_failure: now,
                     is_in_cooldown: false,
+                    error: Some(error.to_owned()),
                 })
             };
             outages.extend(failed_check(
                 &endpoint.state.health,
                 None,
                 CooldownReason::Unreachable,
+                "its health check fails",
             ));
             for (credential, target) in self.credentials.iter().enumerate() {
                 outages.extend(failed_check(
                     target,
                     Some(credential),
                     CooldownReason::CredentialRefused,
+                    "the sign-in to its cloud fails",
                 ));
             }
             for circuit in endpoint.state.circuits.all().iter() {
@@ -77,9 +83,25 @@ impl Upstream {
                         is_in_cooldown: breaker
                             .cooldown()
                             .is_some_and(|cooldown| now < cooldown.until),
+                        error: circuit.last_error.load().as_deref().cloned(),
                     });
                 }
             }
+            let hangs = endpoint.state.overdue.hangs(now).into_iter();
+            outages.extend(hangs.map(|hang| Outage {
+                endpoint: index,
+                credential: None,
+                model: Some(hang.model),
+                reason: CooldownReason::Unreachable,
+                since: hang.since,
+                last_failure: now,
+                is_in_cooldown: false,
+                error: Some(format!(
+                    "no response for {} s (waiting requests: {})",
+                    now.saturating_duration_since(hang.since).as_secs(),
+                    hang.attempts
+                )),
+            }));
         }
         outages
     }

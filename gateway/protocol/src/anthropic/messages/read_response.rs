@@ -16,18 +16,13 @@ pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
     Response::from_events(events)
 }
 
-/// Reads why a message ended; `None` if it has not.
+/// Reads why a message ended; `None` if it has not, or has failed.
 fn stop_reason(reason: &str, sequence: Json<'_>) -> Option<StopReason> {
-    Some(match reason {
-        "" => return None,
-        "max_tokens" => StopReason::MaxTokens,
-        "model_context_window_exceeded" => StopReason::ContextWindow,
-        "tool_use" => StopReason::ToolCalls,
-        "stop_sequence" => StopReason::StopSequence(sequence.text()),
-        // A response that does not match its schema must not be used either.
-        "refusal" | "schema_enforcement_failed" => StopReason::Refusal,
-        _ => StopReason::End,
-    })
+    match reason {
+        "" => None,
+        "stop_sequence" => Some(StopReason::StopSequence(sequence.text())),
+        _ => StopReason::read(reason),
+    }
 }
 
 /// Reads a block. Its fields decide if its type is unknown. `None`: it has nothing for the client.

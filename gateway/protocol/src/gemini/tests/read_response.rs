@@ -155,7 +155,7 @@ fn reasons_to_stop() {
         ("CONTINUATION", text, Some(StopReason::MaxTokens)),
         ("SAFETY", "", Some(StopReason::Refusal)),
         ("RECITATION", text, Some(StopReason::Refusal)),
-        ("MALFORMED_FUNCTION_CALL", text, Some(StopReason::End)),
+        ("MALFORMED_FUNCTION_CALL", text, None),
         ("MALFORMED_FUNCTION_CALL", "", None),
         ("MALFORMED_FUNCTION_CALL", thought, None),
         ("OTHER", "", None),

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::*;
 
 mod course;
+mod ending;
 mod large;
 mod missing;
 mod svg;

@@ -21,7 +21,7 @@ mod write_stream;
 
 pub(crate) use merge::Merger;
 pub use read_request::read_request;
-pub use read_response::{has_failed_unbilled, read_response};
+pub use read_response::read_response;
 pub(crate) use read_stream::Reader;
 pub use write_request::{write_chat_request, write_request};
 pub(crate) use write_response::write_response;

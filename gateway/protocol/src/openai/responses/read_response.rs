@@ -4,17 +4,11 @@ use crate::conversation::{
     Citation, Content, Media, MediaSource, Part, ReasoningText, Response, Signature,
     SignatureOrigin, StopReason, ToolCall,
 };
-use crate::json_view::{self as view, Json};
+use crate::json_view::Json;
 use crate::openai::{annotations, usage};
 
 /// Words in the types of calls that the provider runs itself. These may have a name and arguments too.
 const HOSTED: [&str; 6] = ["search", "fetch", "mcp", "code", "image", "video"];
-
-/// Returns true for a response that has failed and reports no usage, so that repeating it costs nothing.
-pub fn has_failed_unbilled(body: &[u8]) -> bool {
-    view::field(body, b"status") == Some(b"\"failed\"")
-        && view::field(body, b"usage").and_then(usage).is_none()
-}
 
 /// A response.
 #[derive(Clone, Copy, Debug)]

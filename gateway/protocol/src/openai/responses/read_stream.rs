@@ -20,6 +20,8 @@ pub(crate) struct Reader {
     has_started: bool,
     has_content: bool,
     is_over: bool,
+    /// The response has failed without a reason, which a later event may have.
+    awaits_reason: bool,
     has_refusal: bool,
     has_cited: bool,
     calls: usize,
@@ -128,6 +130,14 @@ impl StreamReader for Reader {
                 self.read_piece(PartKind::Call, &body, events);
             }
             "response.completed" | "response.incomplete" => self.finish(&body, events),
+            "response.failed"
+                if !Json(event.data.as_bytes())
+                    .at("response")
+                    .at("error")
+                    .is_set() =>
+            {
+                self.awaits_reason = true;
+            }
             "response.failed" | "response.cancelled" | "error" => {
                 self.is_over = true;
                 events.push(StreamEvent::Error(read_error(Json(event.data.as_bytes()))));
@@ -136,7 +146,11 @@ impl StreamReader for Reader {
         }
     }
 
-    fn end(&mut self, _: &mut Vec<StreamEvent>) {}
+    fn end(&mut self, events: &mut Vec<StreamEvent>) {
+        if self.awaits_reason && !std::mem::replace(&mut self.is_over, true) {
+            events.push(StreamEvent::Error(StreamError::default()));
+        }
+    }
 }
 
 impl Reader {

@@ -50,14 +50,8 @@ impl CheckError {
             Self::Status {
                 status,
                 retry_after,
-            } => {
-                let is_transient = status.is_server_error()
-                    || matches!(
-                        *status,
-                        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS
-                    );
-                is_transient.then(|| backoff.max(retry_after.unwrap_or_default()))
-            }
+            } => provider_error::is_transient(*status)
+                .then(|| backoff.max(retry_after.unwrap_or_default())),
             Self::Send(error) => error.is_retryable().then_some(backoff),
             Self::Truncated => Some(backoff),
             Self::Timeout | Self::Invalid | Self::Provider(_) | Self::Request(_) => None,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_store::{Basis, EndReason};
+use cluster_store::{Basis, EndReason, Phase};
 use gateway_content::checker::Direction;
 use gateway_mcp::{McpError, ToolRedaction, names};
 use gateway_telemetry::otlp;
@@ -117,6 +117,7 @@ impl ServerCall {
         let mut guard = open_guard(call, full_name);
         guard.outcome.guardrails = guardrails;
         guard.admit(admitted.reservation);
+        guard.origin.timeline.enter(Phase::Provider);
         Ok(ServerCall {
             began: guard.started.elapsed(),
             guard,
@@ -173,7 +174,9 @@ impl ServerCall {
         let Some(guardrails) = &self.guard.outcome.guardrails else {
             return Ok(value);
         };
+        let checking = self.guard.origin.timeline.during(Phase::Guardrails);
         let checked = Box::pin(guardrails.check_value(direction, value)).await;
+        drop(checking);
         if let Ok(value) = &checked {
             guardrails.observe_value(direction, value);
         }

@@ -196,6 +196,8 @@ pub(crate) async fn send(
             &request.path,
         )
     };
+    // Unless another step follows, the rest of the request relays the response.
+    ctx.origin.timeline.enter(cluster_store::Phase::Provider);
     let sent = call
         .send()
         .await

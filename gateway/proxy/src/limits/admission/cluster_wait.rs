@@ -2,12 +2,14 @@
 //! the eventual ones.
 
 use cluster::{ClaimTicket, LeaseTicket};
+use cluster_store::Phase;
 use policy::{
     AdmissionState, ClaimNeed, ClaimOutcome, LeaseDenial, LeaseNeed, MAX_CLAIM_WAIT, Rejection,
 };
 use tokio::time::Instant;
 
 use crate::state::services::Services;
+use crate::state::timeline::Timeline;
 
 /// The waiting of one admission. Drop it right after the reservation, because it keeps leases and
 /// claimed amounts from other nodes.
@@ -43,9 +45,10 @@ impl<'a> ClusterWait<'a> {
 
     /// Waits for what a rejection lacks, and returns true if the request should try again.
     /// Otherwise the rejection is final, and a later attempt begins afresh.
-    pub(crate) async fn wait(&mut self, rejection: &mut Rejection) -> bool {
+    pub(crate) async fn wait(&mut self, rejection: &mut Rejection, timeline: &Timeline) -> bool {
         self.claim_ticket = None;
         if let Some(needs) = self.state.claims.next_claim(rejection) {
+            let _waiting = timeline.during(Phase::Cluster);
             // Boxed, so that requests that do not wait do not carry its state.
             Box::pin(self.wait_for_claim(needs)).await;
             return true;
@@ -63,6 +66,7 @@ impl<'a> ClusterWait<'a> {
         let needs: Vec<LeaseNeed> = shortfall.needs().cloned().collect();
         let now = Instant::now();
         let left = *self.lease_deadline.get_or_insert(now + client.timeout()) - now;
+        let _waiting = timeline.during(Phase::Cluster);
         let granted = match left.is_zero() {
             true => Err(LeaseDenial::UNAVAILABLE),
             false => Box::pin(client.wait(needs.clone(), left)).await,
@@ -89,6 +93,7 @@ impl<'a> ClusterWait<'a> {
 /// Calls `reserve` until it succeeds or its rejection is final.
 pub(crate) async fn with_cluster<T>(
     services: &Services,
+    timeline: &Timeline,
     mut reserve: impl FnMut(&AdmissionState) -> Result<T, Box<Rejection>>,
 ) -> Result<T, Box<Rejection>> {
     let mut cluster = ClusterWait::new(services);
@@ -97,7 +102,7 @@ pub(crate) async fn with_cluster<T>(
             Ok(reserved) => return Ok(reserved),
             Err(rejection) => rejection,
         };
-        if !cluster.wait(&mut rejection).await {
+        if !cluster.wait(&mut rejection, timeline).await {
             return Err(rejection);
         }
     }

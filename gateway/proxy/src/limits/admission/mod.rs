@@ -73,8 +73,10 @@ impl<'a> Admission<'a> {
             return conclude(call, reserved).map(Some);
         };
         let began = Instant::now();
-        if self.cluster.wait(rejection).await {
-            call.origin.cluster_time.add(began.elapsed());
+        tracing::debug!(request_id = %call.origin.request_id, limit = %rejection.limit_label(),
+            "a limit has no room for the request now");
+        if self.cluster.wait(rejection, &call.origin.timeline).await {
+            // The lease or the claim has been decided.
         } else if rejection.has_other_choices {
             let moves_at = *self.moves_at.get_or_insert(began + MAX_WAIT_FOR_CACHE);
             let waited = self.waiter.wait(call, rejection).await;

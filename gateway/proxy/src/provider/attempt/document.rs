@@ -6,8 +6,8 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Response};
 
-use super::error::AttemptError;
 use crate::intake::encoding::Coding;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::upstream_response::Body;
 
 /// Reads and decodes a body of at most `limit` bytes. The caller applies the timeout.
@@ -22,17 +22,12 @@ pub(super) async fn read(
             .map_err(|error| AttemptError::Send(SendError::Closed(error.to_string().into())))?;
         document.extend_from_slice(&frame.into_data().unwrap_or_default());
         if document.len() > limit {
-            return Err(invalid("it is too large"));
+            return Err(AttemptError::Invalid("it is too large"));
         }
     }
     Coding::of(headers)
         .and_then(|coding| coding.decode(&Bytes::from(document), limit as u64).ok())
-        .ok_or_else(|| invalid("it cannot be decompressed"))
-}
-
-/// The failure of an attempt whose response cannot be used.
-pub(super) fn invalid(reason: &'static str) -> AttemptError {
-    AttemptError::Send(SendError::Protocol(reason.into()))
+        .ok_or_else(|| AttemptError::Invalid("it cannot be decompressed"))
 }
 
 /// A successful response with this JSON.

@@ -22,14 +22,17 @@ use http_body_util::Full;
 use pingora_core::protocols::http::ServerSession;
 use policy::{Model, Usage};
 
-use super::error::AttemptError;
-use super::{ChoiceTarget, document, error_response, on_timeout};
+use super::send::{error_response, on_timeout};
+use super::wait::Wait;
+use super::{ChoiceTarget, document};
 use crate::provider::embedding_parts::EmbeddingParts;
+use crate::provider::outcome::Progress;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::upstream_response::Body;
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::offload::Offload;
-use crate::state::request_error::{RequestError, until_cancel};
+use crate::state::request_error::RequestError;
 
 /// The most parts of one request that are in flight.
 const IN_FLIGHT_MAX: usize = 8;
@@ -67,12 +70,17 @@ impl PartSender<'_> {
         session: &mut ServerSession,
         account: &mut RequestAccount,
         parts: &mut EmbeddingParts,
-        is_gone: &mut bool,
     ) -> Result<Result<(Parts, Body), AttemptError>, RequestError> {
         let mut billed = BilledTokens::default();
         let sent = {
             let sending = pin!(self.send_missing(parts, &mut billed));
-            until_cancel(session, is_gone, || account.must_complete(), sending).await
+            let waiting = Wait {
+                ctx: self.ctx,
+                until: None,
+                begins_early: false,
+                progress: None,
+            };
+            waiting.until_done(session, account, sending).await
         };
         let usage = Usage {
             input: billed.reported + billed.estimated,
@@ -84,7 +92,7 @@ impl PartSender<'_> {
             Basis::PartialEstimate
         };
         account.parts_usage = Some(Box::new((usage, basis)));
-        if let Err(failure) = sent? {
+        if let Some(Err(failure)) = sent? {
             return Ok(Err(failure));
         }
 
@@ -142,7 +150,9 @@ impl PartSender<'_> {
                     parts.vectors[index] = response.vectors;
                 }
                 Err(failure) => {
-                    if failure.is_before_sending() || failure.provider_error().is_some() {
+                    if failure.outcome().progress == Progress::NotSent
+                        || failure.provider_error().is_some()
+                    {
                         billed.estimated -= estimate;
                     }
                     first_failure.get_or_insert(failure);
@@ -172,7 +182,7 @@ impl PartSender<'_> {
                 reader.read(&head.headers, &body, text_count)
             })
             .await
-            .ok_or_else(|| document::invalid("it does not have one vector for each text"))
+            .ok_or_else(|| AttemptError::Invalid("it does not have one vector for each text"))
     }
 
     async fn fetch(

@@ -8,7 +8,7 @@ use gateway_net::upstream::Upstream;
 use policy::ModelId;
 
 use crate::content::inspection;
-use crate::provider::attempt::error::AttemptError;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::translate::OutgoingRequest;
 use crate::provider::upstream_response::{Body, UpstreamResponse};
 use crate::settlement::account::RequestAccount;
@@ -55,6 +55,8 @@ pub(crate) async fn final_response(
         upstream,
         deadline,
     } = last;
+    let outcome = failure.outcome();
+    account.set_final_outcome(outcome);
     // A later choice may have been considered, and then not tried.
     if let Some(guardrails) = &ctx.guardrails {
         guardrails.set_destination(&upstream.config.name);
@@ -72,31 +74,34 @@ pub(crate) async fn final_response(
     }
     // A provider may still run a timed-out attempt, and would bill a retry too.
     let running = account.has_timed_out();
-    let reason = failure.reason();
     let as_it_is = |(parts, body)| UpstreamResponse {
         parts,
         body,
         upstream: upstream.clone(),
-        active: None,
+        content_by: None,
         hide_usage: false,
         endpoint,
         translation: None,
         deadline,
         head_at: clock::monotonic(),
     };
+    if let AttemptError::Broken(broken) = &mut failure
+        && let Some(response) = broken.unsent.take()
+    {
+        return Ok(as_it_is(response));
+    }
     let error = match failure {
         AttemptError::ErrorResponse(mut error) => match error.stream.take() {
             // The client finds the error in the stream.
             Some(stream) => return Ok(as_it_is(stream)),
             None => error,
         },
-        AttemptError::StreamLost(stream) => return Ok(as_it_is(*stream)),
         other => return Err(error_reply(account, other, &upstream)),
     };
     let (parts, body) = error
         .into_response(&upstream.config.name, !running)
         .map_err(RequestError::Reply)?;
-    if let Some(reason) = reason {
+    if let Some(reason) = outcome.reason {
         account.guard.refuse(reason, None);
     }
     Ok(as_it_is((parts, Body::Whole(Some(body)))))

@@ -4,6 +4,7 @@
 //! apply to the next choice. Its request is then checked anew, from the client's own body, and only when
 //! its turn comes: as long as an exempt provider responds, no service sees the text.
 
+use cluster_store::Phase;
 use gateway_protocol::request::{BodyReader, PathModel, Separator};
 use pingora_core::protocols::http::ServerSession;
 
@@ -36,6 +37,7 @@ pub(super) async fn try_choice(
         .filter(|_| guardrails.differ_from_admission())
     {
         Some(body) => {
+            let _checking = ctx.origin.timeline.during(Phase::Guardrails);
             let checking = Box::pin(guardrails.check_model_request(
                 headers,
                 outgoing.facts,

@@ -2,16 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use cluster_store::Concern;
 use gateway_net::clock;
 use gateway_net::upstream::{AttemptFacts, Availability, CircuitStatus, Endpoint, FailureHistory};
 use gateway_telemetry::Metrics;
-use policy::{Affinity, EndpointCandidate};
+use policy::{Affinity, EndpointCandidate, Fault};
 use rand::RngExt;
 
 use crate::provider::attempt::availability::UsableCredentials;
 use crate::provider::attempt::choice_queue::Priority;
-use crate::provider::attempt::error::AttemptError;
 use crate::provider::attempt::target_query::TargetQuery;
+use crate::provider::outcome::{AttemptOutcome, Progress};
 
 /// After so many attempts, a request without another choice also uses endpoints in a cooldown.
 const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
@@ -263,14 +264,16 @@ impl<'a> TargetSelector<'a> {
     }
 
     /// Excludes what another attempt should not use again.
-    pub(crate) fn note_failure(&mut self, target: Target, failure: &AttemptError) {
-        if failure.is_of_endpoint() {
+    pub(crate) fn note_failure(&mut self, target: Target, outcome: &AttemptOutcome) {
+        let lacks_credential =
+            outcome.refuses_credential() && outcome.progress == Progress::NotSent;
+        if outcome.concern != Some(Concern::Request) && !lacks_credential {
             self.failed_endpoints.push(target.endpoint);
         }
-        if failure.is_credential_refused() {
+        if outcome.refuses_credential() {
             self.refused_credentials.push(target.credential);
         }
-        if failure.may_be_of_credential() {
+        if matches!(outcome.fault, Some(Fault::ServerError | Fault::RateLimit)) {
             self.failed_credentials.push(target.credential);
         }
     }

@@ -11,8 +11,8 @@ use gateway_net::clock;
 use gateway_protocol::token_count::write_response;
 use http::response::Parts;
 
-use super::error::AttemptError;
 use super::{ChoiceTarget, document};
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::provider_error::ProviderError;
 use crate::provider::translate::{Exchange, ProviderRequest};
 use crate::provider::upstream_response::{Body, UpstreamResponse};
@@ -32,7 +32,7 @@ pub(super) fn without_provider(
         parts,
         body,
         upstream: choice.upstream.clone(),
-        active: None,
+        content_by: None,
         hide_usage: false,
         endpoint: account.request.profile.endpoint,
         translation: None,
@@ -52,7 +52,7 @@ pub(super) async fn for_client(
             let reading = document::read(&head.headers, body, RESPONSE_BYTES_MAX);
             let body = tokio::time::timeout(RESPONSE_TIME_MAX, reading)
                 .await
-                .map_err(|_| document::invalid("it does not end"))??;
+                .map_err(|_| AttemptError::Invalid("it does not end"))??;
             Ok(match api.read_response(&body) {
                 Some(tokens) => document::response(write_response(written.endpoint, tokens)),
                 None => estimate(account),

@@ -75,6 +75,9 @@ fn errors_are_told_apart() {
         (400, r#"{"error":{"code":"Arrearage","message":"Access denied"}}"#, Credential),
         (400, r#"{"error":{"message":"'insufficient balance' is not a valid value of enum"}}"#, Request),
         (308, "", Address),
+        (408, r#"{"error":{"code":"Timeout"}}"#, Provider),
+        (500, r#"{"error":{"code":"content_filter"}}"#, Request),
+        (429, r#"{"error":{"code":"content_policy_violation"}}"#, Request),
         (429, r#"{"error":{"code":"insufficient_quota"}}"#, Limit),
         (500, "", Provider),
         (529, r#"{"type":"error","error":{"type":"overloaded_error"}}"#, Provider),
@@ -242,7 +245,7 @@ fn a_validation_error_names_its_field_and_not_its_input() {
 fn alibabas_limit_per_minute_is_no_spent_quota() {
     for (message, is_spent) in [("no quota", true), ("see error-code#token-limit", false)] {
         let body = format!(r#"{{"error":{{"code":"insufficient_quota","message":"{message}"}}}}"#);
-        assert_eq!(error(429, &[], &body).is_quota_spent(), is_spent);
+        assert_eq!(error(429, &[], &body).has(ErrorCause::QuotaSpent), is_spent);
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A side call uses the parts of the main path. `TargetSelector` chooses the endpoint and the
 //! credential of each attempt, `Upstream::request` builds it, the provider's `retries` decide what
-//! follows a failure, and `record_attempt` updates the provider's health. The call stays with one
+//! follows a failure, and the outcome of the attempt updates the provider's health. The call stays with one
 //! provider, and takes none of its `capacity`.
 //!
 //! A call that changes something is repeated only if the provider cannot have accepted it. A second
@@ -17,19 +17,19 @@ use std::time::Instant;
 use bytes::Bytes;
 use gateway_net::clock;
 use gateway_net::upstream::{Endpoint, RequestTraits, ResponseBody, SendProgress, own_headers};
-use gateway_protocol::PriceTerms;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use tokio::time::timeout_at;
 
 pub(crate) use self::targets::{ObjectAccount, SideTargets};
 use crate::intake::headers::{self, ForwardedHeaders, UpstreamHeaderOptions};
-use crate::provider::attempt::availability::{SentAttempt, record_attempt};
-use crate::provider::attempt::error::AttemptError;
 use crate::provider::attempt::on_timeout;
 use crate::provider::attempt::target::{NextAttempt, NextTarget, PlannedAttempt, TargetSelector};
 use crate::provider::attempt::target_query::{AllowedCredentials, TargetQuery};
-use crate::provider::provider_error::ProviderError;
+use crate::provider::outcome::error::AttemptError;
+use crate::provider::outcome::report::SentAttempt;
+use crate::provider::outcome::{AttemptOutcome, Observed, Progress};
+use crate::provider::provider_error::{ErrorSource, ProviderError};
 use crate::state::services::Services;
 
 /// One call, with all of its attempts.
@@ -157,7 +157,7 @@ impl<'a> SideCall<'a> {
                 Err(failure) if self.may_repeat_after(failure) => failure,
                 _ => break,
             };
-            selector.note_failure(plan.target, failure);
+            selector.note_failure(plan.target, &failure.outcome());
             let NextTarget::Attempt(next) = selector.next(false) else {
                 break;
             };
@@ -192,7 +192,7 @@ impl<'a> SideCall<'a> {
     }
 
     fn may_repeat_after(&self, failure: &AttemptError) -> bool {
-        self.is_repeatable || failure.is_unaccepted()
+        self.is_repeatable || failure.outcome().progress <= Progress::Declined
     }
 
     fn has_time_at(&self, time: Instant) -> bool {
@@ -222,11 +222,15 @@ impl<'a> SideCall<'a> {
             .map_err(|_| AttemptError::BadHeader)?;
 
         facts.credential = facts.credential.filter(|_| has_own_credential);
-        let active = upstream.begin(endpoint, facts, clock::monotonic());
+        let mut active = upstream.begin(endpoint, facts, clock::monotonic());
         let result = match self.response_head(endpoint, request, progress).await {
             Ok(response) if !response.status().is_success() => {
-                let now = self.services.clock.now();
-                let error = ProviderError::read(response, upstream, has_own_credential, now).await;
+                let source = ErrorSource {
+                    upstream,
+                    has_own_credential,
+                    now: self.services.clock.now(),
+                };
+                let error = ProviderError::read(response, source).await;
                 Err(AttemptError::ErrorResponse(Box::new(error)))
             }
             result => result,
@@ -234,21 +238,14 @@ impl<'a> SideCall<'a> {
 
         let failure = result.as_ref().err();
         let attempt = SentAttempt {
+            metrics: &self.services.metrics,
+            request_id: self.request_id,
             upstream,
             endpoint,
-            active: &active,
-            credential_name,
-            terms: &PriceTerms::default(),
+            credential: credential_name,
+            active: &mut active,
         };
-        record_attempt(attempt, failure);
-        if let Some(failure) = failure {
-            failure.report(
-                &self.services.metrics,
-                self.request_id,
-                upstream,
-                Some(credential_name),
-            );
-        }
+        attempt.report(&AttemptOutcome::of(failure, Observed::default()), failure);
         result
     }
 

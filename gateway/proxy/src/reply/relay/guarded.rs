@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster_store::EndReason;
+use cluster_store::{EndReason, Phase};
 use gateway_content::body::Format;
 use gateway_content::checker::Direction;
 use gateway_protocol::meter::Meter;
-use gateway_protocol::{ApiOperation, ClientProtocol};
+use gateway_protocol::{ApiOperation, ClientProtocol, event_stream};
 use http::header;
 use http::response::Parts;
 
@@ -17,6 +17,7 @@ use super::ResponseRelay;
 use crate::content::guardrails::Guardrails;
 use crate::content::inspection::{Inspection, Restoration};
 use crate::intake::encoding::Coding;
+use crate::provider::outcome::error::AttemptError;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::request_error::RequestError;
 
@@ -72,21 +73,20 @@ impl ResponseRelay<'_> {
             }
             None => {
                 let document = self.read_whole(coding).await?;
-                if (events || super::is_json(&parts.headers)) && !self.is_whole() {
-                    return Err(self.refuse(super::EARLY_END));
+                if (events || event_stream::is_labelled_json(&parts.headers)) && !self.is_whole() {
+                    return Err(self.refuse(&AttemptError::broken(None)));
                 }
                 self.account.note_response();
                 self.account.note_cost();
                 document.into()
             }
         };
+        let checking = self.account.guard.origin.timeline.during(Phase::Guardrails);
         let checked = guardrails
             .check(Direction::Response, &format, document)
-            .await;
-        // This says nothing about the health of the provider.
-        let checked = checked.inspect_err(|_| self.account.active = None)?;
-        let restored = guardrails.restore(&format, checked.clone()).await;
-        let restored = restored.inspect_err(|_| self.account.active = None)?;
+            .await?;
+        let restored = guardrails.restore(&format, checked.clone()).await?;
+        drop(checking);
         parts.headers.remove(header::CONTENT_ENCODING);
         parts
             .headers
@@ -100,7 +100,9 @@ impl ResponseRelay<'_> {
         let StreamFilter::Checking(ref mut inspection, _, protocol) = self.filter else {
             return Bytes::new();
         };
+        let checking = self.account.guard.origin.timeline.during(Phase::Guardrails);
         let checked = inspection.push(bytes, is_last).await;
+        drop(checking);
         checked.unwrap_or_else(|reply| self.block(&reply, protocol))
     }
 

@@ -20,28 +20,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster_store::EndReason;
-use gateway_net::clock;
+use cluster_store::{EndReason, Phase};
 use gateway_net::upstream::Upstream;
 use gateway_protocol::ApiOperation;
 use gateway_protocol::event_stream::{self, BYTE_ORDER_MARK as MARK};
-use gateway_protocol::meter::{self, Batch, EVENT_HELD_MAX, EventSplitter, Meter};
+use gateway_protocol::meter::{self, Batch, EVENT_HELD_MAX, Ending, EventSplitter, Meter};
 use http::{Version, header};
 use pingora_core::protocols::http::ServerSession;
-use policy::BillingUnit;
 use tokio::sync::watch;
 use tokio::time::Sleep;
 
 use translated::EventTranslator;
 pub(crate) use wait::cut_off;
-use wait::{EARLY_END, Progress, RelayEvent, UpstreamLost};
+use wait::{Activity, RelayEvent};
 
 use self::guarded::StreamFilter;
 use crate::content::inspection::Observation;
 use crate::intake::encoding::{Coding, ResponseDecoder};
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::provider_error;
 use crate::provider::upstream_response::{Body, UpstreamResponse};
-use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::reply::{early_head, response, stream_timing};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
@@ -73,9 +71,13 @@ struct ResponseRelay<'a> {
     /// The output of the latest read, until it is sent.
     queued: Bytes,
     request_id: &'a str,
-    progress: Progress,
-    /// Why the connection to the provider failed. Only the log shows it.
-    cause: Option<String>,
+    /// The API in which the provider responds.
+    provider_endpoint: ApiOperation,
+    /// The meter has read the whole body before the relay began.
+    is_metered: bool,
+    /// What must follow the error of a stream so that SDKs raise it.
+    error_trailer: String,
+    activity: Activity,
     idle: Duration,
     deadline: Instant,
     timer: Pin<Box<Sleep>>,
@@ -112,7 +114,7 @@ pub(crate) async fn relay(
     let now = ctx.services.clock.now();
     let mut parts = from.parts;
     let body = from.body;
-    account.active = from.active;
+    let is_metered = account.meter.is_some();
     let coding = Coding::of(&parts.headers);
     let has_head = early_head::is_sent(session);
     let mut relay = ResponseRelay {
@@ -125,8 +127,10 @@ pub(crate) async fn relay(
         observation: None,
         queued: Bytes::new(),
         request_id: &ctx.origin.request_id,
-        progress: Progress::new(from.head_at),
-        cause: None,
+        provider_endpoint: from.endpoint,
+        is_metered,
+        error_trailer: String::new(),
+        activity: Activity::new(from.head_at, from.content_by),
         idle: from.upstream.config.timeouts.idle,
         upstream: from.upstream,
         deadline: from.deadline,
@@ -138,10 +142,7 @@ pub(crate) async fn relay(
         reports_timing: false,
         cut,
     };
-    let mut ours_since = from.head_at;
-    let mut events = relay
-        .has_events(&parts, coding, keep_alive, &mut ours_since)
-        .await?;
+    let mut events = relay.has_events(&parts, coding, keep_alive).await?;
     relay.begin_account(&parts, events, from.endpoint, from.hide_usage);
     let mut document = None;
     if let Some(translation) = &from.translation {
@@ -149,23 +150,20 @@ pub(crate) async fn relay(
             .translate(translation, &mut parts, events, coding)
             .await?;
         events = relay.account.request.stream;
-        ours_since = clock::monotonic();
     }
     if let Some(guardrails) = &ctx.guardrails {
         if !from.endpoint.is_input_only() && from.endpoint != ApiOperation::Speech {
             relay.observation = Observation::of_response(ctx, parts.status, events);
         }
         document = Box::pin(relay.guard(guardrails, &mut parts, events, document)).await?;
-        ours_since = clock::monotonic();
     }
     if has_head && document.is_none() && !(events && coding == Some(Coding::Identity)) {
         document = Some(Box::pin(relay.as_events(coding, events)).await?);
     }
     let metered = relay.meter_ahead(coding, events);
-    relay.account.overhead += ours_since.elapsed();
     let account = Some(&*relay.account);
     let head = response::relayed_head(relay.session, account, &parts, events, ctx, now);
-    let has_end = events || is_json(&parts.headers);
+    let has_end = events || event_stream::is_labelled_json(&parts.headers);
     let length = content_length(&parts.headers);
     drop(parts);
     // No comment can be added to a compressed stream.
@@ -204,12 +202,6 @@ fn content_length(headers: &http::HeaderMap) -> Option<usize> {
         .ok()
 }
 
-fn is_json(headers: &http::HeaderMap) -> bool {
-    headers
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|value| value.as_bytes().starts_with(b"application/json"))
-}
-
 impl ResponseRelay<'_> {
     /// Returns true if the response is a stream of events, even if its head does not say so.
     async fn has_events(
@@ -217,20 +209,19 @@ impl ResponseRelay<'_> {
         parts: &http::response::Parts,
         coding: Option<Coding>,
         keep_alive: Duration,
-        ours_since: &mut Instant,
     ) -> Result<bool, RequestError> {
         let is_labelled = event_stream::is_labelled(&parts.headers);
         if is_labelled || !parts.status.is_success() || !self.account.request.stream {
             return Ok(is_labelled);
         }
-        self.account.overhead += ours_since.elapsed();
         // A provider that pauses after the head is about to stream, unless it
         // announced a document.
-        if !is_json(&parts.headers) {
+        if !event_stream::is_labelled_json(&parts.headers) {
             self.keep_alive = keep_alive;
         }
+        self.account.await_provider();
         let events = self.begins_with_events(coding).await?;
-        *ours_since = clock::monotonic();
+        self.account.guard.origin.timeline.enter(Phase::Processing);
         Ok(events)
     }
 
@@ -257,7 +248,7 @@ impl ResponseRelay<'_> {
                 }
                 RelayEvent::End => Some(false),
                 RelayEvent::Quiet => Some(true),
-                RelayEvent::UpstreamLost(lost) => return Err(self.refuse(*lost)),
+                RelayEvent::Failed(failure) => return Err(self.refuse(failure)),
             };
             ahead.push_back(step);
             if let Some(begins) = begins {
@@ -281,15 +272,13 @@ impl ResponseRelay<'_> {
         Ok(early_head::error_event(endpoint, self.request_id, &body))
     }
 
-    fn refuse(&mut self, lost: UpstreamLost) -> RequestError {
-        let reason = match lost.end {
-            EndReason::Shutdown => return self.cut(lost),
-            EndReason::Timeout => ErrorReason::UpstreamTimeout,
-            _ => ErrorReason::UpstreamFailed,
-        };
-        let served = self.account.served.as_ref();
-        let provider = served.map_or("", |served| &served.provider);
-        ErrorReply::new(reason, format!("provider '{provider}': {}", lost.why)).into()
+    /// Ends the attempt while the client has nothing yet, so that it gets an ordinary error reply.
+    fn refuse(&mut self, failure: &AttemptError) -> RequestError {
+        let closed = self.cut(failure);
+        if matches!(failure, AttemptError::Aborted) {
+            return closed;
+        }
+        failure.reply(&self.upstream.config.name).into()
     }
 
     fn begin_account(
@@ -305,13 +294,10 @@ impl ResponseRelay<'_> {
             crate::intake::headers::upstream_request_id(&parts.headers)
                 .and_then(|id| id.to_str().ok())
                 .map(str::to_owned);
-        if parts.status.is_success() {
+        if parts.status.is_success() && !self.is_metered {
             let meter = account.meter.insert(match events {
                 true => Meter::for_stream(endpoint, hide_usage),
-                false if endpoint.unit() != BillingUnit::Token && !is_json(&parts.headers) => {
-                    Meter::for_bytes(endpoint)
-                }
-                false => Meter::for_json(endpoint),
+                false => Meter::for_body(endpoint, event_stream::is_labelled_json(&parts.headers)),
             });
             meter.on_headers(&parts.headers);
         }
@@ -322,6 +308,7 @@ impl ResponseRelay<'_> {
     async fn events(mut self, keep_alive: Duration) -> Result<(), RequestError> {
         self.keep_alive = keep_alive;
         self.arm();
+        self.account.await_provider();
         let mut splitter = EventSplitter::new(EVENT_HELD_MAX);
         match self.all_events(&mut splitter).await {
             Err(RequestError::ClientGone) => {
@@ -333,7 +320,7 @@ impl ResponseRelay<'_> {
     }
 
     async fn all_events(&mut self, splitter: &mut EventSplitter) -> Result<(), RequestError> {
-        let lost = loop {
+        let failure = loop {
             match self.next().await? {
                 RelayEvent::Data(chunk) => {
                     splitter.push(chunk);
@@ -344,18 +331,28 @@ impl ResponseRelay<'_> {
                     if self.filter.has_blocked() && !self.account.must_complete() {
                         return self.finish(EndReason::Refused).await;
                     }
+                    let has_all = self.account.meter.as_ref().is_some_and(Meter::has_all);
+                    if has_all && let Some(defect) = self.unreported_defect() {
+                        break defect;
+                    }
                     if self.has_closing_event() {
                         let end = self.whole_end();
                         self.conclude(end).await;
                     }
                     self.send_queued().await?;
-                    self.expect_translated_end();
+                    self.expect_end();
                 }
                 RelayEvent::Quiet if splitter.is_between_events() || self.translator.is_some() => {
                     self.write_comment().await?;
                 }
                 RelayEvent::Quiet => {}
-                RelayEvent::UpstreamLost(lost) => break lost,
+                // The client has everything; only the end of the connection has failed.
+                RelayEvent::Failed(_)
+                    if self.account.meter.as_ref().is_some_and(Meter::has_all) =>
+                {
+                    return self.end_stream().await;
+                }
+                RelayEvent::Failed(failure) => break self.unreported_defect().unwrap_or(failure),
                 RelayEvent::End => {
                     // Some servers leave out the last event's blank line.
                     let rest = splitter
@@ -363,54 +360,62 @@ impl ResponseRelay<'_> {
                         .filter(|rest| meter::is_whole(rest));
                     let rest = rest.map(|rest| self.read(Batch::Events(rest)));
                     self.end_meter();
-                    if self.is_whole() {
-                        self.queue(rest.unwrap_or_default()).await;
-                        if let Some(translator) = &mut self.translator {
-                            let last = translator.end();
-                            if !translator.has_ended() {
-                                break EARLY_END;
-                            }
-                            self.queue(last).await;
-                        }
-                        return self.finish_whole().await;
+                    if !self.is_whole() {
+                        break AttemptError::broken(None);
                     }
-                    break EARLY_END;
+                    self.queue(rest.unwrap_or_default()).await;
+                    return self.end_stream().await;
                 }
             }
         };
-        if self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
-            let last = self.translator.as_mut().map(EventTranslator::end);
-            self.queue(last.unwrap_or_default()).await;
-            // The client has everything; only the end of the connection failed.
-            if self
-                .translator
-                .as_ref()
-                .is_none_or(EventTranslator::has_ended)
-            {
-                return self.finish_whole().await;
-            }
-        }
-        self.end_lost_stream(lost, splitter.is_between_events())
+        self.end_broken_stream(&failure, splitter.is_between_events())
             .await
     }
 
+    /// Returns the failure that the stream shows, unless the client has an error event for it.
+    fn unreported_defect(&self) -> Option<AttemptError> {
+        let ending = self.account.meter.as_ref()?.ending();
+        let is_reported = matches!(ending, Ending::Error(_) | Ending::BadOutput(_))
+            || self
+                .translator
+                .as_ref()
+                .is_some_and(EventTranslator::has_ended)
+            || self.account.guard.is_settled();
+        self.account.defect().filter(|_| !is_reported)
+    }
+
+    /// Ends a stream to which the provider has nothing to add.
+    async fn end_stream(&mut self) -> Result<(), RequestError> {
+        if let Some(defect) = self.unreported_defect() {
+            // A last event without its blank line would swallow the error.
+            if !self.queued.is_empty() && !self.queued.ends_with(b"\n\n") {
+                self.queue(Bytes::from_static(b"\n\n")).await;
+            }
+            return self.end_broken_stream(&defect, true).await;
+        }
+        if let Some(translator) = &mut self.translator {
+            let last = translator.end();
+            if !translator.has_ended() {
+                let failure = self.account.defect().unwrap_or(AttemptError::broken(None));
+                return self.end_broken_stream(&failure, true).await;
+            }
+            self.queue(last).await;
+        }
+        self.finish_whole().await
+    }
+
     /// Ends a broken stream so that the client's SDK raises an error.
-    async fn end_lost_stream(
+    async fn end_broken_stream(
         &mut self,
-        lost: UpstreamLost,
+        failure: &AttemptError,
         between_events: bool,
     ) -> Result<(), RequestError> {
-        tracing::warn!(
-            request_id = self.request_id,
-            why = lost.why,
-            detail = self.cause,
-            "an upstream stream was lost"
-        );
-        self.account.guard.set_end(lost.end);
+        let closed = self.cut(failure);
+        let (why, end) = (failure.message(), self.account.outcome().end);
         if let Some(translator) = &mut self.translator {
-            let error = translator.fail(lost.why);
+            let error = translator.fail(&why);
             self.queue(error).await;
-            return self.finish(lost.end).await;
+            return self.finish(end).await;
         }
         // Half an event cannot be taken back. Closing the connection drops it
         // and is an error by itself, but not in HTTP/1.0, where every body ends
@@ -418,7 +423,7 @@ impl ResponseRelay<'_> {
         let ends_by_close =
             !self.session.is_http2() && self.session.req_header().version != Version::HTTP_11;
         if !between_events && !ends_by_close {
-            return Err(RequestError::Abort);
+            return Err(closed);
         }
         let endpoint = self.account.request.profile.endpoint;
         let meter = self.account.meter.as_ref();
@@ -426,14 +431,14 @@ impl ResponseRelay<'_> {
         let event = Bytes::from(gateway_protocol::stream_error(
             endpoint,
             self.request_id,
-            lost.why,
+            &why,
             position,
         ));
         if !between_events {
             self.queue(Bytes::from_static(b"\n\n")).await;
         }
         self.queue(event).await;
-        self.finish(lost.end).await
+        self.finish(end).await
     }
 
     /// Settles after a disconnect. The client may have received everything it
@@ -486,6 +491,7 @@ impl ResponseRelay<'_> {
         }
         let endpoint = self.account.request.profile.endpoint;
         meter.saw_terminal()
+            && !meter.awaits_reason()
             && matches!(
                 endpoint,
                 ChatCompletions | Completions | Messages | Responses
@@ -528,7 +534,7 @@ impl ResponseRelay<'_> {
 
     fn meter_chunk(&mut self, tap: &mut Option<ResponseDecoder>, chunk: &[u8]) {
         let mut take = |piece: &[u8]| {
-            if let Some(meter) = &mut self.account.meter {
+            if let Some(meter) = self.account.meter.as_mut().filter(|_| !self.is_metered) {
                 meter.on_chunk(piece);
             }
             self.copy_response(piece);
@@ -557,6 +563,9 @@ impl ResponseRelay<'_> {
             .and_then(ResponseDecoder::new);
         // The timer sets itself when it first fires. Most of these responses never wait for it.
         self.keep_alive = Duration::ZERO;
+        if metered.is_none() {
+            self.account.await_provider();
+        }
         loop {
             match self.next().await? {
                 RelayEvent::Data(chunk) => {
@@ -575,32 +584,32 @@ impl ResponseRelay<'_> {
                     self.send(chunk).await?;
                 }
                 RelayEvent::Quiet => {}
-                RelayEvent::UpstreamLost(lost) => return Err(self.cut(lost)),
+                RelayEvent::Failed(failure) => return Err(self.cut(&failure)),
                 RelayEvent::End => break,
             }
         }
         self.end_meter();
         if !judged || !is_intact(&tap) {
             self.account.cut_copy();
+            // The meter may have read compressed bytes.
+            if coding.is_none() || has_end {
+                return self.finish(self.account.outcome().end).await;
+            }
         } else if !self.is_whole() {
             // Without a length, only the content shows that a response is truncated.
-            let error = self.cut(EARLY_END);
-            self.settle(EARLY_END.end);
+            let failure = self.account.defect().unwrap_or(AttemptError::broken(None));
+            let closed = self.cut(&failure);
+            self.settle(self.account.guard.end);
             self.send_queued().await?;
-            return Err(error);
+            return Err(closed);
         }
         self.finish_whole().await
     }
 
-    fn cut(&mut self, lost: UpstreamLost) -> RequestError {
-        let why = lost.why;
-        tracing::warn!(
-            request_id = self.request_id,
-            why,
-            detail = self.cause,
-            "an upstream response was lost"
-        );
-        self.account.guard.set_end(lost.end);
+    /// Ends the attempt, and returns the error that closes the client's connection.
+    fn cut(&mut self, failure: &AttemptError) -> RequestError {
+        self.account.end_attempt(Some(failure));
+        self.account.guard.set_end(self.account.outcome().end);
         RequestError::Abort
     }
 
@@ -656,15 +665,12 @@ impl ResponseRelay<'_> {
 
     /// The end of a response that was relayed completely; it may be an error.
     fn whole_end(&mut self) -> EndReason {
-        let failed = self.account.meter.as_ref().is_some_and(Meter::saw_error);
-        if failed || !(200..=299).contains(&self.account.guard.status) {
-            return EndReason::UpstreamError;
+        let end = self.account.end_response();
+        if end == EndReason::Success && self.translator.as_ref().is_some_and(|it| it.has_failed()) {
+            let reason = self.account.meter.as_ref().and_then(Meter::finish_reason);
+            self.account
+                .end_attempt(Some(&AttemptError::bad_output(reason)));
         }
-        if self.translator.as_ref().is_some_and(|it| it.has_failed()) {
-            // A bad answer of the model, such as a malformed call, says nothing about the provider.
-            self.account.active = None;
-            return EndReason::UpstreamError;
-        }
-        EndReason::Success
+        self.account.outcome().end
     }
 }

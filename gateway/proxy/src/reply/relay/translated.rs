@@ -1,24 +1,21 @@
 //! Relays the response of a provider that has another protocol than the client.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use gateway_net::clock;
+use cluster_store::Phase;
 use gateway_protocol::meter::{Events, Meter};
 use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
+use gateway_protocol::vendor::FinishClass;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::response::Parts;
 
 use super::guarded::StreamFilter;
-use super::{RelayEvent, ResponseRelay, UpstreamLost};
+use super::{RelayEvent, ResponseRelay};
 use crate::intake::encoding::{Coding, ResponseDecoder};
+use crate::provider::outcome::error::AttemptError;
 use crate::state::request_error::RequestError;
 
 /// Largest response, and largest event of a stream, that is translated.
 const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
-
-/// How long a provider may take to end its body after the last event. Its connection is reused if it does.
-const END_WAIT: Duration = Duration::from_secs(1);
 
 /// Translates the events of a stream.
 #[derive(Debug)]
@@ -135,16 +132,6 @@ impl ResponseRelay<'_> {
         Ok(Some(document))
     }
 
-    /// Stops waiting for a provider that keeps its body open after the last event. Its own SDK stops
-    /// reading there, but that of the client may wait for the end.
-    pub(super) fn expect_translated_end(&mut self) {
-        let has_ended = self.translator.as_ref().is_some_and(|it| it.has_ended());
-        if has_ended && self.account.meter.as_ref().is_some_and(Meter::saw_terminal) {
-            self.deadline = self.deadline.min(clock::monotonic() + END_WAIT);
-            self.arm();
-        }
-    }
-
     /// Sends a response that was translated or checked as a whole.
     pub(super) async fn send_whole(mut self, document: Bytes) -> Result<(), RequestError> {
         self.first_byte();
@@ -162,17 +149,18 @@ impl ResponseRelay<'_> {
         coding: Option<Coding>,
     ) -> Result<Vec<u8>, RequestError> {
         let Some(coding) = coding else {
-            return Err(self.refuse(INVALID));
+            return Err(self.refuse(&AttemptError::Invalid("it cannot be decompressed")));
         };
         let mut tap = ResponseDecoder::new(coding);
         let mut document = Vec::new();
         self.arm();
+        self.account.await_provider();
         loop {
             let chunk = match self.next().await? {
                 RelayEvent::Data(chunk) => chunk,
                 RelayEvent::Quiet => continue,
                 RelayEvent::End => break,
-                RelayEvent::UpstreamLost(lost) => return Err(self.refuse(lost)),
+                RelayEvent::Failed(failure) => return Err(self.refuse(&failure)),
             };
             let before = document.len();
             match &mut tap {
@@ -180,14 +168,15 @@ impl ResponseRelay<'_> {
                 None => document.extend_from_slice(&chunk),
             }
             if document.len() > DOCUMENT_MAX {
-                return Err(self.refuse(INVALID));
+                return Err(self.refuse(&AttemptError::Invalid("it is too large")));
             }
-            if let Some(meter) = &mut self.account.meter {
+            if let Some(meter) = self.account.meter.as_mut().filter(|_| !self.is_metered) {
                 meter.on_chunk(&document[before..]);
             }
             self.account.note_received_output();
         }
         self.end_meter();
+        self.account.guard.origin.timeline.enter(Phase::Processing);
         Ok(document)
     }
 
@@ -200,7 +189,9 @@ impl ResponseRelay<'_> {
         coding: Option<Coding>,
     ) -> Result<Bytes, RequestError> {
         let document = self.read_whole(coding).await?;
-        let received_at = clock::monotonic();
+        if let Some(defect) = self.account.defect() {
+            return Err(self.refuse(&defect));
+        }
         let text = match self.account.request.stream {
             stream if events => {
                 let mut events: Vec<_> = Events::new(&document, true).collect();
@@ -209,12 +200,15 @@ impl ResponseRelay<'_> {
             true => translation.document_as_stream(&document),
             false => translation.document(&document),
         };
-        self.account.overhead += received_at.elapsed();
-        text.map(Bytes::from).ok_or_else(|| self.refuse(INVALID))
+        text.map(Bytes::from).ok_or_else(|| {
+            let meter = self.account.meter.as_ref();
+            let failure = match meter.and_then(Meter::finish_class) {
+                Some(FinishClass::Unknown) => {
+                    AttemptError::bad_output(meter.and_then(Meter::finish_reason))
+                }
+                _ => AttemptError::Invalid("it cannot be translated"),
+            };
+            self.refuse(&failure)
+        })
     }
 }
-
-const INVALID: UpstreamLost = UpstreamLost {
-    why: "the response is not valid",
-    end: cluster_store::EndReason::UpstreamError,
-};

@@ -10,10 +10,12 @@ use bytes::Bytes;
 use cluster_store::EndReason;
 use gateway_net::clock;
 use gateway_protocol::ApiOperation;
+use gateway_protocol::meter::Meter;
 use pingora::http::ResponseHeader;
 
 use super::ResponseRelay;
 use super::guarded::StreamFilter;
+use super::translated::EventTranslator;
 use crate::reply::early_head::{BLANK_LINE, KEEP_ALIVE};
 use crate::reply::{response, stream_timing};
 use crate::state::request_error::RequestError;
@@ -65,6 +67,9 @@ impl ResponseRelay<'_> {
     fn queue_checked(&mut self, bytes: Bytes, is_last: bool) {
         self.copy_response(&bytes);
         let bytes = self.restored(bytes, is_last);
+        if self.is_failing() {
+            self.note_error(&bytes);
+        }
         match (&self.translator, &self.filter) {
             (None, StreamFilter::None) => self.account.note_relayed_output(),
             _ => self.account.note_rewritten_output(&bytes),
@@ -73,6 +78,29 @@ impl ResponseRelay<'_> {
             self.queued = bytes;
         } else if !bytes.is_empty() {
             self.queued = [&self.queued[..], &bytes].concat().into();
+        }
+    }
+
+    /// Returns true if the output may have an error event.
+    fn is_failing(&self) -> bool {
+        self.account.outcome().end != EndReason::Success
+            || self.account.meter.as_ref().is_some_and(Meter::saw_error)
+            || self
+                .translator
+                .as_ref()
+                .is_some_and(EventTranslator::has_failed)
+            || self.filter.has_blocked()
+    }
+
+    fn note_error(&mut self, events: &[u8]) {
+        let endpoint = self.account.request.profile.endpoint;
+        let position = self
+            .account
+            .meter
+            .as_ref()
+            .and_then(Meter::responses_position);
+        if let Some(trailer) = gateway_protocol::error_trailer(endpoint, events, position) {
+            self.error_trailer = trailer;
         }
     }
 
@@ -120,6 +148,10 @@ impl ResponseRelay<'_> {
     pub(super) async fn finish(&mut self, end: EndReason) -> Result<(), RequestError> {
         self.conclude(end).await;
         self.send_queued().await?;
+        if !self.error_trailer.is_empty() {
+            let trailer = std::mem::take(&mut self.error_trailer);
+            self.send(trailer.into()).await?;
+        }
         if self.reports_timing {
             let comment = stream_timing::comment(
                 self.last_byte,

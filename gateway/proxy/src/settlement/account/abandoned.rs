@@ -27,15 +27,17 @@ pub(super) struct AbandonedAttempt {
 }
 
 impl RequestAccount {
-    /// Charges the prompt of the current attempt, which its provider may bill.
-    pub(super) fn charge_abandoned(&mut self, end: EndReason) {
+    /// Charges the current attempt with what its provider has reported, or else with its prompt.
+    pub(super) fn charge_abandoned(&mut self, reported: Option<Usage>) {
         let Some(served) = &self.served else {
             return;
         };
         let usage = match self.parts_usage.as_deref() {
             Some((usage, _)) => *usage,
             None if self.request.profile.endpoint.counts_tokens() => Usage::default(),
-            None => self.abandoned_usage(served),
+            None => reported
+                .filter(|_| !self.is_media())
+                .unwrap_or_else(|| self.abandoned_usage(served)),
         };
         let Some(reservation) = &mut self.guard.reservation else {
             return;
@@ -53,7 +55,7 @@ impl RequestAccount {
             usage,
             cost,
             ended: self.guard.started.elapsed(),
-            end,
+            end: self.outcome.end,
         });
     }
 

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use gateway_protocol::json_index::JsonIndex;
-use gateway_protocol::meter::Meter;
+use gateway_protocol::meter::{Ending, Meter};
+use gateway_protocol::vendor::FinishClass;
 
 use super::RequestAccount;
 use crate::content::cache::CacheFill;
@@ -12,21 +13,6 @@ use crate::state::held_bytes::{self, HeldBytes};
 const RESPONSE_MAX: usize = 16 * 1024 * 1024;
 /// Copies are made only within this share of `server.max_held_bodies`, so that they never cause a refusal.
 const HELD_PERCENT: u64 = 50;
-/// Providers also report failures as finish reasons of a response with status 200, each in its own words.
-const REGULAR_FINISH_REASONS: &[&str] = &[
-    "",
-    "complete",
-    "completed",
-    "end_turn",
-    "eos",
-    "eos_token",
-    "incomplete",
-    "length",
-    "max_output_tokens",
-    "max_tokens",
-    "stop",
-    "stop_sequence",
-];
 
 #[derive(Debug)]
 pub(super) struct BodyCopy {
@@ -117,16 +103,21 @@ impl RequestAccount {
     }
 
     /// Returns false for a response that shows a passing condition, which the cache would prolong: a
-    /// limit that has shortened it, a failure of the model, a guardrail that could not check it, or a
+    /// limit that has shortened it, an end without a usual reason, a guardrail that could not check it, or a
     /// fallback with other guardrails. An estimated token count would also lose its header.
     fn is_reusable(&self) -> bool {
         let guardrails = self.guard.outcome.guardrails.as_ref();
-        let reason = self.meter.as_ref().and_then(Meter::finish_reason);
+        let is_whole = |meter: &Meter| {
+            let class = meter.finish_class();
+            meter.ending() == Ending::Complete
+                && matches!(
+                    class,
+                    None | Some(FinishClass::Complete | FinishClass::Length)
+                )
+        };
         self.clamp().is_none()
             && !self.is_count_estimated
-            && reason.is_none_or(|reason| {
-                REGULAR_FINISH_REASONS.contains(&&*reason.to_ascii_lowercase())
-            })
+            && self.meter.as_ref().is_some_and(is_whole)
             && !guardrails.is_some_and(|guardrails| {
                 guardrails.has_passed_unchecked() || guardrails.differ_from_admission()
             })

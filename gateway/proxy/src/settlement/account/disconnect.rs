@@ -5,13 +5,47 @@
 
 use std::time::Duration;
 
-use gateway_net::upstream::ActiveRequest;
+use gateway_net::clock;
 use gateway_protocol::meter::Meter;
 use policy::{Capabilities, Capability, Dialect, Unit};
 
 use super::RequestAccount;
+use crate::provider::outcome::error::AttemptError;
+use crate::state::request_error::RequestError;
+
+/// A shorter wait for a model says nothing about its health.
+pub(crate) const LONG_WAIT: Duration = Duration::from_secs(5);
 
 impl RequestAccount {
+    /// Fails with `ClientGone`, unless the request has left and its response must be read to its end.
+    /// No timeout expires if clients give up first, so `is_hung` may be the only sign of an outage.
+    pub(crate) fn on_disconnect(
+        &mut self,
+        is_hung: bool,
+        is_sent: bool,
+    ) -> Result<(), RequestError> {
+        self.is_client_gone = is_sent && self.must_complete();
+        let (goes_on, hung) = (self.is_client_gone, AttemptError::Hung);
+        if is_hung && let Some(mut attempt) = self.sent_attempt() {
+            if attempt.endpoint.state.health.last_success() < Some(attempt.active.began()) {
+                attempt.endpoint.drain_connections();
+            }
+            if goes_on {
+                attempt.update_health(&hung.outcome(), Some(&hung));
+            } else {
+                self.end_attempt(Some(&hung));
+            }
+        }
+        goes_on.then_some(()).ok_or(RequestError::ClientGone)
+    }
+
+    /// Returns true if the attempt has waited long for its model, which has served no other request
+    /// meanwhile. So an impatient client cannot take a working model from the others.
+    pub(crate) fn is_model_hung(&self) -> bool {
+        let active = self.active.as_ref().filter(|_| !self.has_first_event);
+        active.is_some_and(|it| it.began() + LONG_WAIT <= clock::monotonic() && !it.was_overtaken())
+    }
+
     /// Returns true if the response must be read to its end although the client has disconnected.
     pub(crate) fn must_complete(&self) -> bool {
         if !self.should_complete() && !self.is_awaited() {
@@ -39,31 +73,15 @@ impl RequestAccount {
             return false;
         }
         let model = served.model();
-        let upstream = &served.live.upstreams[usize::from(model.provider.0)];
-        upstream.config.complete_on_disconnect.unwrap_or_else(|| {
-            let is_unseen = !self.request.stream || may_reason(model.capabilities);
-            is_unseen && (self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd))
-        })
-    }
-
-    /// Counts a response as a failure of its provider if the client has left after `idle` without
-    /// output. Keep-alives prevent the idle timeout, so this is the only sign of such a stall.
-    pub(crate) fn note_stall(
-        &mut self,
-        keep_alives_for: Duration,
-        has_output: bool,
-        idle: Duration,
-    ) {
-        if self.meter.as_ref().is_some_and(Meter::saw_terminal) {
-            return;
-        }
-        let is_stalled = |active: &mut ActiveRequest| match has_output {
-            true => keep_alives_for >= idle,
-            false => active.latency + keep_alives_for >= idle,
-        };
-        if let Some(active) = self.active.take_if(is_stalled) {
-            active.broke_off();
-        }
+        served
+            .upstream()
+            .config
+            .complete_on_disconnect
+            .unwrap_or_else(|| {
+                let is_unseen = !self.request.stream || may_reason(model.capabilities);
+                is_unseen
+                    && (self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd))
+            })
     }
 
     /// Returns true if output has passed from a model that reasons without showing it, as OpenAI's do.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_store::Phase;
 use gateway_protocol::meter::Meter;
 
 use super::RequestAccount;
@@ -28,10 +29,19 @@ impl RequestAccount {
             && self.meter.as_ref().is_some_and(Meter::output_seen)
         {
             self.first_output = FirstOutput::Received;
+            self.guard.origin.timeline.enter(Phase::Generation);
             if let Some(active) = &mut self.active {
                 active.latency = active.began().elapsed();
             }
         }
+    }
+
+    /// Notes that the request waits for more of the response.
+    pub(crate) fn await_provider(&self) {
+        self.guard.origin.timeline.enter(match self.first_output {
+            FirstOutput::NotStreamed | FirstOutput::Awaited => Phase::Provider,
+            FirstOutput::Received | FirstOutput::Sent(_) => Phase::Generation,
+        });
     }
 
     /// Notes that the client gets everything that was received.

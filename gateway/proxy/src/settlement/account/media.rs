@@ -17,11 +17,11 @@ impl RequestAccount {
     pub(super) fn media_usage(&self, end: EndReason) -> (Usage, Basis) {
         let meter = self.meter.as_ref();
         let has_output = meter.is_some_and(Meter::output_seen);
-        let has_failed = meter.is_some_and(Meter::saw_error) || end == EndReason::UpstreamError;
         let reported = meter.and_then(Meter::reported);
-        let is_spent = self.is_prompt_spent(meter.is_some(), end);
+        // Unlike a prompt, an image or a recording that did not arrive is not billed.
+        let is_delivered = has_output || reported.is_some() || end != EndReason::UpstreamError;
         match &self.served {
-            Some(served) if is_spent && (has_output || reported.is_some() || !has_failed) => {
+            Some(served) if self.is_billed() && is_delivered => {
                 let profile = &self.request.profile;
                 let complete = meter.filter(|_| end == EndReason::Success);
                 let bytes = complete.map_or(0, Meter::response_bytes);

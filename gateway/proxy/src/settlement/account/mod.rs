@@ -12,11 +12,12 @@ use policy::{
     ActualUsage, Candidate, CountedTokens, Model, ModelId, NanoUsd, Reservation, Tokens, Usage,
 };
 
-use crate::provider::provider_error::ProviderError;
+use crate::provider::outcome::AttemptOutcome;
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::CallContext;
 
 mod abandoned;
+mod attempts;
 mod cached_prompt;
 mod copy;
 mod disconnect;
@@ -30,9 +31,10 @@ mod trace;
 mod trail;
 
 use abandoned::AbandonedAttempt;
+pub(crate) use disconnect::LONG_WAIT;
 use first_output::FirstOutput;
 use gateway_config::live::LiveConfig;
-use gateway_net::upstream::ActiveRequest;
+use gateway_net::upstream::{ActiveRequest, Upstream};
 use gateway_protocol::PriceTerms;
 use gateway_protocol::meter::Meter;
 use gateway_protocol::request::{NamedTerms, StoredState};
@@ -82,6 +84,10 @@ impl AttemptTarget {
         self.live.policy.model(self.model)
     }
 
+    pub(crate) fn upstream(&self) -> &Upstream {
+        &self.live.upstreams[usize::from(self.model().provider.0)]
+    }
+
     /// The terms that a request has asked this provider for.
     pub(crate) fn terms<'a>(&self, profile: &'a RequestProfile) -> &'a PriceTerms {
         profile.terms_at(&self.live, self.model)
@@ -119,6 +125,9 @@ pub(crate) struct RequestAccount {
     reach_before: ReachedProviders,
     /// An attempt is running.
     in_attempt: bool,
+    /// The model has begun the response that the client gets.
+    has_first_event: bool,
+    outcome: AttemptOutcome,
     /// Attempts that ended after the request had left, and that the provider may bill.
     abandoned: Vec<AbandonedAttempt>,
     /// Output tokens at which the reservation is checked next.
@@ -127,7 +136,6 @@ pub(crate) struct RequestAccount {
     is_prompt_reported: bool,
     pub first_byte: Option<Duration>,
     first_output: FirstOutput,
-    pub overhead: Duration,
     /// The fields of the request that did not reach the provider as they were sent.
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
@@ -141,7 +149,7 @@ pub(crate) struct RequestAccount {
     early_bill: Option<RequestCost>,
     /// The response is in the directory of stored objects.
     is_noted: bool,
-    /// The request at the provider, while its response is relayed.
+    /// The running attempt, as the provider's health knows it.
     pub active: Option<ActiveRequest>,
     /// The client has disconnected, and the request goes on to learn its usage.
     pub is_client_gone: bool,
@@ -182,12 +190,13 @@ impl RequestAccount {
             reach: ReachedProviders::default(),
             reach_before: ReachedProviders::default(),
             in_attempt: false,
+            has_first_event: false,
+            outcome: AttemptOutcome::SUCCESS,
             abandoned: Vec::new(),
             top_up_at: TOP_UP_EVERY,
             is_prompt_reported: false,
             first_byte: None,
             first_output,
-            overhead: Duration::ZERO,
             ignored: None,
             is_translated: false,
             parts_usage: None,
@@ -202,54 +211,6 @@ impl RequestAccount {
         account
     }
 
-    /// Records the start of an attempt. The provider counts as reached unless
-    /// it turns out that nothing was sent.
-    pub(crate) fn begin_attempt(&mut self, served: AttemptTarget) {
-        self.attempts += 1;
-        self.trail.begin(&served);
-        self.reach_before = self.reach;
-        self.reach = ReachedProviders {
-            any: true,
-            here: true,
-        };
-        self.in_attempt = true;
-        self.served = Some(served);
-    }
-
-    /// Records a failed attempt. `left`: the provider may have received the
-    /// request.
-    pub(crate) fn on_failure(&mut self, left: bool) {
-        self.in_attempt = false;
-        if !left {
-            self.reach = self.reach_before;
-            if let Some(reservation) = &mut self.guard.reservation {
-                reservation.release_retry(self.guard.services.clock.now());
-            }
-        }
-    }
-
-    /// Records an attempt that timed out after the request was sent. The
-    /// provider may complete it and bills at least the prompt, so the prompt is
-    /// charged at once, even if another provider serves the request.
-    pub(crate) fn on_timeout(&mut self) {
-        self.on_failure(true);
-        self.charge_abandoned(EndReason::Timeout);
-    }
-
-    /// Records an attempt whose response broke off before the client saw any of it. The provider
-    /// may bill the prompt.
-    pub(crate) fn on_broken_response(&mut self) {
-        self.on_failure(true);
-        self.charge_abandoned(EndReason::UpstreamError);
-    }
-
-    /// Returns true if the provider bills parts of the current attempt, even if it has failed.
-    pub(crate) fn has_billed_parts(&self) -> bool {
-        self.parts_usage
-            .as_deref()
-            .is_some_and(|(usage, _)| !usage.is_zero())
-    }
-
     /// Returns the estimated tokens of the prompt, and marks the response as an estimate.
     pub(crate) fn estimate_count(&mut self) -> Tokens {
         self.is_count_estimated = true;
@@ -259,11 +220,6 @@ impl RequestAccount {
             .policy
             .model(self.request.candidates[self.choice].model);
         model.estimate.estimate(self.request.profile.prompt_bytes)
-    }
-
-    /// Records how an attempt ended, or that its response has begun.
-    pub(crate) fn end_attempt(&mut self, outcome: &'static str, error: Option<&ProviderError>) {
-        self.trail.end(outcome, error);
     }
 
     /// The attempts so far, if the client wants to see them.
@@ -312,6 +268,7 @@ impl RequestAccount {
             return;
         };
         self.guard.end = end;
+        self.end_attempt_with(end);
         let now = self.guard.services.clock.now();
         self.withdraw_if_relayed(&mut reservation);
         if !self.reach.here {
@@ -323,7 +280,7 @@ impl RequestAccount {
         }
         let (usage, mut basis) = self.usage(end);
         self.learn(&usage, basis);
-        self.judge_upstream(&usage, basis, end);
+        self.compare_latency(&usage, basis);
         // Usage that is not reported depends on how the request has ended.
         let early = self.early_bill.take().filter(|_| end == EndReason::Success);
         let bill = early.or_else(|| self.bill(&usage, basis));
@@ -369,7 +326,7 @@ impl RequestAccount {
         }
         outcome.attempts = self.attempts;
         outcome.first_byte = self.first_byte;
-        outcome.overhead = Some(self.overhead);
+        outcome.has_overhead = true;
         outcome.details = std::mem::take(&mut self.trail).add_to(self.guard.started, details);
     }
 
@@ -385,16 +342,12 @@ impl RequestAccount {
             return (usage, Basis::Reported);
         }
         match &self.meter {
-            // An error instead of a response is not billed, even if the stream
-            // began with a count of the prompt.
-            Some(meter) if meter.saw_error() && !meter.output_seen() => {
-                (Usage::default(), Basis::None)
-            }
+            _ if !self.is_billed() => (Usage::default(), Basis::None),
             Some(meter) if meter.output_seen() || meter.usage_seen() => {
                 let usage = meter.partial(self.prompt_estimate);
                 (usage, Basis::PartialEstimate)
             }
-            meter if self.is_prompt_spent(meter.is_some(), end) => {
+            _ => {
                 let input = self.prompt_estimate.0;
                 let usage = Usage {
                     input,
@@ -402,18 +355,18 @@ impl RequestAccount {
                 };
                 (usage, Basis::PartialEstimate)
             }
-            _ => (Usage::default(), Basis::None),
         }
     }
 
-    /// Returns true if the provider bills the prompt although no usage is
-    /// known: a successful response had begun, or the request was aborted
-    /// during an attempt. Otherwise a client could exceed any budget by
-    /// disconnecting early.
-    fn is_prompt_spent(&self, answered: bool, end: EndReason) -> bool {
-        let left = matches!(end, EndReason::ClientGone | EndReason::Shutdown);
-        let free = self.request.profile.endpoint.counts_tokens();
-        !free && (answered || (left && self.in_attempt))
+    /// Returns true if the provider bills the last attempt, and it has not been charged yet. That
+    /// includes a cancelled one, or a client could exceed any budget by disconnecting early.
+    fn is_billed(&self) -> bool {
+        let is_charged = self
+            .abandoned
+            .last()
+            .is_some_and(|it| it.number == self.attempts);
+        let is_free = self.request.profile.endpoint.counts_tokens();
+        self.reach.any && self.outcome.is_billed && !is_charged && !is_free
     }
 
     /// Adds fields to the header `x-tyr-ignored`.
@@ -430,8 +383,8 @@ impl RequestAccount {
         self.guard.started.elapsed()
     }
 
-    /// Records how the response ended, for the health of its endpoint and credential.
-    fn judge_upstream(&mut self, usage: &Usage, basis: Basis, end: EndReason) {
+    /// Compares the latency of the response with that of the provider's other endpoints and credentials.
+    fn compare_latency(&mut self, usage: &Usage, basis: Basis) {
         let (Some(mut active), Some(served)) = (self.active.take(), &self.served) else {
             return;
         };
@@ -440,15 +393,10 @@ impl RequestAccount {
             active.latency = active.began().elapsed();
         }
         let is_measured = basis == Basis::Reported || self.first_token().is_some();
-        match end {
-            EndReason::UpstreamError => active.broke_off(),
-            // The latency depends on the number of parts.
-            _ if self.parts_usage.is_some() => {}
-            _ if is_measured && !self.is_media() => {
-                let model = &served.model().upstream_name;
-                active.compare_latency(model, self.request.stream, usage.answer());
-            }
-            _ => {}
+        // The latency of a request in parts depends on their number.
+        if is_measured && !self.is_media() && self.parts_usage.is_none() {
+            let model = &served.model().upstream_name;
+            active.compare_latency(model, self.request.stream, usage.answer());
         }
     }
 

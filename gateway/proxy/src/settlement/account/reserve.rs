@@ -46,7 +46,7 @@ impl RequestAccount {
             return false;
         };
         let key = &self.request.caller.key;
-        let moved = with_cluster(&self.guard.services, |state| {
+        let moved = with_cluster(&self.guard.services, &self.guard.origin.timeline, |state| {
             let reached = std::mem::take(&mut self.reach.here);
             let now = self.guard.services.clock.now();
             Ok(reservation.move_to(
@@ -65,8 +65,11 @@ impl RequestAccount {
         }
         self.guard.count_running();
         if let Err(rejection) = &moved {
-            tracing::debug!(record_id = %self.guard.origin.record_id, limit = %rejection.limit_label(),
-                "an upstream choice is skipped: a limit has no room");
+            let why = format!("the limit {} has no room", rejection.limit_label());
+            let guard = &self.guard;
+            guard
+                .origin
+                .skip_choice(&guard.live.policy, candidate.model, &why);
             return false;
         }
         self.choice = choice;
@@ -88,7 +91,7 @@ impl RequestAccount {
             .profile
             .most_demand(model.quota, &model.price, tokens, [0; 2]);
         candidate.demand.add_worst_case(&added);
-        let reserved = with_cluster(&self.guard.services, |_| {
+        let reserved = with_cluster(&self.guard.services, &self.guard.origin.timeline, |_| {
             let now = self.guard.services.clock.now();
             Ok(reservation.reserve_attempt(&candidate.demand, now)?)
         });
@@ -114,7 +117,7 @@ impl RequestAccount {
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
             return false;
         };
-        let reserved = with_cluster(&self.guard.services, |state| {
+        let reserved = with_cluster(&self.guard.services, &self.guard.origin.timeline, |state| {
             let now = self.guard.services.clock.now();
             reservation.reserve_attempt(&candidate.demand, now)?;
             if self.reach.here {

@@ -1,6 +1,6 @@
 //! The account of a realtime session. Its responses have accounts of their own.
 
-use gateway_net::upstream::ActiveRequest;
+use cluster_store::Phase;
 use http::StatusCode;
 
 use super::{ReachedProviders, RequestAccount};
@@ -8,11 +8,11 @@ use super::{ReachedProviders, RequestAccount};
 impl RequestAccount {
     /// The session is open. It was admitted like its first response, which gets an account of its
     /// own. The session counts only as a request in flight.
-    pub(crate) fn begin_session(&mut self, active: Option<ActiveRequest>) {
+    pub(crate) fn begin_session(&mut self) {
         self.guard.status = StatusCode::SWITCHING_PROTOCOLS.as_u16();
-        self.in_attempt = false;
         self.reach = ReachedProviders::default();
-        self.active = active;
+        self.note_first_event();
+        self.guard.origin.timeline.enter(Phase::Generation);
         let now = self.guard.services.clock.now();
         if let Some(reservation) = &mut self.guard.reservation {
             reservation.keep_in_flight(now);

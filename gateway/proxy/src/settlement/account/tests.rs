@@ -304,13 +304,16 @@ fn a_request_that_reached_no_provider_gives_its_place_back() {
 /// An account whose provider has begun to stream.
 fn streaming(world: &World) -> RequestAccount {
     let mut account = world.open("r1");
-    account.begin_attempt(AttemptTarget {
-        live: account.guard.live.clone(),
-        model: ModelId(0),
-        provider: "p".into(),
-        credential: "main".into(),
-        endpoint: 0,
-    });
+    account.begin_attempt(
+        AttemptTarget {
+            live: account.guard.live.clone(),
+            model: ModelId(0),
+            provider: "p".into(),
+            credential: "main".into(),
+            endpoint: 0,
+        },
+        None,
+    );
     account.meter = Some(Meter::for_stream(ApiOperation::ChatCompletions, false));
     account
 }

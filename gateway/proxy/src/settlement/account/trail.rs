@@ -5,11 +5,12 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use cluster_store::{AttemptDetails, UsageDetails};
-use gateway_net::clock;
 use gateway_protocol::header_text;
 use gateway_telemetry::otlp::Attempt;
 use policy::NanoUsd;
 
+use crate::provider::outcome::AttemptOutcome;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::provider_error::ProviderError;
 use crate::settlement::account::AttemptTarget;
 use crate::settlement::guard::millis;
@@ -37,11 +38,11 @@ struct AttemptNote {
 }
 
 impl AttemptTrail {
-    pub(crate) fn begin(&mut self, target: &AttemptTarget) {
+    pub(crate) fn begin(&mut self, target: &AttemptTarget, began: Instant) {
         self.earlier.extend(self.last.take());
         self.last = Some(AttemptNote {
             target: target.clone(),
-            began: clock::monotonic(),
+            began,
             ended: None,
             cost: NanoUsd::ZERO,
             error: None,
@@ -49,12 +50,30 @@ impl AttemptTrail {
         });
     }
 
-    /// Records how the current attempt ended, or that its response has begun.
-    pub(crate) fn end(&mut self, outcome: &'static str, error: Option<&ProviderError>) {
+    /// Records that the client gets the response of the current attempt.
+    pub(crate) fn accept(&mut self, now: Instant) {
         if let Some(last) = &mut self.last {
-            last.error = error.map(ProviderError::codes);
+            last.ended = Some((AttemptOutcome::SUCCESS.label, now - last.began));
+        }
+    }
+
+    /// Returns true if the client gets the response of the attempt that runs.
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| last.ended.is_some())
+    }
+
+    /// Records how the current attempt ended.
+    pub(crate) fn end(&mut self, outcome: &AttemptOutcome, failure: Option<&AttemptError>) {
+        let is_news = outcome.fault.is_some() || outcome.label != AttemptOutcome::SUCCESS.label;
+        if let Some(last) = self
+            .last
+            .as_mut()
+            .filter(|it| is_news || it.ended.is_none())
+        {
+            last.error = failure.and_then(AttemptError::codes);
+            let error = failure.and_then(AttemptError::provider_error);
             last.is_quota_exhausted = error.is_some_and(ProviderError::is_account_empty);
-            last.ended = Some((outcome, last.began.elapsed()));
+            last.ended = Some((outcome.label, last.began.elapsed()));
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Check;
 use crate::harness::client::chat;
+use crate::harness::command::assert_contains;
 use crate::harness::conf::ADMIN;
 use crate::harness::pressure::Pressure;
 use crate::harness::wait::within;
@@ -66,9 +67,12 @@ fn requests_in_flight_of_a_killed_node_count_until_it_is_forgotten() {
         status.contains("stranded virtual_key/demo/requests/12h/sliding: 10 on n2"),
         "{status}"
     );
-    let page = Ask::get("/cluster").header("cookie", &crate::console::sign_in(node));
-    let page = client::ask(node.admin, &page);
-    assert!(page.text().contains("Stranded leases"), "{}", page.text());
+    let page = |path| node.admin("GET", path).text();
+    assert_contains(
+        &page("/cluster"),
+        &["Stranded leases", "/limits/one?id=", "Forget n2"],
+    );
+    assert_contains(&page("/limits"), &["30 + 10 stranded of 40"]);
     let refusal = node.ask(&chat(2));
     assert_eq!(refusal.status(), 429);
     assert!(
@@ -86,6 +90,19 @@ fn requests_in_flight_of_a_killed_node_count_until_it_is_forgotten() {
     eventually("the lease is no longer reported", || {
         (!is_stranded()).then_some(())
     });
+    let button = Ask::form("/cluster/forget", "node=n2").bearer(ADMIN);
+    assert_eq!(
+        client::ask(node.admin, &button).header("location"),
+        Some("/cluster")
+    );
+
+    let raise = "/api/limit-overrides/virtual_key%2Fdemo%2Frequests%2F12h%2Fsliding";
+    assert!(
+        node.call("PUT", raise, &serde_json::json!({"amount": 77}))
+            .status()
+            < 300
+    );
+    assert_contains(&page("/cluster"), &[" of 77"]);
 }
 
 #[test]

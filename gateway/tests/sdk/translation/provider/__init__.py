@@ -127,6 +127,11 @@ class Provider:
             if then == "error":
                 yield dialect.stream_error("The provider is overloaded.")
                 return
+            if then == "end":
+                return
+            if then == "half":
+                yield event[: len(event) // 2]
+                return
             if then == "pause":
                 await asyncio.sleep(PAUSE)
                 continue

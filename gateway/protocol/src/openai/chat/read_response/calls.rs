@@ -1,5 +1,6 @@
 //! The calls of tools in a response.
 
+use crate::call_arguments::Arguments;
 use crate::conversation::{Signature, SignatureOrigin, ToolCall};
 use crate::json_view::{self as view, Json};
 
@@ -172,49 +173,5 @@ impl CallNames {
     /// The names of the calls, as far as they have arrived.
     pub(crate) fn names(&self) -> Vec<Option<&str>> {
         self.0.iter().map(|call| call.name.as_deref()).collect()
-    }
-}
-
-/// Finds the end of a JSON object that arrives in pieces.
-#[derive(Debug, Default)]
-pub(super) struct Arguments {
-    depth: u64,
-    is_in_text: bool,
-    is_escaped: bool,
-    pub(super) has_begun: bool,
-    pub(super) is_complete: bool,
-}
-
-impl Arguments {
-    /// Returns the part of `text` that belongs to the object.
-    pub(super) fn take<'a>(&mut self, mut text: &'a str) -> &'a str {
-        if !self.has_begun {
-            text = text.trim_start();
-            // Some servers send an empty object first, and then the arguments.
-            let is_empty = text.trim_end() == "{}";
-            self.is_complete = is_empty || self.is_complete && !text.starts_with('{');
-            if self.is_complete {
-                return "";
-            }
-            self.has_begun = !text.is_empty();
-        }
-        for (at, byte) in text.bytes().enumerate() {
-            if self.is_complete {
-                return &text[..at];
-            }
-            match byte {
-                _ if self.is_escaped => self.is_escaped = false,
-                b'\\' => self.is_escaped = self.is_in_text,
-                b'"' => self.is_in_text = !self.is_in_text,
-                _ if self.is_in_text => {}
-                b'{' | b'[' => self.depth += 1,
-                b'}' | b']' => {
-                    self.depth = self.depth.saturating_sub(1);
-                    self.is_complete = self.depth == 0;
-                }
-                _ => {}
-            }
-        }
-        text
     }
 }

@@ -29,41 +29,6 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
     Response::from_events(events)
 }
 
-/// Reads a `finish_reason`; `None` for a failure. Servers have many of their own, so words decide: an
-/// answer that was cut off must not pass for a complete one.
-fn stop_reason(reason: &str) -> Option<StopReason> {
-    let reason = reason.to_ascii_lowercase();
-    let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
-    Some(match () {
-        () if has(&[
-            "error",
-            "abort",
-            "cancel",
-            "timeout",
-            "insufficient",
-            "malformed",
-        ]) =>
-        {
-            return None;
-        }
-        () if has(&["context", "model_length"]) => StopReason::ContextWindow,
-        () if has(&["length", "max_", "token_limit"]) => StopReason::MaxTokens,
-        () if has(&[
-            "filter",
-            "sensitive",
-            "safety",
-            "refusal",
-            "guardrail",
-            "recitation",
-        ]) =>
-        {
-            StopReason::Refusal
-        }
-        () if has(&["tool_call", "function_call"]) => StopReason::ToolCalls,
-        () => StopReason::End,
-    })
-}
-
 /// Reads a stream.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
@@ -155,7 +120,7 @@ impl Reader {
         }
         // It ends no part: some servers send one between the pieces of a call.
         let Some(reason) = reason else { return };
-        self.stop = Some(match stop_reason(&reason) {
+        self.stop = Some(match StopReason::read(&reason) {
             None => return self.error("the provider stopped the response", &reason, events),
             Some(StopReason::End) if sequence.is_some() => StopReason::StopSequence(sequence),
             Some(stop) => stop,

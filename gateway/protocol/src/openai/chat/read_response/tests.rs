@@ -527,6 +527,6 @@ fn reasons_of_other_servers_are_known_by_their_words() {
         ("eos_token", Some(StopReason::End)),
         ("stop_sequence", Some(StopReason::End)),
     ] {
-        assert_eq!(stop_reason(reason), expected, "{reason}");
+        assert_eq!(StopReason::read(reason), expected, "{reason}");
     }
 }

@@ -9,6 +9,7 @@ mod responses;
 mod transcripts;
 
 use bytes::Bytes;
+use cluster_store::EndReason;
 use gateway_protocol::ApiOperation;
 use gateway_protocol::request::{OutputModality, read_facts};
 use http::header::{self, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_PROTOCOL};
@@ -21,6 +22,7 @@ use pingora_core::protocols::http::ServerSession;
 use super::handshake;
 use crate::intake::auth::KEY_PARAMETERS;
 use crate::intake::headers::is_handshake;
+use crate::provider::outcome::error::AttemptError;
 use crate::provider::upstream_response::UpstreamResponse;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::reply::relay as http_relay;
@@ -46,23 +48,28 @@ pub(crate) async fn serve_session(
     response: UpstreamResponse,
 ) -> Result<(), RequestError> {
     let headers = session.req_header().headers.clone();
-    match response.parts.status {
-        StatusCode::SWITCHING_PROTOCOLS => {}
-        status if status.is_success() => return Err(not_a_socket(&response).into()),
+    let provider = match response.parts.status {
+        StatusCode::SWITCHING_PROTOCOLS => {
+            upgraded(Response::from_parts(response.parts, ()), &headers).await
+        }
+        status if status.is_success() => None,
         // The provider's error.
         _ => return http_relay::relay(session, ctx, account, response).await,
-    }
-    let refused = not_a_socket(&response);
-    let active = response.active;
-    let head = Response::from_parts(response.parts, ());
-    let provider = upgraded(head, &headers).await.ok_or(refused)?;
-    account.begin_session(active);
+    };
+    let Some(provider) = provider else {
+        account.end_attempt(Some(&AttemptError::Invalid("it is no WebSocket")));
+        return Err(not_a_socket(&response.upstream.config.name).into());
+    };
+    account.begin_session();
     let protocol = protocols(&headers).find(|name| *name == PROTOCOL);
     let client = handshake::accept(session, &ctx.origin.request_id, protocol).await?;
     let responses = Responses::new(ctx.call()?, account, headers);
     let mut responses = responses.ok_or(RequestError::Abort)?;
     let mut relay = Relay::new(client.stream, provider, &ctx.services).await;
     let ending = relay.run(&mut responses).await;
+    if ending.end == EndReason::UpstreamError {
+        account.end_attempt(Some(&AttemptError::broken(None)));
+    }
     // Before the connections are closed, so that the client can open another session at once.
     account.settle(ending.end);
     relay.close(ending).await;
@@ -79,8 +86,7 @@ async fn upgraded(head: Response<()>, client: &HeaderMap) -> Option<TokioIo<Upgr
     hyper::upgrade::on(head).await.ok().map(TokioIo::new)
 }
 
-fn not_a_socket(response: &UpstreamResponse) -> ErrorReply {
-    let provider = &response.upstream.config.name;
+fn not_a_socket(provider: &str) -> ErrorReply {
     let message = format!("provider '{provider}': it has not opened a WebSocket");
     ErrorReply::new(ErrorReason::UpstreamFailed, message)
 }

@@ -27,6 +27,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::routing::named_models::escapes_limit_by_model;
 use crate::settlement::account::{AdmittedRequest, AttemptTarget, RequestAccount};
 use crate::state::context::CallContext;
+use crate::state::timeline::Timeline;
 
 /// Most responses at the same time.
 const RUNNING_MAX: usize = 16;
@@ -195,10 +196,8 @@ impl Responses {
         };
         let account = &mut self.running[place].account;
         let elapsed = account.elapsed();
-        let mut has_failed = false;
         if let Some(meter) = &mut account.meter {
             meter.on_message(event);
-            has_failed = meter.saw_error();
             if meter.output_seen() {
                 account.first_byte.get_or_insert(elapsed);
             }
@@ -208,8 +207,10 @@ impl Responses {
         account.top_up();
         if stage == ResponseStage::Ends {
             let end = match account.guard.status {
-                200 if has_failed => EndReason::UpstreamError,
-                200 => self.cut.unwrap_or(EndReason::Success),
+                200 => match account.end_response() {
+                    EndReason::Success => self.cut.unwrap_or(EndReason::Success),
+                    failed => failed,
+                },
                 _ => EndReason::Refused,
             };
             self.finish(place, end);
@@ -304,8 +305,7 @@ impl Responses {
         let exporter = call.services.exporter.as_ref();
         Arc::make_mut(&mut call.origin).trace = exporter.map(|it| it.trace(&self.headers));
         let mut account = RequestAccount::open(call, request, reservation, 0);
-        account.begin_attempt(self.served.clone());
-        account.end_attempt("answered", None);
+        account.begin_attempt(self.served.clone(), None);
         account.meter = Some(Meter::for_stream(ApiOperation::Realtime, false));
         account.guard.status = StatusCode::OK.as_u16();
         if let Verdict::Refused(refusal) = &verdict {
@@ -367,7 +367,9 @@ impl Responses {
     pub(super) async fn await_cluster(&mut self) -> Option<Box<ErrorReply>> {
         let place = self.running.iter().position(|it| it.awaits_cluster)?;
         let candidates = &self.running[place].account.request.candidates;
-        let admitted = with_cluster(&self.call.services, |state| {
+        // The response goes on meanwhile, so the wait is no step of its timeline.
+        let untimed = Timeline::default();
+        let admitted = with_cluster(&self.call.services, &untimed, |state| {
             self.try_reserve(state, candidates)
         })
         .await;

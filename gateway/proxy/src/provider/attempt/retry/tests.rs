@@ -1,11 +1,13 @@
-//! Tests of `AttemptError`.
+//! What follows a failed attempt.
 
 use bytes::Bytes;
+use gateway_net::upstream::SendError;
 use http::Response;
 use policy::{RetryRule, StatusRange, Timestamp};
 
 use super::*;
 use crate::provider::attempt::target::Target;
+use crate::provider::provider_error::ProviderError;
 use crate::reply::error_reply::SHOULD_RETRY;
 
 fn retries(rules: Vec<RetryRule>, after_timeout: bool) -> Retries {
@@ -65,7 +67,7 @@ fn providers_are_asked_again_as_they_say() {
         let may_repeat = name != "x-should-retry" && !matches!(status, 308 | 400);
         assert_eq!(elsewhere == AT_ONCE, may_repeat, "{status} {name}: {value}");
         assert_eq!(
-            failure.closes_provider(),
+            failure.outcome().closes_provider,
             closes,
             "{status} {name}: {value}"
         );
@@ -91,7 +93,7 @@ fn a_request_that_timed_out_is_not_sent_to_the_provider_again() {
     let (willing, retries) = (retries(Vec::new(), true), retries(Vec::new(), false));
     for failure in [AttemptError::FirstByteTimeout, AttemptError::TotalTimeout] {
         assert_eq!(failure.retry_delay(&retries, 1, &next(true, false)), None);
-        assert!(failure.closes_provider());
+        assert!(failure.outcome().closes_provider);
         let headers = failure.reply("acme").headers();
         assert!(headers.contains(&(SHOULD_RETRY, "false".to_owned())));
     }

@@ -1,0 +1,105 @@
+//! What became of a request. Reports, searches, the watch of an apply and the console all use this
+//! one rule.
+
+use serde::{Deserialize, Serialize};
+
+use super::{EndReason, UsageRecord};
+
+/// Whom the fault of an attempt concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Concern {
+    /// The request, its user or its content. Other requests are served.
+    Request,
+    /// The gateway's credential, or its account at the provider.
+    Credential,
+    /// One model of the provider.
+    Model,
+    /// The node that served the request, or its configuration.
+    Node,
+    /// The provider or the way to it.
+    #[serde(other)]
+    Provider,
+}
+
+/// What became of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestOutcome {
+    Succeeded,
+    /// By a fault of a provider or of the gateway.
+    Failed,
+    /// The provider has blamed the request.
+    Rejected,
+    /// By Tyr's policy, or as malformed.
+    Refused,
+    /// The client left while nothing was known to be wrong.
+    Cancelled,
+}
+
+/// [`RequestOutcome::Failed`] as a condition on `usage_record`. The trigger of Postgres has a copy.
+/// It matches text, because Postgres cannot parse JSON with an escaped NUL.
+const IS_FAILED: &str = r#"CASE WHEN details LIKE '%"concern":"%' THEN details NOT LIKE '%"concern":"request"%'
+    ELSE end_reason IN ('upstream_error', 'timeout', 'panic') AND (status NOT BETWEEN 400 AND 499 OR status = 429) END"#;
+
+impl Concern {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Request => "request",
+            Self::Credential => "credential",
+            Self::Model => "model",
+            Self::Node => "node",
+            Self::Provider => "provider",
+        }
+    }
+}
+
+impl RequestOutcome {
+    pub const ALL: [Self; 5] = [
+        Self::Succeeded,
+        Self::Failed,
+        Self::Rejected,
+        Self::Refused,
+        Self::Cancelled,
+    ];
+
+    /// The word in the API and the console.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+            Self::Refused => "refused",
+            Self::Cancelled => "cancelled",
+        }
+    }
+
+    /// Returns [`UsageRecord::outcome`] as an SQL expression whose value is [`Self::as_str`].
+    pub(crate) fn sql() -> &'static str {
+        static SQL: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+            format!(
+                "CASE WHEN end_reason = 'success' THEN 'succeeded' WHEN end_reason = 'refused' THEN 'refused'
+                WHEN {IS_FAILED} THEN 'failed'
+                WHEN end_reason IN ('client_gone', 'shutdown') THEN 'cancelled' ELSE 'rejected' END"
+            )
+        });
+        &SQL
+    }
+}
+
+impl UsageRecord {
+    /// Without a `concern`, as in the records of tools and of earlier versions, the status decides.
+    pub fn outcome(&self) -> RequestOutcome {
+        let concern = self.details.as_ref().and_then(|details| details.concern);
+        let is_client_error = (400..500).contains(&self.status) && self.status != 429;
+        match (self.end, concern) {
+            (EndReason::Success, _) => RequestOutcome::Succeeded,
+            (EndReason::Refused, _) => RequestOutcome::Refused,
+            (EndReason::ClientGone | EndReason::Shutdown, None | Some(Concern::Request)) => {
+                RequestOutcome::Cancelled
+            }
+            (_, Some(Concern::Request)) => RequestOutcome::Rejected,
+            (_, None) if is_client_error => RequestOutcome::Rejected,
+            _ => RequestOutcome::Failed,
+        }
+    }
+}

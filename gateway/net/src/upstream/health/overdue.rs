@@ -1,0 +1,127 @@
+//! Notices a model that hangs, while its requests still wait.
+//!
+//! A timeout may take ten minutes, and a circuit breaker learns only of attempts that have ended. So
+//! an attempt that has waited for some seconds is listed here, and a success of its model clears the
+//! list. A list that grows old is reported to operators. It keeps no request away, because the model
+//! may only be slow.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// A model hangs if this many attempts wait, and the first has done so for [`HANGS_AFTER`] and for
+/// twice as long as any that has succeeded.
+const MIN_ATTEMPTS: usize = 3;
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+
+/// At this number of models, those without waiting attempts are forgotten.
+const MAX_MODELS: usize = 1_000;
+
+/// The attempts at one endpoint that have waited long, by model.
+#[derive(Debug, Default)]
+pub(crate) struct OverdueAttempts {
+    /// Spares successful attempts the lock while none is overdue.
+    has_any: AtomicBool,
+    models: Mutex<HashMap<Arc<str>, ModelWaits>>,
+}
+
+#[derive(Debug, Default)]
+struct ModelWaits {
+    /// When the attempts began that are overdue since the model's last success.
+    began: BTreeSet<Instant>,
+    longest_success: Duration,
+    /// Stays true while the clients give up one by one.
+    hangs: bool,
+}
+
+/// A model that responds to no request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Hang {
+    pub model: Arc<str>,
+    pub since: Instant,
+    pub attempts: usize,
+}
+
+impl OverdueAttempts {
+    pub(super) fn add(&self, model: &Arc<str>, began: Instant) {
+        let mut models = self.models.lock();
+        if models.len() >= MAX_MODELS {
+            models.retain(|_, waits| !waits.began.is_empty());
+        }
+        models.entry(model.clone()).or_default().began.insert(began);
+        self.has_any.store(true, Ordering::Relaxed);
+    }
+
+    /// Removes an attempt that has failed or was cancelled.
+    pub(super) fn remove(&self, model: &str, began: Instant) {
+        self.update(model, |waits| {
+            waits.began.remove(&began);
+        });
+    }
+
+    /// `overdue_for` is the wait of the attempt, if it was listed.
+    pub(super) fn note_success(&self, model: &str, overdue_for: Option<Duration>) {
+        if overdue_for.is_some() || self.has_any.load(Ordering::Relaxed) {
+            self.update(model, |waits| {
+                waits.began.clear();
+                waits.longest_success = waits.longest_success.max(overdue_for.unwrap_or_default());
+            });
+        }
+    }
+
+    fn update(&self, model: &str, change: impl FnOnce(&mut ModelWaits)) {
+        if let Some(waits) = self.models.lock().get_mut(model) {
+            change(waits);
+            waits.hangs &= !waits.began.is_empty();
+        }
+    }
+
+    /// A background task calls this about once a second.
+    pub(super) fn hangs(&self, now: Instant) -> Vec<Hang> {
+        let mut models = self.models.lock();
+        let has_any = models.values().any(|waits| !waits.began.is_empty());
+        self.has_any.store(has_any, Ordering::Relaxed);
+        let hangs = models.iter_mut().filter_map(|(model, waits)| {
+            let (since, attempts) = (*waits.began.first()?, waits.began.len());
+            let patience = HANGS_AFTER.max(2 * waits.longest_success);
+            waits.hangs |= attempts >= MIN_ATTEMPTS && since + patience <= now;
+            waits.hangs.then(|| Hang {
+                model: model.clone(),
+                since,
+                attempts,
+            })
+        });
+        hangs.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_hangs_if_several_attempts_wait_longer_than_is_usual() {
+        let (overdue, model, start) = (OverdueAttempts::default(), Arc::from("m"), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let hangs_at = |seconds| !overdue.hangs(at(seconds)).is_empty();
+        (0..2).for_each(|began| overdue.add(&model, at(began)));
+        assert!(!hangs_at(500), "two requests may just be long ones");
+        overdue.add(&model, at(2));
+        assert!(!hangs_at(29) && hangs_at(30));
+        overdue.remove(&model, at(0));
+        assert!(hangs_at(31), "a client that gives up is no recovery");
+        overdue.note_success("another model", None);
+        assert!(hangs_at(31));
+
+        overdue.note_success(&model, Some(Duration::from_secs(50)));
+        assert!(!hangs_at(500));
+        (100..103).for_each(|began| overdue.add(&model, at(began)));
+        assert!(
+            !hangs_at(199) && hangs_at(200),
+            "the model is known to be slow"
+        );
+    }
+}

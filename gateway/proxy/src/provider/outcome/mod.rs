@@ -1,0 +1,351 @@
+//! Gives each attempt at a provider its outcome.
+//!
+//! An attempt can fail when it is sent, in the status of its response, in an event minutes later, or
+//! by ending too soon. Wherever that happens, the code there only states the evidence, as an
+//! [`AttemptError`]. [`AttemptOutcome::of`] then decides once what it means. Retries, failover, health,
+//! charges, the cache, metrics and the usage record read that outcome, so they cannot disagree.
+
+pub(crate) mod error;
+pub(crate) mod report;
+
+use std::time::Duration;
+
+use cluster_store::{Concern, EndReason};
+use gateway_net::upstream::{CooldownReason, Culprit, SendError};
+use gateway_protocol::ErrorReason;
+use gateway_protocol::vendor::ErrorCause;
+use http::StatusCode;
+use policy::{Fault, RetryAction};
+
+use self::error::AttemptError;
+use crate::provider::provider_error::{ErrorCategory, ProviderError};
+
+/// What an attempt means.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AttemptOutcome {
+    /// Its name in metrics, traces and usage records.
+    pub label: &'static str,
+    /// The name under which retry rules see it; `None` if they do not apply.
+    pub fault: Option<Fault>,
+    /// `None` if nothing is wrong.
+    pub concern: Option<Concern>,
+    pub progress: Progress,
+    /// True if the provider may bill the attempt.
+    pub is_billed: bool,
+    pub health: HealthSignal,
+    /// What follows if no rule matches; `None` for the default of the fault.
+    pub action: Option<RetryAction>,
+    /// True if the same credential may be used again, provided that the retry policy wants it.
+    pub may_repeat: bool,
+    /// True if no other model of the provider may be tried: it asked for no retry, or it may still
+    /// process the request.
+    pub closes_provider: bool,
+    /// How the request ends if this is its last attempt.
+    pub end: EndReason,
+    /// The reason to record then; `None` if it is not the provider's or the gateway's fault.
+    pub reason: Option<ErrorReason>,
+}
+
+/// How far an attempt got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Progress {
+    /// The provider cannot have received the request.
+    NotSent,
+    /// The provider has refused it, and cannot have acted on it.
+    Declined,
+    /// The provider may have acted on it. A server error does not show the contrary, because it may
+    /// come from a proxy that has lost the response.
+    Sent,
+    /// The model has generated output.
+    Output,
+}
+
+/// What an attempt shows about its provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HealthSignal {
+    Nothing,
+    Works,
+    /// The failure says nothing about other requests.
+    Inconclusive,
+    /// The narrowest part that explains the failure, and the pause that the provider asks for.
+    Fails(Culprit, CooldownReason, Option<Duration>),
+}
+
+/// What was known of an attempt before it ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Observed {
+    /// The client gets this attempt's response.
+    pub is_relayed: bool,
+    pub has_output: bool,
+    /// The provider has reported tokens.
+    pub has_usage: bool,
+    /// The provider has served parts of a request that Tyr has divided.
+    pub has_served_parts: bool,
+    /// The request asked for a service tier with its own capacity.
+    pub has_own_capacity: bool,
+}
+
+impl AttemptOutcome {
+    pub(crate) const SUCCESS: Self = Self {
+        label: "answered",
+        fault: None,
+        concern: None,
+        progress: Progress::Sent,
+        is_billed: true,
+        health: HealthSignal::Works,
+        action: Some(RetryAction::Stop),
+        may_repeat: false,
+        closes_provider: false,
+        end: EndReason::Success,
+        reason: None,
+    };
+
+    /// Decides the outcome of an attempt. Without a failure, its response is complete.
+    pub(crate) fn of(failure: Option<&AttemptError>, observed: Observed) -> Self {
+        let mut outcome = failure.map_or(Self::SUCCESS, |it| Self::of_failure(it, observed));
+        outcome.is_billed |= observed.has_served_parts;
+        if observed.has_output || observed.has_usage {
+            // The same model would probably fail in the same way, and be paid again.
+            outcome.may_repeat = false;
+            outcome.is_billed = true;
+        }
+        if observed.has_output {
+            outcome.progress = Progress::Output;
+        }
+        outcome
+    }
+
+    fn of_failure(failure: &AttemptError, observed: Observed) -> Self {
+        use AttemptError as E;
+        use CooldownReason::{Errors, Unreachable};
+        let unreachable = |label| Self {
+            progress: Progress::NotSent,
+            health: HealthSignal::Fails(Culprit::Endpoint, Unreachable, None),
+            concern: Some(Concern::Provider),
+            ..Self::of_model(label, Fault::Connect, Unreachable)
+        };
+        // The provider may complete the request, and bills at least its prompt.
+        let timeout = |label, reason| Self {
+            is_billed: true,
+            closes_provider: true,
+            end: EndReason::Timeout,
+            reason: Some(ErrorReason::UpstreamTimeout),
+            ..Self::of_model(label, Fault::Timeout, reason)
+        };
+        let abandoned = |concern, end| Self {
+            label: if observed.is_relayed {
+                Self::SUCCESS.label
+            } else {
+                "aborted"
+            },
+            concern,
+            health: HealthSignal::Nothing,
+            end,
+            ..Self::SUCCESS
+        };
+        let untried = |label, concern, reason| Self {
+            fault: None,
+            concern: Some(concern),
+            progress: Progress::NotSent,
+            health: HealthSignal::Nothing,
+            action: Some(RetryAction::NextChoice),
+            reason: Some(reason),
+            ..Self::of_model(label, Fault::Connect, Errors)
+        };
+        match failure {
+            E::ErrorResponse(error) => Self::of_error_response(error, observed),
+            E::Send(SendError::Connect(_)) => unreachable("connect"),
+            E::Send(SendError::ConnectTimeout) => Self {
+                end: EndReason::Timeout,
+                reason: Some(ErrorReason::UpstreamTimeout),
+                ..unreachable("connect_timeout")
+            },
+            E::Send(SendError::EgressDenied { .. }) => Self {
+                fault: None,
+                concern: Some(Concern::Node),
+                action: Some(RetryAction::NextChoice),
+                ..unreachable("egress_denied")
+            },
+            E::Send(SendError::Credential(_)) => Self {
+                fault: Some(Fault::Credential),
+                action: None,
+                ..untried(
+                    "no_credential",
+                    Concern::Credential,
+                    ErrorReason::UpstreamFailed,
+                )
+            },
+            E::Send(SendError::Closed(_)) => Self::of_model("closed", Fault::Closed, Unreachable),
+            E::Send(SendError::Protocol(_)) => {
+                Self::of_model("protocol", Fault::InvalidResponse, Unreachable)
+            }
+            E::Invalid(_) => Self::of_model("protocol", Fault::InvalidResponse, Errors),
+            E::Broken(_) | E::UnfinishedCall => Self {
+                is_billed: true,
+                ..Self::of_model("closed", Fault::Closed, Errors)
+            },
+            E::Stopped(_) => Self::of_model("server_error", Fault::ServerError, Errors),
+            // Models do that now and then, and it says nothing about the next request.
+            E::BadOutput(_) => Self {
+                label: "bad_output",
+                concern: Some(Concern::Model),
+                end: EndReason::UpstreamError,
+                reason: Some(ErrorReason::UpstreamFailed),
+                ..Self::SUCCESS
+            },
+            E::FirstByteTimeout => timeout("first_byte_timeout", Unreachable),
+            E::IdleTimeout => timeout("idle_timeout", Errors),
+            E::Slow => timeout("slow", Errors),
+            // No time is left for anything that a rule could ask for.
+            E::TotalTimeout => Self {
+                fault: None,
+                action: Some(RetryAction::Stop),
+                ..timeout("total_timeout", Unreachable)
+            },
+            E::Hung => Self {
+                label: "hung",
+                health: HealthSignal::Fails(Culprit::Model, Unreachable, None),
+                ..abandoned(Some(Concern::Model), EndReason::ClientGone)
+            },
+            E::ClientLeft => abandoned(None, EndReason::ClientGone),
+            E::Aborted => abandoned(Some(Concern::Node), EndReason::Shutdown),
+            E::Paused(_) => untried(
+                "paused",
+                Concern::Credential,
+                ErrorReason::UpstreamRateLimited,
+            ),
+            E::Full => untried("full", Concern::Provider, ErrorReason::UpstreamRateLimited),
+            E::Avoided => untried("avoided", Concern::Provider, ErrorReason::UpstreamFailed),
+            E::NoCredential => untried("no_credential", Concern::Node, ErrorReason::UpstreamFailed),
+            E::BadHeader => untried("bad_header", Concern::Node, ErrorReason::UpstreamFailed),
+            E::Untranslatable(_) => untried(
+                "untranslatable",
+                Concern::Request,
+                ErrorReason::InvalidRequest,
+            ),
+            E::Guardrail(refusal) if refusal.reason == ErrorReason::GuardrailUnavailable => {
+                untried("guardrail", Concern::Node, refusal.reason)
+            }
+            E::Guardrail(refusal) => untried("guardrail", Concern::Request, refusal.reason),
+        }
+    }
+
+    /// The usual failure: it counts against the model, and costs nothing.
+    fn of_model(label: &'static str, fault: Fault, reason: CooldownReason) -> Self {
+        Self {
+            label,
+            fault: Some(fault),
+            concern: Some(Concern::Model),
+            progress: Progress::Sent,
+            is_billed: false,
+            health: HealthSignal::Fails(Culprit::Model, reason, None),
+            action: None,
+            may_repeat: true,
+            closes_provider: false,
+            end: EndReason::UpstreamError,
+            reason: Some(ErrorReason::UpstreamFailed),
+        }
+    }
+
+    fn of_error_response(error: &ProviderError, observed: Observed) -> Self {
+        use ErrorCategory::{Address, Credential, Limit, Provider, Request};
+        let category = error.category;
+        let needs_other_account = error.needs_other_account();
+        let (label, fault) = match category {
+            // For the provider, an error that the request has caused is an answer.
+            Request if needs_other_account => (Self::SUCCESS.label, Fault::Credential),
+            Request => (Self::SUCCESS.label, Fault::Request),
+            Credential => ("credential_refused", Fault::Credential),
+            Limit => ("rate_limited", Fault::RateLimit),
+            Provider => ("server_error", Fault::ServerError),
+            Address => ("server_error", Fault::Redirect),
+        };
+        let (concern, health) = diagnose(error, observed);
+        let forbids_retry = error.should_retry == Some(false);
+        Self {
+            label,
+            fault: Some(fault),
+            concern: Some(concern),
+            progress: if category == Provider {
+                Progress::Sent
+            } else {
+                Progress::Declined
+            },
+            is_billed: false,
+            health,
+            action: error.exceeds_model.then_some(RetryAction::NextChoice),
+            may_repeat: match category {
+                Credential | Address => false,
+                Request => !forbids_retry && !needs_other_account,
+                Limit | Provider => error.is_retryable(),
+            },
+            closes_provider: forbids_retry && !matches!(category, Credential | Limit),
+            end: EndReason::UpstreamError,
+            reason: match category {
+                _ if error.status == StatusCode::TOO_MANY_REQUESTS => {
+                    Some(ErrorReason::UpstreamRateLimited)
+                }
+                Request => None,
+                _ => Some(ErrorReason::UpstreamFailed),
+            },
+        }
+    }
+
+    /// Returns true if the provider refuses the credential, or there is none.
+    pub(crate) fn refuses_credential(&self) -> bool {
+        self.fault == Some(Fault::Credential) && self.concern == Some(Concern::Credential)
+    }
+
+    /// Returns true if the provider's server has failed, so that another address of it may not.
+    pub(crate) fn blames_server(&self) -> bool {
+        matches!(self.concern, Some(Concern::Model | Concern::Provider))
+            && self.progress >= Progress::Sent
+    }
+}
+
+/// Returns whom an error response concerns, and the narrowest part of the provider that explains it.
+fn diagnose(error: &ProviderError, observed: Observed) -> (Concern, HealthSignal) {
+    use CooldownReason::{
+        CredentialRefused, Errors, ModelNotFound, Overloaded, QuotaExhausted, RateLimited,
+    };
+    use ErrorCategory::{Address, Credential, Limit, Provider, Request};
+    let (concern, culprit, reason) = match error.category {
+        Request if error.has(ErrorCause::UnknownModel) => {
+            (Concern::Model, Culprit::ModelWithCredential, ModelNotFound)
+        }
+        Request => return (Concern::Request, HealthSignal::Nothing),
+        Limit if error.has(ErrorCause::FeatureRateLimit) => {
+            return (Concern::Request, HealthSignal::Nothing);
+        }
+        _ if error.is_account_empty() => (Concern::Credential, Culprit::Credential, QuotaExhausted),
+        // Limits are per model, and a credential may lack access to one.
+        Limit => (
+            Concern::Credential,
+            Culprit::ModelWithCredential,
+            RateLimited,
+        ),
+        Credential if error.status == StatusCode::FORBIDDEN => (
+            Concern::Credential,
+            Culprit::ModelWithCredential,
+            CredentialRefused,
+        ),
+        Credential => (Concern::Credential, Culprit::Credential, CredentialRefused),
+        Provider if error.retry_after.is_some() => (Concern::Model, Culprit::Model, Overloaded),
+        Provider => (Concern::Model, Culprit::ModelOrCredential, Errors),
+        Address => (Concern::Provider, Culprit::Model, Errors),
+    };
+    let is_of_capacity = match error.category {
+        Limit => !error.has(ErrorCause::QuotaSpent),
+        category => category == Provider,
+    };
+    let spares_others = is_of_capacity && observed.has_own_capacity
+        || error.has(ErrorCause::CreditForSmallerRequests)
+        || error.is_left_to_checks;
+    if spares_others {
+        return (concern, HealthSignal::Inconclusive);
+    }
+    (
+        concern,
+        HealthSignal::Fails(culprit, reason, error.retry_after),
+    )
+}
