@@ -68,7 +68,12 @@ DEFECTS = {
         "round.is_round = true;",
         'Arc::make_mut(&mut round.origin).request_id = "lost".into();',
     ),
-    "timeline": Defect("stream", "state/timeline.rs", "let mut left = duration_ms;", "return Vec::new();"),
+    "timeline": Defect(
+        "stream",
+        "state/timeline.rs",
+        "let mut left = duration_ms;",
+        "return Vec::new();",
+    ),
     "feature_applied": Defect(
         "cache", "content/cache.rs", "self.services.cache.entries.insert(", "return;"
     ),

@@ -29,7 +29,8 @@ async function outage() {
 async function refusals() {
   assert.deepEqual([await asUser("ann"), await asUser("ann")], [200, 200]);
   const body = JSON.stringify({ model: "gpt-4o-mini", messages: [{ role: "user", content: "hi" }] });
-  const send = () => fetch(`${DATA_URL}/v1/chat/completions`, { method: "POST", body, headers: { authorization: `Bearer ${KEY}`, "x-user": "ann" } });
+  const headers = { authorization: `Bearer ${KEY}`, "content-type": "application/json", "x-user": "ann" };
+  const send = () => fetch(`${DATA_URL}/v1/chat/completions`, { method: "POST", body, headers });
   const ids = (await Promise.all(Array.from({ length: 80 }, send))).map((response) => response.headers.get("x-request-id"));
   await open("/requests?outcome=refused");
   await reloadUntil(/ann/);

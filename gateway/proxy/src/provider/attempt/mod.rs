@@ -65,6 +65,8 @@ struct ChoiceTarget<'a> {
     progress: SendProgress,
 }
 
+const CLOSED: &str = "its provider may still process the request, or wants no retry";
+
 /// What an attempt leads to.
 type AttemptResult = Result<UpstreamResponse, AttemptError>;
 
@@ -77,43 +79,36 @@ pub(crate) async fn send_with_failover(
     outgoing: &OutgoingRequest<'_>,
 ) -> Result<UpstreamResponse, RequestError> {
     let live = ctx.live.clone();
-    let start = clock::monotonic();
-    let is_stream = outgoing.facts.stream;
+    let (start, is_stream) = (clock::monotonic(), outgoing.facts.stream);
     let may_begin_early = is_stream && early_head::suits(outgoing.endpoint);
     let mut last = None;
     let mut attempts = account.next_attempt();
     // The choice that the reservation is for.
     let mut reserved = Some(outgoing.plan.first);
     let choices = &outgoing.plan.choices;
-    let provider_of = |index: usize| live.policy.model(choices[index].model).provider;
+    let model_of = |index: usize| live.policy.model(choices[index].model);
+    let provider_of = |index| model_of(index).provider;
     let upstream_of = |index| &live.upstreams[usize::from(provider_of(index).0)];
     let is_own = |index| upstream_of(index).config.is_self_hosted;
+    let skip = |ctx: &RequestContext, index: usize, why| {
+        ctx.origin
+            .skip_choice(&live.policy, choices[index].model, why);
+    };
     let mut queue = ChoiceQueue::new(outgoing.plan.first..choices.len());
     while let Some((index, priority)) = queue.pop() {
-        let choice = &choices[index];
-        let provider = provider_of(index);
+        let (choice, provider) = (&choices[index], provider_of(index));
         let upstream = upstream_of(index).clone();
         let is_last_resort = priority != Priority::Planned;
-        if !is_last_resort {
-            let query = TargetQuery::for_choice(
-                &live,
-                outgoing,
-                choice,
-                &upstream,
-                &account.request.caller.key,
-            );
-            let targets = TargetSelector::new(query, false);
-            if let Some(priority) = targets.lowered_priority() {
-                let why = match priority {
-                    Priority::Recovering => "it recovers, and gets only a part of the requests",
-                    _ => LIKELY_TO_FAIL,
-                };
-                if !queue.is_empty() {
-                    ctx.origin.skip_choice(&live.policy, choice.model, why);
-                }
-                queue.defer(index, priority);
-                continue;
+        let key = &account.request.caller.key;
+        let query = || TargetQuery::for_choice(&live, outgoing, choice, &upstream, key);
+        if !is_last_resort
+            && let Some(lower) = TargetSelector::new(query(), false).lowered_priority()
+        {
+            if !queue.is_empty() {
+                skip(ctx, index, why_deferred(lower));
             }
+            queue.defer(index, lower);
+            continue;
         }
         // The reservation moves along; a choice whose limits are used up is
         // skipped.
@@ -125,16 +120,11 @@ pub(crate) async fn send_with_failover(
         }
         let config = &upstream.config;
         // A timeout rules out the other models of the same provider.
-        let after_timeout = config.retries.policy.action(&policy::FailedAttempt {
-            fault: Fault::Timeout,
-            status: None,
-            codes: &[],
-        });
+        let after_timeout = action_after_timeout(&config.retries.policy);
         let has_fallback = after_timeout != RetryAction::Stop
             && queue.has_promising(|other| provider_of(other) != provider);
         let now = clock::monotonic();
         let time_limits = TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
-        let deadline = time_limits.deadline;
         let target = ChoiceTarget {
             choice,
             upstream: &upstream,
@@ -145,9 +135,7 @@ pub(crate) async fn send_with_failover(
                 || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey),
             // The errors of hosted providers must keep their status.
             may_begin_early: may_begin_early && queue.indexes().chain([index]).all(is_own),
-            progress: SendProgress::for_model(
-                live.policy.model(choice.model).upstream_name.clone(),
-            ),
+            progress: SendProgress::for_model(model_of(index).upstream_name.clone()),
         };
         let result = match live.content.changes(choice.model) {
             _ if ctx.guardrails.is_some() => {
@@ -159,32 +147,23 @@ pub(crate) async fn send_with_failover(
             }
             Some(_) => Box::pin(changed::try_choice(session, ctx, account, outgoing, target)).await,
         };
-        let attempts_before = attempts;
-        attempts = account.next_attempt();
+        let attempts_before = std::mem::replace(&mut attempts, account.next_attempt());
         let failure = match result? {
             Ok(response) => return Ok(response),
             Err(failure) => failure,
         };
-        let outcome = failure.outcome();
-        let was_tried = attempts > attempts_before;
-        if !was_tried {
-            ctx.origin
-                .skip_choice(&live.policy, choice.model, failure.summary());
+        if attempts == attempts_before {
+            skip(ctx, index, failure.summary());
         }
         if matches!(failure, AttemptError::Avoided) && !is_last_resort {
             queue.defer(index, Priority::LastResort);
             continue;
         }
-        if outcome.closes_provider {
-            for other in queue
-                .indexes()
-                .filter(|other| provider_of(*other) == provider)
-            {
-                let why = "its provider may still process the request, or wants no retry";
-                ctx.origin
-                    .skip_choice(&live.policy, choices[other].model, why);
-            }
-            queue.remove(|other| provider_of(other) == provider);
+        if failure.outcome().closes_provider {
+            let is_closed = |other| provider_of(other) == provider;
+            let closed = queue.indexes().filter(|other| is_closed(*other));
+            closed.for_each(|other| skip(ctx, other, CLOSED));
+            queue.remove(is_closed);
         }
         let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
         // The response of a provider says more than a choice that was not tried.
@@ -193,19 +172,30 @@ pub(crate) async fn send_with_failover(
                 model: choice.model,
                 failure,
                 upstream,
-                deadline,
+                deadline: time_limits.deadline,
             });
         }
         if ends {
             break;
         }
     }
-    match last {
-        Some(last) => Box::pin(final_response(ctx, account, outgoing, last)).await,
-        None => Err(RequestError::Reply(Box::new(
-            AttemptError::NoCredential.reply(""),
-        ))),
+    let last = last.ok_or_else(|| AttemptError::NoCredential.reply(""))?;
+    Box::pin(final_response(ctx, account, outgoing, last)).await
+}
+
+fn why_deferred(priority: Priority) -> &'static str {
+    match priority {
+        Priority::Recovering => "it recovers, and gets only a part of the requests",
+        _ => LIKELY_TO_FAIL,
     }
+}
+
+fn action_after_timeout(policy: &policy::RetryPolicy) -> RetryAction {
+    policy.action(&policy::FailedAttempt {
+        fault: Fault::Timeout,
+        status: None,
+        codes: &[],
+    })
 }
 
 fn is_untried(failure: &AttemptError) -> bool {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use gateway_net::upstream::Timeouts;
 
 /// The time limits of all attempts at one choice.
+#[derive(Clone, Copy)]
 pub(super) struct TimeLimits {
     /// When the response must be complete.
     pub(super) deadline: Instant,

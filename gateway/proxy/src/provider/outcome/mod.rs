@@ -118,40 +118,8 @@ impl AttemptOutcome {
     fn of_failure(failure: &AttemptError, observed: Observed) -> Self {
         use AttemptError as E;
         use CooldownReason::{Errors, Unreachable};
-        let unreachable = |label| Self {
-            progress: Progress::NotSent,
-            health: HealthSignal::Fails(Culprit::Endpoint, Unreachable, None),
-            concern: Some(Concern::Provider),
-            ..Self::of_model(label, Fault::Connect, Unreachable)
-        };
-        // The provider may complete the request, and bills at least its prompt.
-        let timeout = |label, reason| Self {
-            is_billed: true,
-            closes_provider: true,
-            end: EndReason::Timeout,
-            reason: Some(ErrorReason::UpstreamTimeout),
-            ..Self::of_model(label, Fault::Timeout, reason)
-        };
-        let abandoned = |concern, end| Self {
-            label: if observed.is_relayed {
-                Self::SUCCESS.label
-            } else {
-                "aborted"
-            },
-            concern,
-            health: HealthSignal::Nothing,
-            end,
-            ..Self::SUCCESS
-        };
-        let untried = |label, concern, reason| Self {
-            fault: None,
-            concern: Some(concern),
-            progress: Progress::NotSent,
-            health: HealthSignal::Nothing,
-            action: Some(RetryAction::NextChoice),
-            reason: Some(reason),
-            ..Self::of_model(label, Fault::Connect, Errors)
-        };
+        let (unreachable, timeout, untried) = (Self::unreachable, Self::timeout, Self::untried);
+        let abandoned = |concern, end| Self::abandoned(concern, end, observed);
         match failure {
             E::ErrorResponse(error) => Self::of_error_response(error, observed),
             E::Send(SendError::Connect(_)) => unreachable("connect"),
@@ -227,6 +195,55 @@ impl AttemptOutcome {
                 untried("guardrail", Concern::Node, refusal.reason)
             }
             E::Guardrail(refusal) => untried("guardrail", Concern::Request, refusal.reason),
+        }
+    }
+
+    fn unreachable(label: &'static str) -> Self {
+        let reason = CooldownReason::Unreachable;
+        Self {
+            progress: Progress::NotSent,
+            health: HealthSignal::Fails(Culprit::Endpoint, reason, None),
+            concern: Some(Concern::Provider),
+            ..Self::of_model(label, Fault::Connect, reason)
+        }
+    }
+
+    /// The provider may complete the request, and bills at least its prompt.
+    fn timeout(label: &'static str, reason: CooldownReason) -> Self {
+        Self {
+            is_billed: true,
+            closes_provider: true,
+            end: EndReason::Timeout,
+            reason: Some(ErrorReason::UpstreamTimeout),
+            ..Self::of_model(label, Fault::Timeout, reason)
+        }
+    }
+
+    /// The client or this node has stopped waiting.
+    fn abandoned(concern: Option<Concern>, end: EndReason, observed: Observed) -> Self {
+        Self {
+            label: if observed.is_relayed {
+                Self::SUCCESS.label
+            } else {
+                "aborted"
+            },
+            concern,
+            health: HealthSignal::Nothing,
+            end,
+            ..Self::SUCCESS
+        }
+    }
+
+    /// The choice could get no request.
+    fn untried(label: &'static str, concern: Concern, reason: ErrorReason) -> Self {
+        Self {
+            fault: None,
+            concern: Some(concern),
+            progress: Progress::NotSent,
+            health: HealthSignal::Nothing,
+            action: Some(RetryAction::NextChoice),
+            reason: Some(reason),
+            ..Self::of_model(label, Fault::Connect, CooldownReason::Errors)
         }
     }
 
