@@ -1,12 +1,10 @@
 //! Writes response heads and bodies to the client.
 
-use std::fmt::Write;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_store::Phase;
 use gateway_net::clock;
 use gateway_protocol::{ClientProtocol, event_stream};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -22,13 +20,11 @@ use crate::reply::limit_headers;
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
-use crate::state::timeline::Timeline;
 
 /// The cost of a request in US dollars.
 pub(crate) const COST: HeaderName = HeaderName::from_static("x-tyr-cost-usd");
 
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
-const SHOWN_FROM: Duration = Duration::from_millis(1);
 
 /// Builds the head of a relayed response. Answers about stored objects have no account. The
 /// provider's head is not reused, because one received over HTTP/2 cannot be written to an HTTP/1
@@ -138,31 +134,6 @@ fn frame(
     }
 }
 
-/// Returns Tyr's own time so far, followed by the phases of the timeline.
-fn server_timing(timeline: &Timeline) -> Option<HeaderValue> {
-    let totals = timeline.totals(clock::monotonic());
-    let mut text = String::with_capacity(64);
-    let mut add = |separator: &str, name: &str, time: Duration| {
-        let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        write!(
-            text,
-            "{separator}{name};dur={}.{:03}",
-            micros / 1_000,
-            micros % 1_000
-        )
-    };
-    add("", "tyr", totals.overhead).ok()?;
-    for phase in Phase::ALL {
-        let time = totals.of(phase);
-        // Every request has a little of these.
-        let is_trivial = matches!(phase, Phase::Read | Phase::Processing) && time < SHOWN_FROM;
-        if !time.is_zero() && !is_trivial {
-            add(", ", phase.as_str(), time).ok()?;
-        }
-    }
-    text.try_into().ok()
-}
-
 /// The ids of the request and its prompt, what the cache did, and where the time has gone.
 fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     let request = HeaderValue::from_str(&ctx.origin.request_id).ok()?;
@@ -172,7 +143,8 @@ fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
         let record = HeaderValue::from_str(&ctx.origin.record_id).ok()?;
         head.insert("x-tyr-record-id", record);
     }
-    head.append(SERVER_TIMING, server_timing(&ctx.origin.timeline)?);
+    let timing = ctx.origin.timeline.server_timing(clock::monotonic());
+    head.append(SERVER_TIMING, timing.try_into().ok()?);
     if let Some(status) = ctx.cache_status {
         head.insert(header::CACHE_STATUS, HeaderValue::from_static(status));
     }

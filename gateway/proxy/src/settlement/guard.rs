@@ -337,7 +337,7 @@ impl RequestGuard {
     fn stop_clock(&mut self) -> Duration {
         let now = clock::monotonic();
         let duration = *self.duration.insert(now - self.started);
-        let overhead = self.origin.timeline.totals(now).overhead;
+        let overhead = self.origin.timeline.overhead(now);
         let steps = self.origin.timeline.steps(millis(duration));
         let is_implied = |step: &TimelineStep| match step.phase {
             Phase::Provider => self.outcome.attempts == 1,

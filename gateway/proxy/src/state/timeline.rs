@@ -7,7 +7,7 @@
 //! A stream may change between two phases with every event. So the time of a phase is added to its
 //! earlier step since the latest attempt began, which bounds the number of steps.
 
-use std::fmt;
+use std::fmt::{self, Write};
 use std::time::{Duration, Instant};
 
 use cluster_store::{Phase, TimelineStep};
@@ -20,13 +20,18 @@ const MAX_ATTEMPTS: usize = 16;
 /// The steps of a request that has one attempt and no waits.
 const USUAL_STEPS: usize = 4;
 
+const MILLISECOND: u64 = 1_000_000;
+
 /// The timeline of one request. Only its own task uses it, so the lock is never contended.
 #[derive(Debug, Default)]
 pub(crate) struct Timeline(Mutex<Laps>);
 
 #[derive(Debug, Default)]
 struct Laps {
-    steps: Vec<(Phase, Duration)>,
+    /// In nanoseconds.
+    steps: Vec<(Phase, u64)>,
+    /// The sum of the steps that are Tyr's.
+    overhead: u64,
     current: Phase,
     /// When `current` began; `None` if the timeline belongs to no request.
     since: Option<Instant>,
@@ -81,32 +86,56 @@ impl Timeline {
         if laps.attempts < MAX_ATTEMPTS {
             laps.attempts += 1;
             laps.latest_attempt = laps.steps.len();
-            laps.steps.push((Phase::Provider, Duration::ZERO));
+            laps.steps.push((Phase::Provider, 0));
         }
     }
 
-    /// Returns the time of each phase until `now`.
-    pub(crate) fn totals(&self, now: Instant) -> PhaseTotals {
+    /// Returns Tyr's own time until `now`.
+    pub(crate) fn overhead(&self, now: Instant) -> Duration {
         let mut laps = self.0.lock();
         laps.end_lap(now);
-        let mut totals = PhaseTotals::default();
-        for (phase, time) in &laps.steps {
-            totals.times[*phase as usize] += *time;
-            if phase.is_overhead() {
-                totals.overhead += *time;
-            }
-        }
-        totals
+        Duration::from_nanos(laps.overhead)
     }
 
-    /// Returns the steps that [`Self::totals`] has added up. Those under a millisecond are left out,
+    /// Returns the header `server-timing`: Tyr's own time until `now`, followed by the phases.
+    pub(crate) fn server_timing(&self, now: Instant) -> String {
+        let mut laps = self.0.lock();
+        laps.end_lap(now);
+        let mut totals = [0; Phase::ALL.len()];
+        for &(phase, time) in &laps.steps {
+            totals[phase as usize] += time;
+        }
+        let mut text = String::with_capacity(64);
+        let mut add = |separator: &str, name: &str, time: u64| {
+            let (ms, micros) = (time / MILLISECOND, time % MILLISECOND / 1_000);
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{separator}{name};dur={ms}.{micros:03}");
+        };
+        add("", "tyr", laps.overhead);
+        for &(phase, _) in &laps.steps {
+            let time = totals[phase as usize];
+            totals[phase as usize] = 0;
+            // Every request has a little of these, and `tyr` may already say it all.
+            let is_shown = match phase {
+                Phase::Processing => time >= MILLISECOND && time != laps.overhead,
+                Phase::Read => time >= MILLISECOND,
+                _ => time > 0,
+            };
+            if is_shown {
+                add(", ", phase.as_str(), time);
+            }
+        }
+        text
+    }
+
+    /// Returns the steps until the last call of [`Self::overhead`]. Those under a millisecond are left out,
     /// and the longest gets what rounding has lost of `duration_ms`.
     pub(crate) fn steps(&self, duration_ms: u64) -> Vec<TimelineStep> {
         let laps = self.0.lock();
         let mut steps = Vec::with_capacity(laps.steps.len());
         let mut left = duration_ms;
         for &(phase, time) in &laps.steps {
-            let ms = u64::try_from(time.as_millis()).unwrap_or(left).min(left);
+            let ms = (time / MILLISECOND).min(left);
             left -= ms;
             if ms > 0 || phase == Phase::Provider {
                 steps.push(TimelineStep { phase, ms });
@@ -116,20 +145,6 @@ impl Timeline {
             longest.ms += left;
         }
         steps
-    }
-}
-
-/// The time of each phase of a request.
-#[derive(Debug, Default)]
-pub(crate) struct PhaseTotals {
-    times: [Duration; Phase::ALL.len()],
-    /// The sum of the phases that are Tyr's.
-    pub(crate) overhead: Duration,
-}
-
-impl PhaseTotals {
-    pub(crate) fn of(&self, phase: Phase) -> Duration {
-        self.times[phase as usize]
     }
 }
 
@@ -173,10 +188,14 @@ impl Laps {
             return;
         };
         self.since = Some(now);
+        let lap = u64::try_from((now - since).as_nanos()).unwrap_or_default();
+        if self.current.is_overhead() {
+            self.overhead += lap;
+        }
         let mut steps = self.steps[self.latest_attempt..].iter_mut();
         match steps.find(|(phase, _)| *phase == self.current) {
-            Some((_, time)) => *time += now - since,
-            None => self.steps.push((self.current, now - since)),
+            Some((_, time)) => *time += lap,
+            None => self.steps.push((self.current, lap)),
         }
     }
 }
@@ -218,9 +237,10 @@ mod tests {
                 }
                 now += Duration::from_micros(micros);
             }
-            let totals = timeline.totals(now);
-            let sum: Duration = Phase::ALL.into_iter().map(|phase| totals.of(phase)).sum();
-            prop_assert_eq!(sum, now - started);
+            let (header, sum) = (timeline.server_timing(now), now - started);
+            let of_providers = timeline.0.lock().steps.iter().filter(|it| !it.0.is_overhead()).map(|it| it.1).sum();
+            prop_assert_eq!(timeline.overhead(now) + Duration::from_nanos(of_providers), sum);
+            prop_assert!(header.starts_with("tyr;dur=") && header.matches("queue").count() <= 1);
             let duration_ms = u64::try_from(sum.as_millis()).unwrap();
             let steps = timeline.steps(duration_ms);
             prop_assert_eq!(steps.iter().map(|step| step.ms).sum::<u64>(), duration_ms);
