@@ -67,7 +67,7 @@ providers:
     usage_in_stream: always           # never: do not ask for usage in streams on our own
     client_credential: drop           # pass: forward a credential that came beside x-tyr-key
     http2: auto                       # auto | prior_knowledge | never
-    # on_disconnect: complete         # read a response to its end if its client leaves, to charge it exactly
+    # on_disconnect: cancel           # always stop the provider if the client leaves, and charge an estimate
     # models: ["*"]                   # serves the models of the price list without an entry below
     # region: us-east-1               # nodes with this cluster.region use it first
     # tls: {ca: file.certs/private-ca.pem}                   # trusted in addition to the public CAs

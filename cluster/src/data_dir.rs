@@ -161,6 +161,11 @@ impl DataDir {
     }
 }
 
+/// Returns true if a node has ever started in this folder.
+pub fn has_had_node(dir: &Path) -> bool {
+    dir.join(BOOT).exists()
+}
+
 /// Keeps nodes out of a folder until the result is dropped. Creates nothing in a folder that no node
 /// has used, because the caller may be another user.
 pub(crate) fn exclude_nodes(dir: &Path) -> Result<Option<Locks>, StartError> {

@@ -59,6 +59,7 @@ mod status;
 mod testing;
 mod worker;
 
+pub use crate::data_dir::has_had_node;
 pub use cluster_core::cell::{MAX_CELLS, MAX_ORIGINS};
 pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
@@ -86,7 +87,8 @@ pub use entity_log::{EntityLog, KeepAfterRestore, Persisted};
 pub use error::{ClusterError, FlushError, RestoreError, StartError};
 pub use journal::{COMMIT_INTERVAL, Recorder};
 pub use node::{
-    Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, copy_store, open_store, start,
+    Node, NodeConfig, Predecessor, StandaloneStore, StoreConfig, TaskLock, copy_store, open_store,
+    start,
 };
 pub use restore::Restore;
 pub use runtime::control_plane_runtime;

@@ -58,6 +58,7 @@ pub fn translated_response(bytes: &[u8]) {
                 past_calls: Default::default(),
                 stop: StopFilter::default(),
                 notes: Notes::default(),
+                estimate: None,
             };
             if let Some(document) = translation.document(bytes) {
                 assert_json(&document);

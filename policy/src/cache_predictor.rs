@@ -1,18 +1,14 @@
 //! Predicts which part of a prompt a provider reads from its cache.
 //!
-//! Both tables are lock-free, direct-mapped and of a fixed size. A collision or a race loses or mixes up
-//! one estimate, which the bound on discounts covers.
+//! A collision or a race in its tables loses or mixes up one estimate, which the bound on discounts covers.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::hash::Hash;
 use std::time::Duration;
 
+use crate::lossy_table::{LossyTable, tag};
 use crate::money::Tokens;
 use crate::price::Usage;
 use crate::time::Timestamp;
-
-const SLOTS: u64 = 8_192;
 
 /// Vendors cache no shorter prompts.
 const SHORTEST_PROMPT: u64 = 1_024;
@@ -23,15 +19,11 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 /// What recent responses have reported as cached.
 #[derive(Debug, Default)]
 pub struct CachePredictor {
-    /// Decaying sums of cached tokens and of all prompt tokens.
-    fractions: Table,
+    /// Decaying sums of cached tokens, of all prompt tokens, and of those written to the cache.
+    fractions: LossyTable<3>,
     /// The tokens that a conversation's last turn has left in the cache, and when.
-    last_turns: Table,
+    last_turns: LossyTable<2>,
 }
-
-/// Two numbers for each hash.
-#[derive(Debug)]
-struct Table(Box<[[AtomicU64; 3]]>);
 
 impl CachePredictor {
     /// Adds a response to the fraction of `caller`, which stands for a team and a provider's model.
@@ -40,11 +32,12 @@ impl CachePredictor {
             return;
         }
         let tag = tag(caller);
-        let [cached, all] = self.fractions.load(tag).unwrap_or_default();
+        let [cached, all, written] = self.fractions.load(tag).unwrap_or_default();
         // A short memory, because lost caches must show within a few responses.
         let cached = (cached / 2).saturating_add(usage.prompt() - usage.written());
         let all = (all / 2).saturating_add(usage.prompt());
-        self.fractions.store(tag, [cached, all]);
+        let written = (written / 2).saturating_add(usage.cache_write.max(usage.cache_write_1h));
+        self.fractions.store(tag, [cached, all, written]);
     }
 
     /// The tokens of a prompt that are likely to be read from the cache.
@@ -53,9 +46,25 @@ impl CachePredictor {
         if prompt.0 < SHORTEST_PROMPT {
             return Tokens::ZERO;
         }
-        let [cached, all] = self.fractions.load(tag(caller)).unwrap_or_default();
-        let part = u128::from(prompt.0) * u128::from(cached.min(all)) / u128::from(all.max(1));
-        Tokens(u64::try_from(part).unwrap_or_default())
+        let [cached, all, _] = self.fractions.load(tag(caller)).unwrap_or_default();
+        Tokens(share(prompt.0, cached, all))
+    }
+
+    /// Divides a prompt of which `cached` tokens are read from the cache. The rest is written to the
+    /// cache as far as that of recent prompts was.
+    #[must_use]
+    pub fn divide(&self, caller: impl Hash, prompt: Tokens, cached: Tokens) -> Usage {
+        let known = self.fractions.load(tag(caller));
+        let known = known.filter(|_| prompt.0 >= SHORTEST_PROMPT);
+        let [read, all, written] = known.unwrap_or_default();
+        let uncached = prompt.0.saturating_sub(cached.0);
+        let cache_write = share(uncached, written, all.saturating_sub(read));
+        Usage {
+            input: uncached - cache_write,
+            cache_read: prompt.0 - uncached,
+            cache_write,
+            ..Usage::default()
+        }
     }
 
     /// Remembers what a turn of a conversation has read from the cache or written to it.
@@ -73,30 +82,10 @@ impl CachePredictor {
     }
 }
 
-fn tag(owner: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    owner.hash(&mut hasher);
-    hasher.finish()
-}
-
-impl Default for Table {
-    fn default() -> Self {
-        Self((0..SLOTS).map(|_| Default::default()).collect())
-    }
-}
-
-impl Table {
-    fn load(&self, tag: u64) -> Option<[u64; 2]> {
-        let [owner, first, second] = &self.0[(tag % SLOTS) as usize];
-        (owner.load(Relaxed) == tag).then(|| [first.load(Relaxed), second.load(Relaxed)])
-    }
-
-    fn store(&self, tag: u64, values: [u64; 2]) {
-        let [owner, first, second] = &self.0[(tag % SLOTS) as usize];
-        first.store(values[0], Relaxed);
-        second.store(values[1], Relaxed);
-        owner.store(tag, Relaxed);
-    }
+/// The same fraction of `amount` that `part` is of `whole`, and at most all of it.
+fn share(amount: u64, part: u64, whole: u64) -> u64 {
+    let share = u128::from(amount) * u128::from(part.min(whole)) / u128::from(whole.max(1));
+    u64::try_from(share).unwrap_or_default()
 }
 
 #[cfg(test)]

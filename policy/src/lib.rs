@@ -16,6 +16,7 @@ mod applicable_scopes;
 mod cache_predictor;
 mod calendar;
 mod capability;
+mod container_sessions;
 mod counter;
 mod decision;
 mod demand;
@@ -27,6 +28,7 @@ pub mod fuzzing;
 mod health;
 mod identity;
 mod limit;
+mod lossy_table;
 mod model;
 mod model_selector;
 mod money;
@@ -80,7 +82,7 @@ pub use model_selector::ModelSelector;
 pub use money::{MoneyError, NanoUsd, Tokens};
 pub use name_pattern::{name_matches, undated};
 pub use node_refusal::NodeRefusal;
-pub use predictor::{OutputLengthPredictor, OutputPrediction, UsagePredictor};
+pub use predictor::{OutputLength, OutputLengthPredictor, OutputPrediction, UsagePredictor};
 pub use price::{
     BillingUnit, Buckets, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price,
     PriceMultiplier, PriceTermsRef, Quote, RateTable, Rates, Usage, is_completion_window,

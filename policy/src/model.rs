@@ -74,6 +74,8 @@ pub struct Model {
     pub identity: Arc<str>,
     /// What it costs.
     pub price: Price,
+    /// True if that is the price list's, and not the operator's own.
+    pub is_price_listed: bool,
     /// How its provider deducts its requests from a token quota.
     pub quota: Quota,
     /// The longest prompt, in tokens.
@@ -118,6 +120,7 @@ impl Model {
             checks_prompt_length: false,
             max_output_tokens: None,
             is_max_output_listed: false,
+            is_price_listed: false,
             capabilities: Capabilities::default(),
             retires: None,
             estimate: Arc::new(TokenRatio::new()),

@@ -1,10 +1,11 @@
 //! Predicts the length of a model's answers for one virtual key.
 //!
 //! The prediction for a key and a model is the 90th percentile of about their
-//! last 512 answers, rounded up by at most a quarter of an octave.
+//! last 512 answers, rounded up by at most a quarter of an octave. Reservations
+//! use it. A charge for unknown usage is the mean, so that a sum of many is right.
 //!
 //! The table is lock-free and has a fixed size: 8,192 pairs of key and model in
-//! 1.6 MB, allocated once. It is a 4-way set-associative cache: in a full set, a
+//! 1.7 MB, allocated once. It is a 4-way set-associative cache: in a full set, a
 //! new pair replaces the least recently updated one. Races can lose or add
 //! single answers.
 
@@ -12,13 +13,16 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use crate::cache_predictor::CachePredictor;
+use crate::container_sessions::ContainerSessions;
 
 #[cfg(test)]
 mod tests;
 
 const SETS: usize = 2_048;
 const WAYS: usize = 4;
-/// Quarters of an octave up to 2^22 tokens; longer answers count as that.
+/// Longer answers count as this many tokens.
+const LONGEST: u64 = 1 << 22;
+/// Quarters of an octave up to that length.
 const BUCKETS: usize = 84;
 /// After this many answers the weight of all earlier ones is halved, so that
 /// together they never weigh more than twice as many.
@@ -38,6 +42,8 @@ pub struct UsagePredictor {
     pub output: OutputLengthPredictor,
     /// How much of a prompt is cached.
     pub cache: CachePredictor,
+    /// Which containers of providers are paid for.
+    pub containers: ContainerSessions,
 }
 
 /// What recent answers say about the next one, in tokens.
@@ -47,6 +53,21 @@ pub struct OutputPrediction {
     pub likely: u64,
     /// None was longer than this.
     pub longest: u64,
+}
+
+/// The output tokens of one response, or their mean over recent responses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OutputLength {
+    /// All of them.
+    pub all: u64,
+    /// Those of reasoning that the provider bills but does not send.
+    pub hidden: u64,
+}
+
+impl From<u64> for OutputLength {
+    fn from(all: u64) -> Self {
+        Self { all, hidden: 0 }
+    }
 }
 
 /// Lengths of answers by key and model.
@@ -75,6 +96,8 @@ struct LengthHistogram {
     heard: AtomicU32,
     /// Weight of the answers by their length.
     weights: [AtomicU16; BUCKETS],
+    /// The tokens of the answers, and the hidden ones, each times its weight.
+    sums: [AtomicU64; 2],
 }
 
 /// The bucket of an answer of this length.
@@ -120,14 +143,14 @@ impl OutputLengthPredictor {
         Self::default()
     }
 
-    /// Records that an answer of `model` for `key` had `output_tokens`.
-    pub fn learn(&self, key: &str, model: &str, output_tokens: u64) {
+    /// Records that an answer of `model` for `key` had this length.
+    pub fn learn(&self, key: &str, model: &str, length: impl Into<OutputLength>) {
         let tag = tag(key, model);
         let set = self.set(tag);
         let now = set.learnt.fetch_add(1, Ordering::Relaxed);
         if let Some(histogram) = set.find(tag).or_else(|| set.claim(tag, now)) {
             histogram.heard.store(now, Ordering::Relaxed);
-            histogram.learn(output_tokens);
+            histogram.learn(length.into());
         }
     }
 
@@ -136,6 +159,23 @@ impl OutputLengthPredictor {
     pub fn predict(&self, key: &str, model: &str) -> Option<OutputPrediction> {
         let tag = tag(key, model);
         self.set(tag).find(tag)?.predict()
+    }
+
+    /// The mean length of recent answers of `model` for `key`; `None` until one was seen.
+    #[must_use]
+    pub fn mean(&self, key: &str, model: &str) -> Option<OutputLength> {
+        let tag = tag(key, model);
+        let histogram = self.set(tag).find(tag)?;
+        let weights = histogram.weights.iter();
+        let total: u64 = weights
+            .map(|it| u64::from(it.load(Ordering::Relaxed)))
+            .sum();
+        let mean = |sum: &AtomicU64| sum.load(Ordering::Relaxed).checked_div(total);
+        let [all, hidden] = &histogram.sums;
+        Some(OutputLength {
+            all: mean(all)?,
+            hidden: mean(hidden)?,
+        })
     }
 
     fn set(&self, tag: u64) -> &Set {
@@ -173,6 +213,9 @@ impl Set {
         for weight in &histogram.weights {
             weight.store(0, Ordering::Relaxed);
         }
+        for sum in &histogram.sums {
+            sum.store(0, Ordering::Relaxed);
+        }
         histogram.owner.store(tag, Ordering::Release);
         Some(histogram)
     }
@@ -185,12 +228,18 @@ impl Default for LengthHistogram {
             seen: AtomicU64::new(0),
             heard: AtomicU32::new(0),
             weights: [const { AtomicU16::new(0) }; BUCKETS],
+            sums: Default::default(),
         }
     }
 }
 
 impl LengthHistogram {
-    fn learn(&self, tokens: u64) {
+    fn learn(&self, length: OutputLength) {
+        let tokens = length.all.min(LONGEST);
+        let [all, hidden] = &self.sums;
+        all.fetch_add(tokens * u64::from(WEIGHT), Ordering::Relaxed);
+        let weighted = length.hidden.min(tokens) * u64::from(WEIGHT);
+        hidden.fetch_add(weighted, Ordering::Relaxed);
         let add = |weight: u16| Some(weight.saturating_add(WEIGHT));
         let halve = |weight: u16| Some(weight / 2);
         // The closures always give a value.
@@ -201,6 +250,9 @@ impl LengthHistogram {
         if seen.is_multiple_of(HALF_LIFE) {
             for weight in &self.weights {
                 let _ = weight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, halve);
+            }
+            for sum in &self.sums {
+                sum.fetch_sub(sum.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
             }
         }
     }

@@ -12,9 +12,11 @@ use std::time::{Duration, Instant};
 
 use cluster_store::UsageRecord;
 
+use super::checkpoints::{Checkpoint, CheckpointFile};
 use super::recorder::{JournalShared, Overflow};
 use super::writer::{self, BatchWriter};
 use crate::disk_reserve::Purpose;
+use crate::log_throttle::LogThrottle;
 
 /// Minimum time between two syncs of the usage file. A crash can lose records that are younger. A
 /// flush or an almost full queue syncs at once.
@@ -29,6 +31,8 @@ pub(super) struct Committer {
     queue: Receiver<Box<UsageRecord>>,
     shared: Arc<JournalShared>,
     writer: BatchWriter,
+    checkpoints: CheckpointFile,
+    complaints: LogThrottle,
     batch_limit: usize,
     last_commit: Option<Instant>,
     last_disk_check: Instant,
@@ -45,6 +49,8 @@ impl Committer {
     ) -> Self {
         Self {
             queue,
+            checkpoints: CheckpointFile::new(&shared.segment_dir),
+            complaints: LogThrottle::default(),
             shared,
             writer,
             batch_limit,
@@ -59,6 +65,8 @@ impl Committer {
             self.pause();
             // Read before the queue, so that a flush includes the records before it.
             let requests = self.shared.take_requests();
+            // Also read before the queue, so that a checkpoint ends only after its final record.
+            let checkpoints = self.shared.take_checkpoints();
             let (mut batch, open) = self.gather();
             let stop = requests.stop || !open;
             if stop {
@@ -66,7 +74,7 @@ impl Committer {
                 self.drain(&mut batch);
             }
             let urgent = stop || !requests.flushes.is_empty();
-            if !batch.is_empty() {
+            if !batch.is_empty() || !checkpoints.is_empty() {
                 self.last_commit = Some(Instant::now());
             }
             self.writer.commit(batch, urgent);
@@ -74,14 +82,25 @@ impl Committer {
             for Overflow { writer, records } in self.shared.take_overflow() {
                 self.writer.add_segment(writer, records);
             }
+            self.write_checkpoints(checkpoints);
             for reply in requests.flushes {
                 self.shared.backlog.request(reply);
             }
             if stop {
+                self.checkpoints.close();
                 self.writer.seal();
                 self.shared.backlog.close();
                 return;
             }
+        }
+    }
+
+    fn write_checkpoints(&mut self, checkpoints: Vec<Checkpoint>) {
+        if !checkpoints.is_empty()
+            && let Err(error) = self.checkpoints.write(checkpoints)
+            && let Some(silent) = self.complaints.allow(Instant::now())
+        {
+            tracing::warn!(%error, silent, "cannot save running requests, so a crash would lose their usage");
         }
     }
 
@@ -106,7 +125,7 @@ impl Committer {
             true => writer::RETRY,
             false => DISK_CHECK_EVERY,
         };
-        let is_idle = || self.depth() == 0 && !shared.has_requests();
+        let is_idle = || self.depth() == 0 && !shared.has_requests() && !shared.has_checkpoints();
         shared.waker.sleep(timeout, is_idle);
         if shared.is_crowded(self.depth()) || shared.has_requests() {
             return;

@@ -10,7 +10,8 @@
 //! minute at 1,000 requests per second), and memory use stays constant. Afterwards Postgres accepts
 //! about 15,000 records per second.
 //!
-//! A crash loses records younger than one commit interval. Otherwise records are lost only if disk
+//! A crash loses records younger than one commit interval, and leaves the checkpoints of long
+//! requests. Otherwise records are lost only if disk
 //! and store both fail for long:
 //! - If the queue is full, the caller appends its own line to a file.
 //! - If the disk is full, records that cost money go into the space of its reserve. Others wait in a
@@ -18,6 +19,7 @@
 //! - If that backlog is full too, records are dropped, counted and logged.
 
 mod backlog;
+mod checkpoints;
 mod committer;
 #[cfg(fuzzing)]
 #[path = "../../../fuzz/private/journal.rs"]
@@ -192,6 +194,7 @@ impl JournalParts {
     ) -> Result<(Self, Option<CounterLogContents>), StartError> {
         let data_dir = Arc::new(data_dir);
         let segment_dir = Arc::new(SegmentDir::new(data_dir.path(), data_dir.boot()));
+        checkpoints::recover(&segment_dir, |boot| Some(boot) != data_dir.predecessor());
         let backlog = Arc::new(Backlog::new(Arc::clone(&status), sizes.held, sizes.handed));
         let recovery = Arc::clone(&maintenance.recovery);
         let (counter_log, in_cluster) = (maintenance.counter_log.clone(), maintenance.in_cluster);

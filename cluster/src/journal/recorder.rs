@@ -5,7 +5,7 @@
 //! callers share. Recording never waits for the store, and drops no record as long as disk or
 //! memory has room.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,7 @@ use cluster_store::UsageRecord;
 use parking_lot::Mutex;
 
 use super::backlog::{Backlog, FlushReply, StoreTasks};
+use super::checkpoints::Checkpoint;
 use super::line;
 use super::segment::{SegmentDir, SegmentId, SegmentWriter};
 use super::waker::ThreadWaker;
@@ -57,6 +58,9 @@ pub(super) struct JournalShared {
     crowd: u64,
     /// Each change is one assignment or push.
     requests: Mutex<JournalRequests>,
+    /// The latest checkpoint of each request that has a new one, so its size is bounded by that of
+    /// the requests in flight and of those that ended while the disk was busy.
+    checkpoints: Mutex<HashMap<String, Vec<UsageRecord>>>,
     /// Segments written by callers that found the queue full. Locked for one write of one line.
     /// Only the last one grows; there are more after a failed write.
     /// After a panic the length of the segment still counts complete lines only.
@@ -122,6 +126,18 @@ impl Recorder {
                 shared.write_overflow(record, true);
             }
         }
+    }
+
+    /// Saves the records that a crash would leave of a running request, in place of earlier ones. Call it
+    /// without any after the request's final record. Never waits for the disk.
+    pub fn checkpoint(&self, request_id: &str, records: Vec<UsageRecord>) {
+        let records = records.into_iter().map(UsageRecord::bounded).collect();
+        let shared = &self.shared;
+        shared
+            .checkpoints
+            .lock()
+            .insert(request_id.to_owned(), records);
+        shared.waker.wake_if_asleep();
     }
 
     /// Waits until all earlier records are in the store, or the store has failed to accept them.
@@ -222,6 +238,7 @@ impl JournalShared {
             waker: ThreadWaker::default(),
             crowd: (queue as u64 * 3 / 4).max(1),
             requests: Mutex::default(),
+            checkpoints: Mutex::default(),
             overflow: Mutex::default(),
             stopped: AtomicBool::new(false),
             data_dir,
@@ -236,6 +253,17 @@ impl JournalShared {
     pub(super) fn has_requests(&self) -> bool {
         let requests = self.requests.lock();
         requests.stop || !requests.flushes.is_empty()
+    }
+
+    pub(super) fn has_checkpoints(&self) -> bool {
+        !self.checkpoints.lock().is_empty()
+    }
+
+    pub(super) fn take_checkpoints(&self) -> Vec<Checkpoint> {
+        let taken = std::mem::take(&mut *self.checkpoints.lock()).into_iter();
+        taken
+            .map(|(id, records)| Checkpoint { id, records })
+            .collect()
     }
 
     /// Removes and returns all requests.

@@ -72,6 +72,10 @@ impl SegmentDir {
         }
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The boot that names new segments.
     pub(super) fn boot(&self) -> u64 {
         self.boot

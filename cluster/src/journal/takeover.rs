@@ -44,6 +44,7 @@ impl DataDirTakeover {
             if !self.data_dir.try_acquire_lock()? {
                 return Ok(false);
             }
+            super::checkpoints::recover(segment_dir, |boot| boot == self.predecessor);
             let segments = segment_dir
                 .segments()
                 .map_err(file_error("list", self.data_dir.path()))?;

@@ -5,6 +5,7 @@ mod last_cells;
 mod open_store;
 mod predecessor;
 mod startup;
+mod task_lock;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,7 @@ use self::joining::{ClusterJoin, ClusterJoinContext};
 pub use self::open_store::{StandaloneStore, copy_store, open_store};
 pub use self::predecessor::Predecessor;
 use self::startup::{InitialCells, OpenedStore};
+pub use self::task_lock::TaskLock;
 use crate::data_dir::{DataDir, LockMode};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;

@@ -55,6 +55,7 @@ impl ContentStore {
         for table in [
             "cache_summary",
             "content_blob",
+            "estimate_summary",
             "refused_request",
             "usage_record",
             "usage_summary",

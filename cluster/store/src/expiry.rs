@@ -58,7 +58,8 @@ pub fn oldest(
             .push(store.dialect().is_removable_record),
         RetainedData::DailySums => select.push(
             "SELECT min(began_ms) + 86400000 AS at_ms FROM usage_summary WHERE length_ms = 86400000
-            UNION ALL SELECT min(began_ms) + 86400000 FROM cache_summary WHERE length_ms = 86400000",
+            UNION ALL SELECT min(began_ms) + 86400000 FROM cache_summary WHERE length_ms = 86400000
+            UNION ALL SELECT min(began_ms) + 86400000 FROM estimate_summary WHERE length_ms = 86400000",
         ),
         // The log is removed in its order, and keeps its last row.
         RetainedData::Audit => select.push(

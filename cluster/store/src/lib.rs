@@ -17,6 +17,7 @@ mod archive;
 pub mod audit;
 mod audit_log;
 pub mod content;
+mod counter_totals;
 mod coverage;
 pub mod damage;
 mod erasure;

@@ -115,6 +115,8 @@ pub struct UsageTotals {
     /// Responses from the gateway's cache, and what their originals have cost.
     pub cache_hits: u64,
     pub saved_nano_usd: u64,
+    /// The part of the cost that is in records with an estimate.
+    pub estimated_nano_usd: u64,
 }
 
 /// A part of a period, and where its usage is read.
@@ -133,7 +135,10 @@ pub(super) const MOST_COST: u64 = MOST * 1_000;
 /// How long [`SummaryResolution::FiveMinutes`] is kept, in milliseconds.
 pub(super) const INTERVALS_KEPT_MS: i64 = 35 * 24 * 3_600_000;
 
-pub(super) const SUMMARY_TABLES: [&str; 2] = ["usage_summary", "cache_summary"];
+pub(super) const SUMMARY_TABLES: [&str; 3] = ["usage_summary", "cache_summary", "estimate_summary"];
+
+/// The part of [`SUMS`] that each of those tables has.
+pub(super) const TABLE_SUMS: [Range<usize>; 3] = [0..10, 10..12, 12..13];
 
 /// The values of the groups, and the sums.
 pub(super) type SummaryColumns = (Vec<String>, UsageTotals);
@@ -152,6 +157,7 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
     "first_byte_ms",
     "cache_hits",
     "saved_nano_usd",
+    "estimated_nano_usd",
 ];
 
 impl SummaryResolution {
@@ -296,7 +302,9 @@ fn select_records(dialect: SqlDialect) -> String {
             {least}(cost_nano_usd, {MOST_COST}) AS cost_nano_usd, {duration} AS duration_ms,
             CAST(first_byte_ms IS NOT NULL AS INTEGER) AS answered, {first_byte} AS first_byte_ms,
             CASE WHEN {is_hit} THEN 1 ELSE 0 END AS cache_hits,
-            CASE WHEN {is_hit} THEN {saved} ELSE 0 END AS saved_nano_usd
+            CASE WHEN {is_hit} THEN {saved} ELSE 0 END AS saved_nano_usd,
+            CASE WHEN basis = 'partial_estimate' THEN {least}(cost_nano_usd, {MOST_COST}) ELSE 0 END
+                AS estimated_nano_usd
         FROM usage_record",
         outcome = RequestOutcome::sql(),
         is_hit = r#"details LIKE '{"saved_nano_usd":%'"#,
@@ -365,11 +373,9 @@ impl Statement {
                 .push(" WHERE ")
                 .push_range("started_at_ms", &segment.millis);
         };
-        let (of_usage, of_cache) = SUMS.split_at(SUMS.len() - 2);
-        for (before, table, own) in [
-            ("", "usage_summary", of_usage),
-            (" UNION ALL ", "cache_summary", of_cache),
-        ] {
+        for (table, own) in SUMMARY_TABLES.into_iter().zip(TABLE_SUMS) {
+            let before = if own.start == 0 { "" } else { " UNION ALL " };
+            let own = &SUMS[own];
             let sums = SUMS.map(|it| {
                 if own.contains(&it) {
                     it.to_owned()
@@ -453,7 +459,7 @@ impl Statement {
 }
 
 impl UsageTotals {
-    pub(super) const COLUMNS: usize = 12;
+    pub(super) const COLUMNS: usize = 13;
 
     /// Reads the columns by their index in [`SUMS`].
     pub(super) fn from_columns<E>(column: impl Fn(usize) -> Result<u64, E>) -> Result<Self, E> {
@@ -470,6 +476,7 @@ impl UsageTotals {
             first_byte_ms: column(9)?,
             cache_hits: column(10)?,
             saved_nano_usd: column(11)?,
+            estimated_nano_usd: column(12)?,
         })
     }
 
@@ -491,6 +498,9 @@ impl UsageTotals {
             first_byte_ms: self.first_byte_ms.saturating_add(other.first_byte_ms),
             cache_hits: self.cache_hits.saturating_add(other.cache_hits),
             saved_nano_usd: self.saved_nano_usd.saturating_add(other.saved_nano_usd),
+            estimated_nano_usd: self
+                .estimated_nano_usd
+                .saturating_add(other.estimated_nano_usd),
         }
     }
 }

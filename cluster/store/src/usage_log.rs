@@ -81,6 +81,14 @@ impl UsageLog {
         Self { store, retention }
     }
 
+    /// Reads what these counters have used, by counter and epoch.
+    pub fn counter_totals(
+        &self,
+        counters: &[String],
+    ) -> Result<HashMap<(String, i64), u64>, StoreError> {
+        crate::counter_totals::read(self.sql()?, counters)
+    }
+
     /// Reads one record by its request id.
     pub fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
         self.store.usage(request_id)

@@ -1,7 +1,7 @@
 //! The budgets that a proposed configuration adds, changes or removes, with their spend.
 //!
-//! A counter keeps its usage when its amount changes, an override hides that amount, and a budget under
-//! another name starts at zero. The comparison reads the node's own counters, and needs no replay.
+//! A counter keeps its usage when its amount changes, an override hides that amount, and a new or
+//! edited budget begins with the spend of its period. The comparison needs no replay.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -13,6 +13,8 @@ use gateway_entities::apply::PlannedApply;
 use gateway_entities::current_limit;
 use policy::{CounterId, Limit, LimitCounter, NanoUsd, ScopeKind, Snapshot, Timestamp, Unit};
 
+use crate::AdminState;
+use crate::budget_count::{GAPS, Shortfalls};
 use crate::display::{self, money};
 
 /// One edit of an access profile can change the budgets of a million keys.
@@ -23,7 +25,10 @@ pub(crate) struct BudgetChange {
     pub(crate) id: CounterId,
     before: Option<Limit>,
     after: Option<Limit>,
+    /// What it will have counted after the change.
     used: u64,
+    /// The part of that which it has yet to count.
+    earlier: u64,
 }
 
 /// The changes, the largest spend first.
@@ -31,6 +36,8 @@ pub(crate) struct BudgetChanges {
     changes: Vec<BudgetChange>,
     /// The new names of keys, teams and customers.
     renamed: HashMap<(ScopeKind, Arc<str>), Arc<str>>,
+    /// Why new budgets may begin with more than is shown.
+    doubt: Option<String>,
     now: Timestamp,
 }
 
@@ -41,14 +48,14 @@ impl BudgetChange {
             let is_lowered = self
                 .before
                 .as_ref()
-                .is_none_or(|old| old.shadow || old.amount > new.amount);
+                .is_none_or(|old| old.shadow || old.amount > new.amount || self.earlier > 0);
             is_lowered && !new.shadow && self.used >= new.amount
         })
     }
 }
 
 impl BudgetChanges {
-    pub(crate) fn of_apply(planned: &PlannedApply, now: Timestamp) -> Self {
+    pub(crate) fn of_apply(planned: &PlannedApply, state: &AdminState) -> Self {
         let changed = |kind: EntityKind| {
             planned
                 .plan
@@ -56,37 +63,54 @@ impl BudgetChanges {
                 .iter()
                 .filter(move |it| it.kind == kind.path())
         };
-        let (before, after) = (&planned.before, &planned.after.policy);
+        let (before, after) = (&planned.before, &planned.after);
         if changed(EntityKind::AccessProfile).next().is_some() {
-            return Self::of_file(before, after, now);
+            return Self::of_file(before, after, state);
         }
         let keys = changed(EntityKind::VirtualKey).map(|change| change.name.as_str().into());
-        Self::between(before, after, &keys.collect(), now)
+        Self::between(before, after, &keys.collect(), state)
     }
 
     /// Compares all keys, which takes seconds if there are millions.
-    pub(crate) fn of_file(live: &LiveConfig, proposed: &Snapshot, now: Timestamp) -> Self {
-        let keys = live.policy.keys().chain(proposed.keys());
+    pub(crate) fn of_file(
+        live: &LiveConfig,
+        proposed: &Arc<LiveConfig>,
+        state: &AdminState,
+    ) -> Self {
+        let keys = live.policy.keys().chain(proposed.policy.keys());
         Self::between(
             live,
             proposed,
             &keys.map(|key| key.name.clone()).collect(),
-            now,
+            state,
         )
     }
 
     fn between(
         live: &LiveConfig,
-        proposed: &Snapshot,
+        proposed: &Arc<LiveConfig>,
         keys: &BTreeSet<Arc<str>>,
-        now: Timestamp,
+        state: &AdminState,
     ) -> Self {
-        let policies = [&live.policy, proposed];
+        let (policies, now) = ([&live.policy, &proposed.policy], state.clock.now());
+        let (shortfalls, doubt) = match state.budgets.as_ref().map(|it| it.preview(live, proposed))
+        {
+            Some(Ok(found)) => {
+                let doubt = found.has_gaps.then(|| GAPS.to_owned());
+                (found, doubt)
+            }
+            Some(Err(error)) => {
+                let doubt = format!("cannot tell what new budgets will begin with: {error}");
+                (Shortfalls::default(), Some(doubt))
+            }
+            None => Default::default(),
+        };
         // End users have no scope until their first request.
         let of_users = live
             .counters
             .ids(|id| id.unit == Unit::Usd && id.scope == ScopeKind::User);
         let mut ids = BTreeSet::from_iter(of_users.into_iter().map(|id| id.without_generation()));
+        ids.extend(shortfalls.budgets.keys().map(CounterId::without_generation));
         for policy in policies {
             let mut add = |scope: &Arc<policy::Scope>| {
                 let budgets = scope
@@ -119,12 +143,17 @@ impl BudgetChanges {
                 counter: LimitCounter::new(&live.counters),
                 ..after.as_ref().or(before.as_ref())?.clone()
             };
-            let used = counted.standing(now).used;
+            let earlier = shortfalls
+                .budgets
+                .get(&counted.id)
+                .map_or(0, |it| it.missing);
+            let used = counted.standing(now).used.saturating_add(earlier);
             Some(BudgetChange {
                 id,
                 before,
                 after,
                 used,
+                earlier,
             })
         });
         let mut changes = Vec::from_iter(changes);
@@ -132,6 +161,7 @@ impl BudgetChanges {
         Self {
             changes,
             renamed: renamed(policies, keys),
+            doubt,
             now,
         }
     }
@@ -172,6 +202,7 @@ impl BudgetChanges {
                 "the same applies to {more} more of the lowered budgets"
             ));
         }
+        warnings.extend(self.doubt.clone());
         warnings
     }
 
@@ -181,6 +212,7 @@ impl BudgetChanges {
             before,
             after,
             used,
+            ..
         } = change;
         let amount =
             |limit: &Limit| money(limit.amount) + if limit.shadow { " (shadow)" } else { "" };
@@ -191,7 +223,10 @@ impl BudgetChanges {
             _ => '~',
         };
         let mut parts = vec![format!("{sign} {id}: {amounts}")];
-        parts.extend(shows_spend.then(|| format!("{} spent", money(*used))));
+        parts.extend(shows_spend.then(|| match before {
+            None => format!("begins with {} spent", money(*used)),
+            Some(_) => format!("{} spent", money(*used)),
+        }));
         let limit = after.as_ref().or(before.as_ref());
         if let Some(limit) = limit.filter(|limit| limit.standing(self.now).overridden) {
             let until = limit.overridden.and_then(|it| it.until).map_or_else(
@@ -219,7 +254,8 @@ impl BudgetChanges {
         parts.join("; ")
     }
 
-    /// Returns the new budget that takes the place of a removed one with spend.
+    /// Returns the new budget that takes the place of a removed one with spend, if their owner has got
+    /// another name. The records of its period have the old one.
     fn successor(&self, old: &BudgetChange) -> Option<&CounterId> {
         if old.after.is_some() || old.used == 0 {
             return None;
@@ -255,6 +291,7 @@ impl BudgetChanges {
                     .filter(|_| similar.len() == 1 && !has_members)
             })
             .copied()
+            .filter(|new| new.entity != old.entity)
     }
 }
 

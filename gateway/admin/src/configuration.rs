@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::auth::AdminCaller;
-use crate::earlier_spend::ChangedPart;
+use crate::budget_count::ChangedPart;
 use crate::response::{ApiError, ApiErrorDetail, entity_tag, is_unchanged};
 use crate::{AdminContext, opening_balance, run_blocking};
 
@@ -93,8 +93,8 @@ pub(crate) async fn reload(
     match outcome {
         Ok(mut reloaded) => {
             shared.note("reload", &caller).await;
-            for message in
-                opening_balance::warnings(&shared, &caller, before, ChangedPart::All).await
+            if let Some(message) =
+                opening_balance::count_new_budgets(&shared, before, ChangedPart::All).await
             {
                 reloaded.warnings.push(ReloadProblem {
                     message,

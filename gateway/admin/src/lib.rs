@@ -16,6 +16,7 @@ mod audit;
 mod auth;
 mod body_schema;
 mod budget_changes;
+pub mod budget_count;
 mod choices;
 pub mod client;
 mod cluster;
@@ -24,7 +25,6 @@ mod configuration;
 mod console;
 mod content;
 pub mod display;
-pub mod earlier_spend;
 mod entities;
 pub mod explain;
 mod form_choices;
@@ -148,6 +148,8 @@ pub struct AdminState {
     pub cluster: Option<Arc<dyn ClusterBackend>>,
     /// Usage records; without it `/api/usage` answers 503.
     pub usage: Option<Arc<dyn UsageReader>>,
+    /// Counts the earlier spend of new budgets; `None` without usage records.
+    pub budgets: Option<Arc<budget_count::BudgetCounter>>,
     /// The state of the price list.
     pub prices: Arc<PriceStatusPublisher>,
     /// The connections to MCP servers.

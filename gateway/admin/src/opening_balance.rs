@@ -1,14 +1,12 @@
-//! `POST /api/limits/opening-balance`, and the warnings that point to it.
+//! `POST /api/limits/opening-balance`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_config::file::Money;
 use gateway_config::live::LiveConfig;
-use gateway_config::permissions::{AdminOperation, AdminResource};
 use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{NanoUsd, TimeZone};
@@ -16,18 +14,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::AdminCaller;
-use crate::cluster::AppliedCount;
-use crate::earlier_spend::{
-    ChangedPart, NewBudgets, SERVED_MODEL, UNKNOWN_SPEND, covers_record, spend_query,
+use crate::budget_count::{
+    ChangedPart, SERVED_MODEL, book_opening_balance, covers_record, spend_query,
 };
+use crate::cluster::AppliedCount;
 use crate::input::parse;
 use crate::response::ApiError;
-use crate::{AdminContext, UsageReader, display, limit_status, limits, reports, usage};
+use crate::{AdminContext, display, limit_status, limits, reports, run_blocking};
 
-/// How long a write waits for the store to tell what was already spent.
-const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Spend that a budget should count in its current period, besides its own requests.
+/// Spend that a budget should count in its current period, besides what Tyr has recorded.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OpeningBalanceRequest {
@@ -67,7 +62,7 @@ pub(crate) async fn set(
     let id = limit.clone();
     let revision = shared.change(move |entities| {
         let (revision, charge) = entities.set_opening_balance(&id, amount, &caller.actor())?;
-        gateway_proxy::book_opening_balance(&services, charge);
+        book_opening_balance(&services, charge);
         Ok::<_, EntityWriteError>(revision)
     });
     let revision = revision.await?.map_err(limits::refusal)?;
@@ -126,53 +121,14 @@ pub(crate) async fn flush_records(shared: &AdminContext) -> Result<(), ApiError>
     flushed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// Returns and logs warnings about the earlier spend of budgets that `before` did not have.
-pub(crate) async fn warnings(
+/// Makes the budgets that `before` did not have count their period. Returns a warning if that is late
+/// or incomplete.
+pub(crate) async fn count_new_budgets(
     shared: &AdminContext,
-    caller: &AdminCaller,
     before: Arc<LiveConfig>,
     part: ChangedPart,
-) -> Vec<String> {
-    let configs = [before, shared.state.live.load_full()];
-    earlier_spend(shared, caller, configs, part, NewBudgets::warn).await
-}
-
-/// The same for a change that is only planned, without the log.
-pub(crate) async fn planned_warnings(
-    shared: &AdminContext,
-    caller: &AdminCaller,
-    configs: [Arc<LiveConfig>; 2],
-    part: ChangedPart,
-) -> Vec<String> {
-    earlier_spend(shared, caller, configs, part, NewBudgets::describe).await
-}
-
-async fn earlier_spend(
-    shared: &AdminContext,
-    caller: &AdminCaller,
-    [before, after]: [Arc<LiveConfig>; 2],
-    part: ChangedPart,
-    describe: fn(&NewBudgets, &dyn UsageReader) -> Vec<String>,
-) -> Vec<String> {
-    let now = shared.state.clock.now();
-    let readable = caller.scope(&after.policy, AdminResource::Usage, AdminOperation::Read);
-    let budgets =
-        tokio::task::spawn_blocking(move || NewBudgets::between(before, &after, &part, now));
-    let Some(mut budgets) = budgets.await.ok().filter(|budgets| !budgets.is_empty()) else {
-        return Vec::new();
-    };
-    let Ok(readable) = readable else {
-        return vec!["a new budget starts at zero; to see what was already spent in its period, you need permission to read usage".to_owned()];
-    };
-    if let Some(any_of) = readable.usage_filter() {
-        budgets.confine(&any_of);
-    }
-    let read = async {
-        flush_records(shared).await?;
-        usage::read(shared, move |reader| Ok(describe(&budgets, reader))).await
-    };
-    match tokio::time::timeout(WARNING_TIMEOUT, read).await {
-        Ok(Ok(warnings)) => warnings,
-        _ => vec![UNKNOWN_SPEND.to_owned()],
-    }
+) -> Option<String> {
+    let counter = shared.state.budgets.clone()?;
+    let counted = run_blocking(move || counter.count_since(&before, &part));
+    counted.await.ok()?
 }

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use cluster::Node;
+use gateway_admin::budget_count::{BudgetCounter, ChangedPart};
+use gateway_config::live::LiveConfig;
 use gateway_entities::Actor;
 use gateway_entities::{EntityService, FileCheck, Reloader};
 use gateway_net::edge::TlsIdentity;
@@ -18,7 +21,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::budget_warnings::BudgetWarnings;
 use crate::hot_upgrade::PredecessorUsage;
 
 /// How often files are checked.
@@ -45,8 +47,9 @@ pub(crate) struct WatchTargets {
     pub(crate) entity_service: Arc<EntityService>,
     /// Learns when that is done.
     pub(crate) freezes: Option<Arc<FreezeDetector>>,
-    /// Checks the budgets that a reload adds.
-    pub(crate) budgets: BudgetWarnings,
+    pub(crate) live: Arc<ArcSwap<LiveConfig>>,
+    /// Makes the budgets that a reload adds count their period.
+    pub(crate) budgets: Arc<BudgetCounter>,
     /// The certificates of the node.
     pub(crate) tls: Vec<Arc<TlsIdentity>>,
     /// After a hot upgrade without a cluster.
@@ -109,11 +112,11 @@ async fn watch_all(
             _ = stopped.wait_for(|stop| *stop) => return,
             () = news.notified() => watched.poll_entities(),
             _ = hangup.recv() => {
-                let before = watched.budgets.live.load_full();
+                let before = watched.live.load_full();
                 // The outcome is logged and counted where it is decided.
                 if watched.reloader.reload().is_ok() {
                     watched.note_reload("SIGHUP");
-                    watched.budgets.log_since(before);
+                    watched.count_budgets_since(before);
                 }
                 reload_tls(&watched.tls);
             }
@@ -127,15 +130,25 @@ impl WatchTargets {
     fn poll(&mut self) {
         let predecessor_usage = self.predecessor_usage.take();
         self.predecessor_usage = predecessor_usage.and_then(|mut left| left.take().then_some(left));
-        let before = self.budgets.live.load_full();
+        let before = self.live.load_full();
         if matches!(self.reloader.check_now(), FileCheck::Reloaded(_)) {
             reload_tls(&self.tls);
             self.note_reload("file change");
-            self.budgets.log_since(before);
+            self.count_budgets_since(before);
         }
         self.tls.iter().for_each(|tls| tls.reload_if_changed());
         self.poll_entities();
         self.recovery.poll();
+    }
+
+    /// Counts on another thread, so that a slow store delays no further change.
+    fn count_budgets_since(&self, before: Arc<LiveConfig>) {
+        let budgets = Arc::clone(&self.budgets);
+        tokio::task::spawn_blocking(move || {
+            // The counter logs what its warning would say.
+            budgets.count_since(&before, &ChangedPart::All);
+            budgets.save();
+        });
     }
 
     fn poll_entities(&self) {

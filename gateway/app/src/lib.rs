@@ -4,7 +4,6 @@
 
 mod alerts;
 mod arguments;
-mod budget_warnings;
 mod cli;
 mod commands;
 mod conditions;

@@ -1,7 +1,12 @@
 //! Adds the prices that many entries of a price list omit, although their vendors charge them.
 
 use gateway_protocol::vendor::price_gaps;
-use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier};
+use policy::{
+    PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier, Rates,
+};
+
+use super::facts::ModelMode;
+use super::list::ListedModel;
 
 /// A standard rate, and the same rate in a service tier.
 struct RateChange {
@@ -35,6 +40,22 @@ pub(super) fn fill(vendor: &str, mode: &str, price: &mut PartialPrice) {
     for (_, tier) in &mut price.tiers {
         fill_tier(tier, &price.standard);
     }
+}
+
+/// Returns a price of the `listed` model with its vendor's fees for file search and containers, which
+/// price lists do not state by model.
+pub fn with_tool_fees(price: &Price, listed: &ListedModel) -> Price {
+    let gaps = price_gaps(&listed.vendor);
+    let fee = |cents_per_1000: u64| PerMillion(cents_per_1000 * DOLLAR_PER_THOUSAND / 100);
+    let has_tools = matches!(listed.facts.mode, ModelMode::Chat | ModelMode::Responses);
+    if !has_tools {
+        return price.clone();
+    }
+    price.map_rates(|rates| Rates {
+        file_search: fee(gaps.file_search_cents_per_1000),
+        containers: fee(gaps.container_cents_per_1000),
+        ..*rates
+    })
 }
 
 /// Sets the input rate. [`fill_tier`] derives the other rates.

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 pub use builtin::{builtin, sample_model};
 pub use facts::{ModelFacts, ModelMode};
-pub use gaps::with_cache_discount;
+pub use gaps::{with_cache_discount, with_tool_fees};
 pub use list::{ListError, ListedModel, PriceList, PriceQuery};
 pub use litellm::REGIONAL_ENDPOINT;
 pub use names::{is_same_model, undated};

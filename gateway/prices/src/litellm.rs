@@ -6,7 +6,8 @@
 //!
 //! Models for images, audio and rankings may have a price per unit instead.
 //!
-//! `scheduled_pricing` has prices that replace those of the entry at a later time.
+//! `scheduled_pricing` has prices that replace those of the entry at a later time. An entry with
+//! `alias_of` has the fields of the entry that it names.
 //!
 //! An entry is used completely or not at all. Entries without the required prices, and
 //! entries whose input and output cost nothing, are skipped.
@@ -93,11 +94,17 @@ pub(super) fn read(raw: &[u8]) -> Result<BTreeMap<Box<str>, ListedModel>, ListEr
     let text = text.trim_start_matches('\u{feff}');
     let entries: BTreeMap<String, &RawValue> =
         serde_json::from_str(text).map_err(|error| ListError::NotAList(error.to_string()))?;
-    let listed = entries.into_iter().filter_map(|(name, entry)| {
+    let listed = entries.iter().filter_map(|(name, entry)| {
         if name.is_empty() || name.len() > NAME_MAX {
             return None;
         }
-        Some((name.into_boxed_str(), read_model(entry.get())?))
+        let mut entry: Entry<'_> = serde_json::from_str(entry.get()).ok()?;
+        if let Some(target) = entry.get("alias_of").map(|name| unquoted(name)) {
+            let own = entry;
+            entry = serde_json::from_str(entries.get(target)?.get()).ok()?;
+            entry.extend(own);
+        }
+        Some((name.as_str().into(), listed(&entry)?))
     });
     let listed: BTreeMap<Box<str>, ListedModel> = listed.collect();
     match listed.is_empty() {

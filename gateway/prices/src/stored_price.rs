@@ -109,6 +109,9 @@ fn rows(rates: &Rates) -> (RateRow, Option<UnitRow>) {
         seconds,
         characters,
         rerank,
+        // The fees of these tools are the vendor's, and no part of a list.
+        _file_search,
+        _containers,
     ] = rates.map(|rate| rate.0).to_array();
     let mut row = [searches; 12];
     row[..tokens.len()].copy_from_slice(&tokens);

@@ -353,3 +353,17 @@ fn models_of_azure_are_found_in_its_own_spelling() {
         }
     }
 }
+
+#[test]
+fn an_alias_has_the_entry_that_it_names() {
+    let list = br#"{
+        "m-2": {"litellm_provider": "v", "input_cost_per_token": 1e-6, "output_cost_per_token": 2e-6},
+        "m-latest": {"alias_of": "m-2"}, "lost": {"alias_of": "m-1"}, "circle": {"alias_of": "circle"}
+    }"#;
+    let models = super::litellm::read(list).unwrap();
+    assert_eq!(
+        Vec::from_iter(models.keys().map(|it| &**it)),
+        ["m-2", "m-latest"]
+    );
+    assert_eq!(models["m-latest"], models["m-2"]);
+}

@@ -43,6 +43,8 @@ const GROUNDING_CHUNK_DEPTH: usize = 6;
 const BLOCK_DEPTH: usize = 3;
 /// Longer names match none of the known ones.
 const MAX_NAME: usize = 32;
+/// The rest of a container's id is ignored.
+const MAX_CONTAINER: usize = 128;
 
 /// Scans one JSON response.
 #[derive(Debug)]
@@ -64,6 +66,9 @@ pub(crate) struct JsonScanner {
     searches: u64,
     /// Those of `searches` that only read a page.
     page_reads: u64,
+    file_searches: u64,
+    /// The first `container_id` of an item in the output.
+    container: Vec<u8>,
     gemini_searches: SearchCounter,
     has_billed_results: bool,
     /// Within the `trigger` of one of Anthropic's fallbacks.
@@ -133,6 +138,8 @@ enum Role {
     Query,
     /// Why Anthropic has fallen back to another model.
     Category,
+    /// The id of the container in which a tool has run.
+    Container,
     /// It describes the output.
     Description,
     Text,
@@ -193,6 +200,8 @@ impl JsonScanner {
             kind: Name::EMPTY,
             searches: 0,
             page_reads: 0,
+            file_searches: 0,
+            container: Vec::new(),
             gemini_searches: SearchCounter::default(),
             has_billed_results: false,
             in_trigger: false,
@@ -230,6 +239,15 @@ impl JsonScanner {
     /// Web searches in the output of a response.
     pub(crate) fn searches(&self) -> u64 {
         self.searches.saturating_sub(self.page_reads) + self.gemini_searches.count()
+    }
+
+    pub(crate) fn file_searches(&self) -> u64 {
+        self.file_searches
+    }
+
+    /// The id of the container in which the provider has run code.
+    pub(crate) fn container(&self) -> Option<String> {
+        (!self.container.is_empty()).then(|| String::from_utf8_lossy(&self.container).into_owned())
     }
 
     /// Returns true if Gemini has run a tool whose results are billed as input.
@@ -389,6 +407,10 @@ impl JsonScanner {
                     }
                 }
                 Role::FinishReason => self.finish_reason.extend(content),
+                Role::Container => {
+                    let room = MAX_CONTAINER - self.container.len();
+                    self.container.extend(content.iter().take(room));
+                }
                 Role::Query => self.gemini_searches.push_query(content, ended),
                 // Any other string below the output is generated text.
                 Role::Text if self.depth > 1 => self.output_bytes += content.len() as u64,
@@ -411,6 +433,10 @@ impl JsonScanner {
         self.has_billed_results |= gemini::has_billed_results(name);
         match (self.depth, name) {
             (GROUNDING_CHUNK_DEPTH, b"maps") => self.gemini_searches.cite_maps(),
+            // A shell has it in its `environment`. Citations, which are deeper, may name an earlier one.
+            (BLOCK_DEPTH | 4, b"container_id") if self.container.is_empty() => {
+                self.role = Role::Container;
+            }
             (..=BLOCK_DEPTH, _) => {
                 self.in_trigger = name == b"trigger";
                 self.in_svg_usage = self.depth == BLOCK_DEPTH && name == SVG_USAGE;
@@ -438,6 +464,7 @@ impl JsonScanner {
     fn end_of_type(&mut self) {
         match self.kind.as_bytes() {
             b"web_search_call" if self.depth == 3 => self.searches += 1,
+            b"file_search_call" if self.depth == 3 => self.file_searches += 1,
             b"open_page" | b"find_in_page" if self.depth == 4 => self.page_reads += 1,
             b"url_citation" => self.cites = true,
             _ => {}

@@ -41,7 +41,20 @@ pub fn encode(text: &str) -> String {
 
 /// Decodes up to `length` characters of base64 in either alphabet, which may have line breaks.
 pub(crate) fn bytes_of(base64: &str, length: usize) -> Option<Vec<u8>> {
-    let letters = base64.bytes().filter(|byte| !byte.is_ascii_whitespace());
+    bytes_of_letters(
+        base64.bytes().filter(|it| !it.is_ascii_whitespace()),
+        length,
+    )
+}
+
+/// The same for the content of a JSON string, in which slashes may be escaped.
+pub(crate) fn bytes_in_json(base64: &[u8], length: usize) -> Option<Vec<u8>> {
+    // Most files need no conversion, which would take several times as long as decoding them.
+    let plain = LENIENT.decode(&base64[..base64.len().min(length)]).ok();
+    plain.or_else(|| bytes_of_letters(base64.iter().copied().filter(|it| *it != b'\\'), length))
+}
+
+fn bytes_of_letters(letters: impl Iterator<Item = u8>, length: usize) -> Option<Vec<u8>> {
     let standard = letters.take(length).map(|byte| match byte {
         b'-' => b'+',
         b'_' => b'/',
@@ -50,7 +63,7 @@ pub(crate) fn bytes_of(base64: &str, length: usize) -> Option<Vec<u8>> {
     LENIENT.decode(Vec::from_iter(standard)).ok()
 }
 
-fn is_binary(bytes: &[u8]) -> bool {
+pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     bytes.starts_with(b"%PDF") || !is_utf16 && bytes.contains(&0)
 }

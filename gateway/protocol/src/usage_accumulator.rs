@@ -11,6 +11,7 @@ use crate::anthropic::{AnthropicUsage, Refusals};
 use crate::call_arguments::Arguments;
 use crate::json_scanner::JsonScanner;
 use crate::openai::svg::SvgCalls;
+use crate::reported_cost::ReportedCost;
 use crate::vendor::FinishClass;
 use crate::{ApiOperation, PriceTerms, json_view as view, openai};
 
@@ -58,6 +59,7 @@ pub(crate) struct UsageAccumulator {
     /// What decides the price besides tokens, as the provider reports it.
     pub(crate) terms: PriceTerms,
     pub(crate) hosted: Hosted,
+    pub(crate) cost: Option<ReportedCost>,
     pub(crate) message: AnthropicUsage,
     pub(crate) refusals: Refusals,
     pub(crate) choices: Choices,
@@ -78,6 +80,11 @@ pub(crate) struct Hosted {
     /// Web searches by the provider's count, which leaves out those that are
     /// free.
     pub(crate) searches_billed: Option<u64>,
+    pub(crate) file_searches: u64,
+    /// The id of the container in which OpenAI has run code, until its sessions are counted.
+    pub(crate) container: Option<String>,
+    /// The sessions of containers that this response pays for.
+    pub(crate) container_sessions: u64,
     /// What the image tool's own model used.
     pub(crate) images: Usage,
     /// What the authors of SVG used. It is no part of [`UsageAccumulator::total`].
@@ -140,6 +147,13 @@ impl UsageAccumulator {
         if value.len() <= MAX_ID {
             let position = self.position.get_or_insert_default();
             position.id = position.id.take().or_else(|| view::owned_text(value));
+        }
+    }
+
+    /// Notes the container in which a tool has run. A response has at most one.
+    pub(crate) fn use_container(&mut self, id: Option<String>) {
+        if id.is_some() && self.hosted.container_sessions == 0 {
+            (self.hosted.container, self.hosted.container_sessions) = (id, 1);
         }
     }
 
@@ -230,6 +244,8 @@ impl UsageAccumulator {
                 self.usage.take_if(|usage| is_chat && usage.is_zero());
                 let cited = endpoint == ApiOperation::ChatCompletions && json.cites();
                 self.hosted.searches_seen = json.searches().max(u64::from(cited));
+                self.hosted.file_searches = json.file_searches();
+                self.use_container(json.container());
             }
         }
         self.usage_is_final = self.usage.is_some();
@@ -274,7 +290,7 @@ impl UsageAccumulator {
 
     /// All that was used, hosted tools included.
     pub(crate) fn total(&self) -> Option<Usage> {
-        let usage = self.with_searches(self.billed()?);
+        let usage = self.with_tools(self.billed()?);
         Some(usage.plus(&self.hosted.images))
     }
 
@@ -286,14 +302,16 @@ impl UsageAccumulator {
         without_results.filter(|_| has_only_searched).or(self.usage)
     }
 
-    /// Usage of the model itself, with the searches that it ran.
-    pub(crate) fn with_searches(&self, usage: Usage) -> Usage {
+    /// Usage of the model itself, with the tools that it ran for a fee.
+    pub(crate) fn with_tools(&self, usage: Usage) -> Usage {
         let seen = self
             .hosted
             .searches_billed
             .unwrap_or(self.hosted.searches_seen);
         Usage {
             web_search: usage.web_search.max(seen),
+            file_search: self.hosted.file_searches,
+            containers: usage.containers.max(self.hosted.container_sessions),
             ..usage
         }
     }

@@ -532,7 +532,7 @@ impl Families {
             overhead: ApiOperation::ALL.map(|endpoint| overhead.with_label_values(&[endpoint.as_str()])),
             tokens: make.counters("tyr_tokens_total", "Tokens, reported or estimated. `kind` is `input`, `cache_read`, `cache_write`, `cache_write_1h`, `output`, `reasoning`, `audio_input`, `image_input`, `image_cache_read`, `audio_output`, `image_output`, `video_input` or `video_output`; the kinds are disjoint.", &["provider", "model", "kind"]),
             cost: make.counters("tyr_cost_nano_usd_total", "Cost in nano-dollars; divide by 1e9 for dollars.", &["provider", "model"]),
-            attempts: make.counters("tyr_upstream_attempts_total", "Attempts to send a request to a provider, retries included.", &["provider", "outcome"]),
+            attempts: make.counters("tyr_upstream_attempts_total", "Attempts at a provider that have ended, retries included.", &["provider", "outcome"]),
         }
     }
 }

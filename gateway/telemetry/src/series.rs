@@ -240,6 +240,8 @@ pub(crate) fn kinds(usage: &Usage) -> [u64; TOKEN_KINDS.len()] {
         _seconds,
         _characters,
         _rerank,
+        _file_searches,
+        _containers,
     ] = usage.to_array();
     tokens
 }

@@ -63,8 +63,9 @@ pub fn limits_made_by_the_api_hold_at_every_scope(store: &dyn Store) {
         "tokens" => ("rate_limits", json!([{"tokens": 15, "every": "1h"}]), "1h"),
         _ => (
             "budgets",
-            json!([{"limit_usd": 0.000015, "every": "1d"}]),
-            "1d",
+            // Unlike a budget with a period, this does not count the earlier requests.
+            json!([{"limit_usd": 0.000015, "every": "never"}]),
+            "never",
         ),
     };
     for (path, scope, everywhere) in scopes {

@@ -108,6 +108,49 @@ fn a_batch_whose_results_are_deleted_is_settled_with_its_estimate() {
 }
 
 #[test]
+fn a_batch_that_takes_ten_days_is_charged_when_it_finishes() {
+    const CHAT: &str = "/v1/chat/completions";
+    let polls = std::sync::atomic::AtomicU32::new(0);
+    let upstream = Upstream::start(move |exchange| {
+        let (path, is_new) = (exchange.seen.path.clone(), exchange.seen.method == "POST");
+        let is_late = !is_new && exchange.seen.header("authorization") == Some("Bearer sk-later");
+        let has_ended = is_late && polls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) > 0;
+        let status = if has_ended {
+            "completed"
+        } else {
+            "in_progress"
+        };
+        let body = match path.contains("/batches") {
+            true => {
+                json!({"id": "batch_1", "endpoint": CHAT, "status": status, "output_file_id": "file-out"})
+            }
+            false if is_new => json!({"id": "file-in", "purpose": "batch"}),
+            false => {
+                json!({"response": {"body": crate::harness::upstream::chat_completion("a", 30, 7)}})
+            }
+        };
+        exchange.json(200, &body);
+    });
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.models += &model("m", "openai", "{input: 2, output: 2}", 100);
+    let mut node = Node::start(&conf);
+    node.restart_at("2060-01-01T00:00:00Z");
+    submit(
+        &node,
+        CHAT,
+        &line(CHAT, &crate::harness::api::chat("m", 50)),
+    );
+    node.records_exactly(2);
+    conf.providers = conf
+        .providers
+        .replace(crate::harness::conf::OPENAI_SECRET, "sk-later");
+    node.restart_at("2060-01-11T00:00:00Z");
+    node.write_conf(&conf);
+    let result = node.records_exactly(3).pop().unwrap();
+    assert_eq!(result.cost_nano_usd, 37_000, "{result:?}");
+}
+
+#[test]
 fn an_answer_with_incomplete_usage_is_not_free() {
     let zeros = json!({"prompt_tokens": 0, "completion_tokens": 0});
     for usage in [Value::Null, zeros, json!({"prompt_tokens": 700})] {

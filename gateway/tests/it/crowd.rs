@@ -135,7 +135,7 @@ fn a_burst_at_99_percent_of_a_budget_admits_what_fits() {
     let told = Arc::clone(&output);
     let upstream = Upstream::start(move |exchange| {
         let output = told.load(Ordering::SeqCst);
-        exchange.json(200, &chat_completion("pong", 0, output));
+        exchange.json(200, &chat_completion("", 0, output));
     });
     let conf = Conf::for_upstream(upstream.address)
         .limited("budgets: [{limit_usd: 1, every: 1M, enforcement: strict}]");

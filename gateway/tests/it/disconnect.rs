@@ -224,7 +224,7 @@ fn a_client_that_leaves_a_unary_call_leaves_one_record() {
     let node = Node::start(
         &Conf::for_upstream(mock.address).limited("rate_limits: [{tokens: 100000, every: 1h}]"),
     );
-    let body = json!({"model": "gpt-4o-mini", "messages": [{"role": "user", "content": "[[mock ttft=20000]]"}]});
+    let body = json!({"model": "gpt-4o-mini", "messages": [{"role": "user", "content": "[[mock ttft=2000]]"}]});
     let mut connection = Connection::open(node.data);
     connection.ask(&Ask::post("/v1/chat/completions", &body));
     crate::harness::eventually("the provider is asked", || {
@@ -234,7 +234,7 @@ fn a_client_that_leaves_a_unary_call_leaves_one_record() {
     let record = node.records_exactly(1).remove(0);
     assert_eq!(
         (record.end_reason.as_str(), record.output),
-        ("client_gone", 0),
+        ("client_gone", 20),
         "{record:?}"
     );
     assert_eq!(number(&node.settled("demo", "tokens")["reserved"]), 0.0);

@@ -132,7 +132,7 @@ fn imported_configurations_serve() {
             "litellm",
             "litellm_azure.yaml",
             "TYR_DEFAULT_KEY",
-            &["gpt-6-luna", "gpt-6-luna-openai", "reports"],
+            &["gpt-6-luna", "gpt-6-luna-openai"],
         ),
         (
             "litellm",

@@ -99,14 +99,7 @@ fn balances_and_overrides_apply_to_the_named_models_only() {
     }
     let team = json!({"budgets": [budget(2)[0], {"limit_usd": 9, "every": "never"}, {"limit_usd": 1, "every": "never", "models": ["smal"]}]});
     let written = node.call("PUT", "/api/teams/late", &team).text();
-    assert_contains(
-        &written,
-        &[
-            "fixed/large does not count $2",
-            "fixed does not count $3",
-            "did you mean 'small'",
-        ],
-    );
+    assert_contains(&written, &["did you mean 'small'"]);
     node.printed(&format!("limits opening-balance {ID}"));
     assert_eq!(node.limit(ID)["used"], "2");
     assert_contains(&ask(&node, &key, "large").text(), &["is used up"]);

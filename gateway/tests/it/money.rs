@@ -12,7 +12,7 @@ use crate::harness::events::Events;
 use crate::harness::node::number;
 use crate::harness::records::Record;
 use crate::harness::upstream::{chat_chunk, chat_completion, chat_end};
-use crate::harness::{Ask, Conf, Connection, Exchange, Node, Upstream, eventually, ports};
+use crate::harness::{Ask, Conf, Connection, Node, Upstream, eventually, ports};
 
 const CHAT: &str = "/v1/chat/completions";
 const LONG: Duration = Duration::from_secs(20);
@@ -42,6 +42,15 @@ fn limited(upstream: SocketAddr) -> Conf {
     )
 }
 
+/// Tyr would otherwise read a whole response to its end.
+fn cancelling(upstream: SocketAddr) -> Conf {
+    let mut conf = limited(upstream);
+    conf.providers = conf
+        .providers
+        .replace("    kind:", "    on_disconnect: cancel\n    kind:");
+    conf
+}
+
 /// Waits until the provider has been sent `count` requests whole.
 fn asked(upstream: &Upstream, count: usize) {
     eventually("the provider is asked", || {
@@ -49,7 +58,7 @@ fn asked(upstream: &Upstream, count: usize) {
     });
 }
 
-/// The prompt was paid for, its answer was not, and the limits say the same.
+/// The prompt was paid for, and the limits say the same. A provider completes a whole answer.
 #[track_caller]
 fn prompt_is_charged(node: &Node, what: &str) {
     let record = node.records_exactly(1).remove(0);
@@ -63,9 +72,10 @@ fn prompt_is_charged(node: &Node, what: &str) {
         record.input > 0 && record.cost_nano_usd > 0,
         "{what}: {record:?}"
     );
-    assert_eq!(record.output, 0, "{what}: {record:?}");
+    let output = if record.stream { 0 } else { 5 };
+    assert_eq!(record.output, output, "{what}: {record:?}");
     let used = number(&node.settled("demo", "tokens")["used"]);
-    assert_eq!(used, record.input as f64, "{what}");
+    assert_eq!(used, (record.input + output) as f64, "{what}");
     let spent = number(&node.settled("demo", "usd")["used"]);
     assert!(
         (spent * 1e9 - record.cost_nano_usd as f64).abs() < 1.0,
@@ -104,7 +114,7 @@ fn leaving_during_the_providers_work_costs_the_prompt() {
         let upstream = Upstream::start(|exchange| {
             exchange.left_within(LONG);
         });
-        let node = Node::start(&limited(upstream.address));
+        let node = Node::start(&cancelling(upstream.address));
         let mut connection = Connection::open(node.data);
         connection.ask(&ask);
         asked(&upstream, 1);
@@ -129,7 +139,7 @@ fn leaving_after_the_head_and_before_any_output_costs_the_prompt() {
             }
             exchange.left_within(LONG);
         });
-        let node = Node::start(&limited(upstream.address));
+        let node = Node::start(&cancelling(upstream.address));
         let mut connection = Connection::open(node.data);
         connection.ask(&ask);
         assert_eq!(connection.head().expect("a head").status, 200, "{what}");
@@ -141,10 +151,8 @@ fn leaving_after_the_head_and_before_any_output_costs_the_prompt() {
 #[test]
 fn leaving_after_a_failed_attempt_costs_nothing() {
     let failing = Upstream::start(|exchange| exchange.fail(500, &[]));
-    let lost = Upstream::start(Exchange::reset);
     let addresses = [
         ("500", failing.address),
-        ("a reset", lost.address),
         ("a refused connect", ports::free()),
     ];
     for (what, address) in addresses {

@@ -4,20 +4,19 @@ use serde_json::{Value, json};
 
 use crate::harness::api::chat;
 use crate::harness::client::ask;
-use crate::harness::command::assert_contains;
 use crate::harness::conf::{ADMIN, KEY};
 use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
-use crate::harness::{Ask, Conf, Node, Upstream};
+use crate::harness::{Ask, Conf, Node, Upstream, eventually};
 
 const PATH: &str = "/api/limits/opening-balance";
 
-fn provider() -> Upstream {
+pub fn provider() -> Upstream {
     Upstream::start(|exchange| exchange.json(200, &chat_completion("pong", 1, 5)))
 }
 
 /// Each request costs a dollar, and each of its scopes has these budgets.
-fn conf(upstream: &Upstream, budgets: &str) -> Conf {
+pub fn conf(upstream: &Upstream, budgets: &str) -> Conf {
     let budgets = format!("budgets: [{budgets}]");
     let mut conf = Conf::empty();
     conf.providers = crate::harness::conf::provider(
@@ -42,7 +41,7 @@ fn conf(upstream: &Upstream, budgets: &str) -> Conf {
     conf
 }
 
-fn spend(node: &Node, key: &str) -> u16 {
+pub fn spend(node: &Node, key: &str) -> u16 {
     let request = Ask::post("/v1/chat/completions", &chat("m", 5)).bearer(key);
     let status = node.ask(&request.header("x-tyr-user", "ann")).status();
     node.limits_at_rest();
@@ -60,7 +59,7 @@ fn submit(node: &Node, path: &str, form: String) -> String {
     .text()
 }
 
-pub fn a_write_warns_and_one_call_counts_the_earlier_spend(store: &dyn Store) {
+pub fn a_new_budget_counts_its_period_and_a_balance_adds_to_that(store: &dyn Store) {
     const ID: &str = "team/late/usd/1Y/calendar";
     let upstream = provider();
     let mut node = Node::start(&store.under(conf(&upstream, "")));
@@ -71,19 +70,11 @@ pub fn a_write_warns_and_one_call_counts_the_earlier_spend(store: &dyn Store) {
 
     let team = json!({"budgets": [{"limit_usd": 4, "every": "1Y", "enforcement": "strict"}]});
     let written = node.call("PUT", "/api/teams/late", &team).json();
-    assert_contains(&written["warnings"].to_string(), &[ID, "$2"]);
-    let unchanged = node.call("PUT", "/api/teams/late", &written);
-    assert_eq!(unchanged.status(), 200, "{}", unchanged.text());
-    assert_eq!(unchanged.json()["warnings"], Value::Null);
+    assert_eq!(written["warnings"], Value::Null);
+    assert_eq!(node.limit(ID)["used"], "2");
 
     assert_eq!(spend(&node, &key), 200);
-    for (amount, used) in [
-        ("", "3"),
-        ("", "3"),
-        ("$20", "21"),
-        ("0", "1"),
-        ("0.5", "1.5"),
-    ] {
+    for (amount, used) in [("", "3"), ("$20", "23"), ("0", "3"), ("0.5", "3.5")] {
         node.printed(format!("limits opening-balance {ID} {amount}").trim());
         assert_eq!(node.limit(ID)["used"], used, "{store:?}: {amount}");
     }
@@ -97,7 +88,7 @@ pub fn a_write_warns_and_one_call_counts_the_earlier_spend(store: &dyn Store) {
     assert_eq!([spend(&node, &key), spend(&node, &key)], [200, 429]);
     assert_eq!(
         node.call("POST", PATH, &json!({"limit": ID})).json()["amount_usd"],
-        "2.00"
+        "0.00"
     );
     let total = &node.shown("/api/usage/summary?team=late")["total"];
     assert_eq!(
@@ -109,19 +100,12 @@ pub fn a_write_warns_and_one_call_counts_the_earlier_spend(store: &dyn Store) {
         assert_eq!(node.call("POST", PATH, &body).status(), status, "{body}");
     }
 
-    let key = json!({"budgets": [{"limit_usd": 9, "every": "never"}]});
-    let page = submit(
-        &node,
-        "/config/virtual-keys",
-        format!("action=save&name=app&body={key}"),
-    );
-    assert_contains(&page, &["does not count $4", "Set the opening balance"]);
     node.restart_at("2060-01-01T00:00:00Z");
     assert_eq!(node.limit(ID)["used"], "0");
 }
 
 #[test]
-fn a_reload_warns_for_each_scope_that_has_spent() {
+fn a_reload_counts_for_each_scope_that_has_spent() {
     let upstream = provider();
     let node = Node::start(&conf(&upstream, ""));
     assert_eq!(spend(&node, KEY), 200);
@@ -144,15 +128,24 @@ fn a_reload_warns_for_each_scope_that_has_spent() {
         let (kind, name) = scope.split_once('/').unwrap();
         let prefix = policy::CounterId::prefix(policy::ScopeKind::parse(kind).unwrap(), name);
         let id = format!("{prefix}usd/1Y~Asia:Kolkata/calendar");
-        node.await_log(&[&id, "does not count $1"]);
-        let opened = node.call("POST", PATH, &json!({"limit": id})).json();
-        assert_eq!(opened["standing"][0]["used"], "1", "{opened}");
+        eventually(&id, || {
+            let limits = match kind {
+                "user" => node.shown("/api/limits?search=ann")["data"]
+                    .as_array()?
+                    .clone(),
+                _ => node.limits(),
+            };
+            limits
+                .into_iter()
+                .find(|it| it["id"] == id && it["used"] == "1")
+        });
     }
-    node.write_conf(&conf(&upstream, "{limit_usd: 5, every: never}"));
-    let warnings = node.admin("POST", "/api/reload").json()["warnings"].to_string();
     assert_eq!(
-        warnings.matches("does not count $1").count(),
-        9,
-        "{warnings}"
+        node.limit("team/idle/usd/1Y~Asia:Kolkata/calendar")["used"],
+        "0"
     );
+    node.write_conf(&conf(&upstream, "{limit_usd: 5, every: never}"));
+    assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+    let prepaid = node.limits();
+    assert!(prepaid.iter().all(|it| it["used"] == "0"), "{prepaid:?}");
 }

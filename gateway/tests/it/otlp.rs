@@ -177,6 +177,11 @@ fn check(otlp: &str, received: &Received) {
     assert_eq!(server.name, "POST /v1/chat/completions");
     assert_eq!(text(server, "tyr.virtual_key"), "demo");
     assert_ne!(text(server, "tyr.time_to_first_token"), "");
+    let is_phase = |key: &str| key.starts_with("tyr.") && key.ends_with("_ms");
+    assert!(
+        server.attributes.iter().any(|it| is_phase(&it.key)),
+        "{server:?}"
+    );
     assert_eq!(text(server, "tyr.tag.project"), "search");
     assert_eq!(text(server, "tyr.cost_nano_usd"), "15000");
     for attempt in [failed, answered] {

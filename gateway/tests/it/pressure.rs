@@ -235,7 +235,7 @@ fn requests_without_a_client_leave_room_for_others() {
         (0..3).for_each(|_| allow.send(()).unwrap());
         assert_eq!(next.answer().status(), 200);
         let records = node.records_exactly(sent);
-        let cancelled = records.iter().filter(|record| record.output == 0);
+        let cancelled = records.iter().filter(|record| record.basis != "reported");
         assert_eq!(cancelled.count(), round, "{records:?}");
     }
 }

@@ -198,7 +198,7 @@ fn a_timeout_is_charged_and_not_repeated() {
         let found = (record.basis.as_str(), record.end_reason.as_str());
         assert_eq!(found, ("partial_estimate", "timeout"), "{record:?}");
     }
-    let sum: u64 = records.iter().map(|record| record.input).sum();
+    let sum: u64 = records.iter().map(|it| it.input + it.output).sum();
     assert_eq!(node.settled("demo", "tokens")["used"], json!(sum));
 }
 
@@ -260,7 +260,9 @@ fn another_provider_answers_after_a_failure_that_costs_and_both_are_charged() {
         for record in others {
             let facts = (record.provider.as_deref(), record.basis.as_str());
             assert_eq!(facts, (Some("slow"), "partial_estimate"));
-            assert_eq!((record.end_reason.as_str(), record.output), (end, 0));
+            // Nothing is known yet of the length of this key's responses.
+            let output = if stream { 0 } else { 1_024 };
+            assert_eq!((record.end_reason.as_str(), record.output), (end, output));
             assert!(record.input > 0, "{record:?}");
         }
         for record in &records {
@@ -269,7 +271,7 @@ fn another_provider_answers_after_a_failure_that_costs_and_both_are_charged() {
         }
         // All count towards limits.
         let used = node.settled("demo", "tokens")["used"].as_u64();
-        let sum = others.iter().map(|record| record.input).sum::<u64>();
+        let sum = others.iter().map(|it| it.input + it.output).sum::<u64>();
         assert_eq!(used, Some(15 + sum));
     }
 }

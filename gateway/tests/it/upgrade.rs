@@ -281,13 +281,14 @@ fn a_quit_before_its_time_waits_and_a_killed_old_process_loses_nothing_settled()
         std::mem::replace(&mut node.process, new)
     };
     await_new_in_charge(&node);
+    node.await_checkpoint(upstream.seen()[1].header("x-request-id").unwrap());
     old.kill();
     drop(stream);
     assert_eq!(node.post(CHAT, &chat(false)).status(), 200);
-    eventually("both calls count", || {
-        (used(&node, "requests") == 2).then_some(())
+    eventually("both calls and the stream count", || {
+        (used(&node, "requests") == 3).then_some(())
     });
-    node.records_exactly(2);
+    node.records_exactly(3);
     node.await_log(&["all usage of the old process is counted"]);
 
     // And so on, any number of times.
@@ -295,9 +296,9 @@ fn a_quit_before_its_time_waits_and_a_killed_old_process_loses_nothing_settled()
     ends_well(&mut old);
     assert_eq!(node.post(CHAT, &chat(false)).status(), 200);
     eventually("all calls count", || {
-        (used(&node, "requests") == 3).then_some(())
+        (used(&node, "requests") == 4).then_some(())
     });
-    node.records_exactly(3);
+    node.records_exactly(4);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn the_past_fades() {
 #[test]
 fn memory_is_as_stated() {
     let bytes = SETS * size_of::<Set>();
-    assert!((1_400_000..=1_600_000).contains(&bytes), "{bytes}");
+    assert!((1_650_000..=1_750_000).contains(&bytes), "{bytes}");
 }
 
 #[test]
@@ -175,4 +175,19 @@ proptest! {
         let foretold = bucket(predictor.likely("key", "gpt").unwrap()) as i64;
         prop_assert!((foretold - truth).abs() <= 1, "{} against {}", foretold, truth);
     }
+}
+
+#[test]
+fn the_mean_is_exact_and_follows_a_change() {
+    let predictor = OutputLengthPredictor::new();
+    assert_eq!(predictor.mean("k", "m"), None);
+    for (all, hidden) in [(100, 0), (1_000, 600), (100, 0)] {
+        predictor.learn("k", "m", OutputLength { all, hidden });
+    }
+    let mean = || predictor.mean("k", "m").unwrap();
+    assert_eq!((mean().all, mean().hidden), (400, 200));
+    for _ in 0..3_000 {
+        predictor.learn("k", "m", 50);
+    }
+    assert_eq!(mean(), 50.into());
 }

@@ -6,6 +6,7 @@
 //! before it runs, and those of the response afterwards. What is not billed by
 //! tokens has a rate per picture, second, character or search.
 
+mod inherit;
 mod partial;
 mod unit;
 mod usage;
@@ -135,6 +136,12 @@ impl PerMillion {
 impl PriceMultiplier {
     /// Changes nothing.
     pub const ONE: Self = Self(1_000_000);
+
+    /// Multiplies a cost, and rounds up.
+    #[must_use]
+    pub fn of(self, cost: NanoUsd) -> NanoUsd {
+        NanoUsd(PerMillion(cost.0).times(self).0)
+    }
 }
 
 impl Rates {
@@ -157,6 +164,8 @@ impl Rates {
             audio_seconds: self.audio_seconds,
             characters: self.characters,
             rerank: self.rerank,
+            file_search: self.file_search,
+            containers: self.containers,
             ..self.map(|rate| rate.times(factor))
         }
     }
@@ -259,7 +268,9 @@ impl Price {
         price
     }
 
-    fn map_rates(&self, change: impl Fn(&Rates) -> Rates) -> Self {
+    /// The price with `change` applied to the rates of every tier and length of prompt.
+    #[must_use]
+    pub fn map_rates(&self, change: impl Fn(&Rates) -> Rates) -> Self {
         let mut price = self.clone();
         let tiers = price.tiers.iter_mut().map(|(_, table)| table);
         for table in tiers.chain([&mut price.standard]) {

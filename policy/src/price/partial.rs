@@ -47,7 +47,7 @@ impl PartialRates {
 
     /// All rates. An omitted one is that of its general kind: cached input costs
     /// as much as input, reasoning as much as output.
-    fn complete(&self) -> Rates {
+    pub(super) fn complete(&self) -> Rates {
         let input = self.input.unwrap_or_default();
         let output = self.output.unwrap_or_default();
         let cache_read = self.cache_read.unwrap_or(input);
@@ -71,6 +71,8 @@ impl PartialRates {
             audio_seconds: self.audio_seconds.unwrap_or_default(),
             characters: self.characters.unwrap_or_default(),
             rerank: self.rerank.unwrap_or_default(),
+            file_search: self.file_search.unwrap_or_default(),
+            containers: self.containers.unwrap_or_default(),
         }
     }
 }

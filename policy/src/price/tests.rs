@@ -55,6 +55,8 @@ const DISTINCT: Usage = Usage {
     audio_seconds: 1_000_000_000_000_000,
     characters: 10_000_000_000_000_000,
     rerank: 100_000_000_000_000_000,
+    file_search: 1_000_000_000_000_000_000,
+    containers: 10_000_000_000_000_000_000,
 };
 
 #[test]

@@ -40,10 +40,15 @@ pub struct Buckets<T> {
     pub characters: T,
     /// Searches in documents by a rerank model.
     pub rerank: T,
+    /// Searches by the provider's own file search.
+    pub file_search: T,
+    /// Sessions of containers in which the provider runs code. One with several GB of memory counts
+    /// that many times.
+    pub containers: T,
 }
 
 /// How many values [`Buckets`] has.
-pub(super) const BUCKETS: usize = 18;
+pub(super) const BUCKETS: usize = 20;
 
 /// Tokens of one request, calls of hosted tools, and what is billed by other units.
 pub type Usage = Buckets<u64>;
@@ -70,6 +75,8 @@ impl<T: Copy> Buckets<T> {
             audio_seconds: value,
             characters: value,
             rerank: value,
+            file_search: value,
+            containers: value,
         }
     }
 
@@ -95,6 +102,8 @@ impl<T: Copy> Buckets<T> {
             audio_seconds: join(self.audio_seconds, other.audio_seconds),
             characters: join(self.characters, other.characters),
             rerank: join(self.rerank, other.rerank),
+            file_search: join(self.file_search, other.file_search),
+            containers: join(self.containers, other.containers),
         }
     }
 
@@ -126,6 +135,8 @@ impl<T: Copy> Buckets<T> {
             audio_seconds,
             characters,
             rerank,
+            file_search,
+            containers,
         ] = values;
         Self {
             input,
@@ -146,6 +157,8 @@ impl<T: Copy> Buckets<T> {
             audio_seconds,
             characters,
             rerank,
+            file_search,
+            containers,
         }
     }
 
@@ -171,6 +184,8 @@ impl<T: Copy> Buckets<T> {
             self.audio_seconds,
             self.characters,
             self.rerank,
+            self.file_search,
+            self.containers,
         ]
     }
 }
@@ -236,7 +251,7 @@ impl Usage {
         self.prompt().saturating_add(self.answer())
     }
 
-    /// What is billed by units other than tokens, without web searches.
+    /// What is billed by units other than tokens, without hosted tools.
     #[must_use]
     pub fn units(&self) -> Self {
         Self {
@@ -246,6 +261,12 @@ impl Usage {
             rerank: self.rerank,
             ..Self::default()
         }
+    }
+
+    /// Returns true if the provider has run a tool for a fee.
+    #[must_use]
+    pub fn has_tool_fees(&self) -> bool {
+        self.web_search > 0 || self.file_search > 0 || self.containers > 0
     }
 
     /// Returns true if nothing was used.

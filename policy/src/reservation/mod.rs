@@ -337,6 +337,21 @@ impl Reservation {
         self.choice.keep_in_flight(now);
     }
 
+    /// Gives back the caller's places among the requests in flight, so that its next request need not
+    /// wait for one that it has left. The provider still works, so its places stay, like strict ones.
+    pub fn release_caller_slots(&mut self, now: Timestamp) {
+        self.common.release_slots(now);
+    }
+
+    /// Returns the charges that a settlement with `actual` would have, and changes nothing.
+    #[must_use]
+    pub fn charges_for(&self, actual: &ActualUsage) -> Vec<Charge> {
+        let common = self.common.charges_for(self.spent.beside(actual));
+        let choice = self.choice.charges_for(self.spent_here.beside(actual));
+        let earlier = self.charges.iter().cloned();
+        earlier.chain(common).chain(choice).collect()
+    }
+
     /// Replaces the reservations by the real usage, even beyond the limits:
     /// `actual` and the usage added by `add_spent`. Returns all charges, including
     /// those of earlier choices. Amounts of 0 make no charge.

@@ -85,17 +85,26 @@ impl ReservationSet {
         } in std::mem::take(&mut self.held)
         {
             let limit = &scope.limits[index];
-            let amount = match limit.id.unit {
-                Unit::Requests => actual.requests,
-                Unit::Tokens => actual.tokens[limit.count],
-                Unit::Usd => actual.cost.0,
-                Unit::Concurrent => 0,
-            };
+            let amount = amount_on(limit, actual);
             if let Some(share) = share {
                 share.settle(amount);
             }
             charges.extend(limit.counter().settle(reservation, amount, now));
         }
+    }
+
+    /// The charges that `settle` would return.
+    pub(super) fn charges_for(&self, actual: ActualUsage) -> impl Iterator<Item = Charge> {
+        self.held.iter().filter_map(move |held| {
+            let limit = &held.scope.limits[held.index];
+            let epoch = held.reservation.epoch()?;
+            Some(Charge {
+                counter: Arc::clone(limit.counter().text()),
+                epoch,
+                amount: Some(amount_on(limit, &actual)).filter(|amount| *amount > 0)?,
+                expires_at: limit.id.expires_at(epoch)?,
+            })
+        })
     }
 
     /// Gives everything back.
@@ -181,6 +190,20 @@ impl ReservationSet {
         Ok(undo)
     }
 
+    /// Gives back the places among the requests in flight, except those of strict limits.
+    pub(super) fn release_slots(&mut self, now: Timestamp) {
+        let is_slot = |held: &mut LimitReservation| {
+            let limit = &held.scope.limits[held.index];
+            limit.id.unit == Unit::Concurrent && limit.enforcement == Enforcement::Eventual
+        };
+        let held = self.held.extract_if(.., is_slot).collect();
+        Self {
+            held,
+            taken_at: now,
+        }
+        .release(now);
+    }
+
     /// Gives everything back except what counts requests in flight.
     pub(super) fn keep_in_flight(&mut self, now: Timestamp) {
         for held in &mut self.held {
@@ -232,6 +255,15 @@ impl ReservationSet {
         {
             scope.limits[index].counter().release(reservation, now);
         }
+    }
+}
+
+fn amount_on(limit: &Limit, actual: &ActualUsage) -> u64 {
+    match limit.id.unit {
+        Unit::Requests => actual.requests,
+        Unit::Tokens => actual.tokens[limit.count],
+        Unit::Usd => actual.cost.0,
+        Unit::Concurrent => 0,
     }
 }
 

@@ -102,6 +102,8 @@ fn totals_of(record: &UsageRecord) -> UsageTotals {
     UsageTotals {
         cache_hits: saved.is_some().into(),
         saved_nano_usd: saved.unwrap_or(0),
+        estimated_nano_usd: record.cost.0
+            * u64::from(record.basis == crate::Basis::PartialEstimate),
         requests: is_request.into(),
         failed: (is_request && record.outcome() == RequestOutcome::Failed).into(),
         input_tokens: usage.input + usage.media_input() + usage.image_cache_read,

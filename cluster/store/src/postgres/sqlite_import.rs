@@ -40,11 +40,12 @@ const CLEAR: &str = "
 /// Removes what triggers have added up from the copied records. The sums of the file replace it,
 /// because they also cover records that retention has removed. Deleting sums needs an empty
 /// `usage_coverage`.
-const CLEAR_SUMS: &str = "DELETE FROM usage_summary; DELETE FROM cache_summary";
+const CLEAR_SUMS: &str =
+    "DELETE FROM usage_summary; DELETE FROM cache_summary; DELETE FROM estimate_summary";
 
 /// The tables, in the order in which every transaction locks them. Heartbeats are not copied,
 /// because they are useless in another store.
-const TABLES: [(&str, &str); 18] = [
+const TABLES: [(&str, &str); 19] = [
     (
         "usage_record",
         "request_id, boot, virtual_key, team, customer, model_requested, model_served, provider, \
@@ -63,6 +64,11 @@ const TABLES: [(&str, &str); 18] = [
         "cache_summary",
         "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
          provider, tags, cache_hits, saved_nano_usd",
+    ),
+    (
+        "estimate_summary",
+        "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
+         provider, tags, estimated_nano_usd",
     ),
     (
         "usage_coverage",

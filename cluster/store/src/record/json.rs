@@ -65,7 +65,7 @@ pub fn append(record: &UsageRecord, to: &mut Vec<u8>) {
 }
 
 /// Usage buckets that are omitted if they are zero.
-fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 12] {
+fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 14] {
     [
         (b",\"audio_input\":", usage.audio_input),
         (b",\"image_input\":", usage.image_input),
@@ -79,6 +79,8 @@ fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 12] {
         (b",\"audio_seconds\":", usage.audio_seconds),
         (b",\"characters\":", usage.characters),
         (b",\"rerank\":", usage.rerank),
+        (b",\"file_search\":", usage.file_search),
+        (b",\"containers\":", usage.containers),
     ]
 }
 
@@ -165,6 +167,7 @@ mod tests {
             record.usage.web_search = large % 2;
             record.usage.images = large % 5;
             record.usage.rerank = large % 7;
+            (record.usage.file_search, record.usage.containers) = (large % 3, large % 4);
             record.details = Some(Box::new(details(&texts[0]))).filter(|_| absent);
             record.started_at = Timestamp(large);
             record.objects = (0..large % 3).map(|id| stored_object(&id.to_string(), &texts[0])).collect();

@@ -47,6 +47,10 @@ pub(super) struct Buckets {
     characters: u64,
     #[serde(skip_serializing_if = "is_zero")]
     rerank: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    file_search: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    containers: u64,
 }
 
 fn is_zero(count: &u64) -> bool {

@@ -70,7 +70,7 @@ use crate::{damage, signed, unsigned};
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 15] = [
+const MIGRATIONS: [&str; 16] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -86,6 +86,7 @@ const MIGRATIONS: [&str; 15] = [
     include_str!("../migrations/0013_content.sql"),
     include_str!("../migrations/0014_usage_coverage.sql"),
     include_str!("../migrations/0015_refusal_summary.sql"),
+    include_str!("../migrations/0016_estimate_summary.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.

@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use rusqlite::{Transaction, params};
+use rusqlite::{ToSql, Transaction, params_from_iter};
 
 use super::signed;
-use crate::record::{RequestOutcome, UsageRecord};
-use crate::summary::{MOST, MOST_COST, SummaryResolution};
+use crate::record::{Basis, RequestOutcome, UsageRecord};
+use crate::summary::{MOST, MOST_COST, SummaryResolution, TABLE_SUMS, UsageTotals};
 
 const ADD: &str = "
     INSERT INTO usage_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
@@ -33,6 +33,10 @@ const ADD_HITS: &str = "
         cache_hits = cache_hits + excluded.cache_hits,
         saved_nano_usd = saved_nano_usd + excluded.saved_nano_usd";
 
+const ADD_ESTIMATES: &str = "
+    INSERT INTO estimate_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET estimated_nano_usd = estimated_nano_usd + excluded.estimated_nano_usd";
+
 /// What the records of one row have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Group<'a> {
@@ -45,7 +49,7 @@ struct Group<'a> {
 }
 
 /// The sums, in the order of their columns.
-type Sums = [u64; 12];
+type Sums = [u64; UsageTotals::COLUMNS];
 
 /// Adds records that were just inserted.
 pub(super) fn add<'a>(
@@ -62,47 +66,29 @@ pub(super) fn add<'a>(
             }
         }
     }
-    let mut statement = transaction.prepare_cached(ADD)?;
-    for (group, sums) in &groups {
-        let [key, team, customer, user, tags] = &group.caller;
-        let [requests, failed, input, cache_read, cache_write, output, ..] = sums.map(signed);
-        let [.., cost, duration, answered, first_byte, hits, saved] = sums.map(signed);
-        if hits > 0 {
-            transaction.prepare_cached(ADD_HITS)?.execute(params![
-                group.length_ms,
-                group.began_ms,
+    for (statement, columns) in [ADD, ADD_HITS, ADD_ESTIMATES].into_iter().zip(TABLE_SUMS) {
+        let mut statement = transaction.prepare_cached(statement)?;
+        for (group, sums) in &groups {
+            let sums = &sums.map(signed)[columns.clone()];
+            // Only the first table has a row for every group.
+            if columns.start > 0 && sums[0] == 0 {
+                continue;
+            }
+            let [key, team, customer, user, tags] = &group.caller;
+            let names: [&dyn ToSql; 9] = [
+                &group.length_ms,
+                &group.began_ms,
                 key,
                 team,
                 customer,
                 user,
-                group.model,
-                group.provider,
+                &group.model,
+                &group.provider,
                 tags,
-                hits,
-                saved
-            ])?;
+            ];
+            let sums = sums.iter().map(|sum| sum as &dyn ToSql);
+            statement.execute(params_from_iter(names.into_iter().chain(sums)))?;
         }
-        statement.execute(params![
-            group.length_ms,
-            group.began_ms,
-            key,
-            team,
-            customer,
-            user,
-            group.model,
-            group.provider,
-            tags,
-            requests,
-            failed,
-            input,
-            cache_read,
-            cache_write,
-            output,
-            cost,
-            duration,
-            answered,
-            first_byte,
-        ])?;
     }
     Ok(())
 }
@@ -155,5 +141,6 @@ fn amounts(record: &UsageRecord) -> Sums {
         sum(&[record.first_byte_ms.unwrap_or_default()]),
         u64::from(saved.is_some()),
         saved.unwrap_or(0).min(MOST_COST),
+        record.cost.0.min(MOST_COST) * u64::from(record.basis == Basis::PartialEstimate),
     ]
 }

@@ -1,7 +1,6 @@
 //! Adds to a plan what its changes mean for budgets, sites and current traffic.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::{Traffic, TrafficResult};
@@ -13,7 +12,6 @@ use policy::Timestamp;
 use crate::auth::AdminCaller;
 use crate::budget_changes::BudgetChanges;
 use crate::display::{self, counted};
-use crate::earlier_spend::ChangedPart;
 use crate::response::ApiError;
 use crate::{AdminContext, opening_balance, run_blocking, usage};
 
@@ -33,7 +31,7 @@ pub(super) async fn complete(
         let shows_spend = reader
             .rights
             .contains(AdminResource::Usage, AdminOperation::Read);
-        let budgets = BudgetChanges::of_apply(&planned, context.state.clock.now());
+        let budgets = BudgetChanges::of_apply(&planned, &context.state);
         let at_sites = context.site_warnings(
             &reader,
             SiteChange::between(&planned.before, &planned.after),
@@ -44,30 +42,7 @@ pub(super) async fn complete(
         planned
     };
     let mut planned = run_blocking(compare).await?;
-    let has = |actions: &[ChangeAction]| {
-        planned
-            .plan
-            .changes
-            .iter()
-            .any(|it| actions.contains(&it.action))
-    };
-    let mut warnings = Vec::new();
-    // New entities have spent nothing, unless they are limits on everything.
-    let is_governance =
-        |kind: &str| EntityKind::from_path(kind).is_some_and(EntityKind::is_governance);
-    if has(&[ChangeAction::Update, ChangeAction::Adopt])
-        || planned
-            .plan
-            .changes
-            .iter()
-            .any(|it| is_governance(&it.kind))
-    {
-        let configs = [&planned.before, &planned.after].map(Arc::clone);
-        warnings.extend(
-            opening_balance::planned_warnings(shared, caller, configs, ChangedPart::All).await,
-        );
-    }
-    warnings.extend(removals_in_use(shared, caller, &planned).await);
+    let warnings = removals_in_use(shared, caller, &planned).await;
     planned.plan.warnings.extend(warnings);
     Ok(planned.plan)
 }

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
-use crate::earlier_spend::ChangedPart;
+use crate::budget_count::ChangedPart;
 use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
 use crate::input::{ApiQuery, PathName, parse, parse_or_default};
 use crate::response::ApiError;
@@ -190,16 +190,8 @@ async fn commit(
         })
         .await??;
     outcome.record.iter_mut().for_each(watch::hide_reach);
-    // New entities have spent nothing.
-    if outcome
-        .record
-        .as_ref()
-        .is_some_and(|record| record.updated > 0)
-    {
-        outcome
-            .warnings
-            .extend(opening_balance::warnings(shared, caller, before, ChangedPart::All).await);
-    }
+    let counted = opening_balance::count_new_budgets(shared, before, ChangedPart::All);
+    outcome.warnings.extend(counted.await);
     shared.wait_applied(outcome.revision).await;
     Ok(Json(outcome))
 }

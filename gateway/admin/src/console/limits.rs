@@ -200,7 +200,7 @@ async fn page(
         @if is_budget && api.me.may("limits:run") {
             form.card method="post" {
                 h2 { "Opening balance" }
-                p.quiet { "A new budget starts at zero. An opening balance counts as used in this period, and replaces an earlier one." }
+                p.quiet { "A budget counts the recorded spend of its period. An opening balance adds other spend, such as that at another gateway. It counts as used in this period, and replaces an earlier one." }
                 (problems(balance_problems))
                 div.filters {
                     label { "Dollars (empty: the recorded earlier spend)" input type="number" name="balance" value=(balance) min="0" step="any"; }

@@ -91,7 +91,7 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         p {
             span #range { (time_range::describe(api, &report.from, &report.to)) } ": "
             strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
-            @if let Some(savings) = report.total.savings() { (savings) " " }
+            @for remark in report.total.remarks() { (remark) " " }
             (traffic::causes(&report, axis))
             a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
         }

@@ -44,7 +44,7 @@ pub(crate) use virtual_keys::{
 pub(crate) use warnings::WARNING_HEADER;
 
 use crate::auth::AdminCaller;
-use crate::earlier_spend::ChangedPart;
+use crate::budget_count::ChangedPart;
 use crate::input::{ApiQuery, EntityListQuery, PathName, unknown};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
@@ -286,7 +286,8 @@ fn current(
         .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
-/// Warns of sites that cannot follow a write, and of earlier spend that its budgets do not count.
+/// Makes the new budgets of a write count their period. Warns if that fails, and of sites that cannot
+/// follow the write.
 async fn effect_warnings(
     shared: &AdminContext,
     caller: &AdminCaller,
@@ -302,7 +303,7 @@ async fn effect_warnings(
         EntityKind::AccessProfile => ChangedPart::All,
         _ => ChangedPart::Base,
     };
-    warnings.extend(opening_balance::warnings(shared, caller, before, part).await);
+    warnings.extend(opening_balance::count_new_budgets(shared, before, part).await);
     warnings
 }
 

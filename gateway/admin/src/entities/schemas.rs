@@ -129,7 +129,7 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
         let says = "How many of the live nodes apply it, such as `2/3`.";
         schema["properties"]["applied_on"] =
             json!({"type": "string", "description": says, "readOnly": true});
-        let says = "The warnings of `tyr check`, and earlier spend that a new budget does not count. Absent if there are none.";
+        let says = "The warnings of `tyr check`, and of a new budget that cannot count all of its period. Absent if there are none.";
         schema["properties"]["warnings"] = json!({"type": "array", "items": {"type": "string"}, "description": says, "readOnly": true});
         let says = "The secret, if Tyr generated it. Only this response has it.";
         schema["properties"]["value"] = json!({"type": "string", "description": says});

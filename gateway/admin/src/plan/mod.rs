@@ -126,7 +126,8 @@ pub(crate) async fn run(
                 current,
                 proposed,
             }) => {
-                let budgets = BudgetChanges::of_file(&current.config, &proposed.config.policy, now);
+                let budgets =
+                    BudgetChanges::of_file(&current.config, &proposed.config, &shared.state);
                 warnings.extend(budgets.warnings(shows_spend));
                 let change =
                     gateway_entities::SiteChange::between(&current.config, &proposed.config);

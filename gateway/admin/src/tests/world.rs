@@ -256,6 +256,7 @@ impl World {
         );
         let ledger = Arc::new(ledger());
         let router = router(AdminState {
+            budgets: None,
             hub: None,
             conditions: Arc::default(),
             preview: Arc::new(|_| Err(Vec::new())),

@@ -91,6 +91,9 @@ pub struct ReportTotals {
     pub output_tokens: u64,
     /// The cost in nano-dollars.
     pub cost_nano_usd: u64,
+    /// The part of that cost which is in records with an estimate, in nano-dollars.
+    #[serde(default)]
+    pub estimated_nano_usd: u64,
     /// The mean time of a request, in milliseconds.
     pub mean_duration_ms: Option<u64>,
     /// The mean time until the first byte of a response, in milliseconds.
@@ -113,16 +116,22 @@ impl ReportTotals {
         ratio.map_or_else(String::new, |ratio| format!("{:.0} %", ratio * 100.0))
     }
 
-    /// A sentence about the cache, if it had hits.
-    pub fn savings(&self) -> Option<String> {
+    /// Sentences about estimates and the cache, if there were any.
+    pub fn remarks(&self) -> impl Iterator<Item = String> {
         use crate::display::{counted, money};
-        (self.cache_hits > 0).then(|| {
+        let estimated = (self.estimated_nano_usd > 0).then(|| {
+            let percent = 100.0 * self.estimated_nano_usd as f64 / self.cost_nano_usd as f64;
+            let amount = money(self.estimated_nano_usd);
+            format!("Of the cost, {amount} ({percent:.1} %) is estimated.")
+        });
+        let saved = (self.cache_hits > 0).then(|| {
             format!(
                 "The cache answered {} and saved {}.",
                 counted(self.cache_hits, "request"),
                 money(self.saved_nano_usd)
             )
-        })
+        });
+        estimated.into_iter().chain(saved)
     }
 }
 
@@ -136,6 +145,7 @@ impl From<UsageTotals> for ReportTotals {
             failed: totals.failed,
             cache_hits: totals.cache_hits,
             saved_nano_usd: totals.saved_nano_usd,
+            estimated_nano_usd: totals.estimated_nano_usd,
             input_tokens: totals.input_tokens,
             cache_read_tokens: totals.cache_read_tokens,
             cache_write_tokens: totals.cache_write_tokens,
@@ -179,7 +189,7 @@ impl Report {
 
     /// The rows as CSV.
     pub(crate) fn to_csv(&self, with_header: bool) -> Result<Vec<u8>, csv::Error> {
-        const SUMS: [&str; 13] = [
+        const SUMS: [&str; 14] = [
             "requests",
             "failed",
             "input_tokens",
@@ -193,6 +203,7 @@ impl Report {
             "cache_hits",
             "saved_usd",
             "cached_input_ratio",
+            "estimated_usd",
         ];
         let mut writer = csv::Writer::from_writer(Vec::new());
         let groups = self.group_by.iter().map(String::as_str);
@@ -222,6 +233,7 @@ impl Report {
                     .cached_input_ratio
                     .map(|it| it.to_string())
                     .unwrap_or_default(),
+                NanoUsd(totals.estimated_nano_usd).to_decimal(),
             ]);
             writer.write_record(&fields)?;
         }
@@ -273,7 +285,7 @@ mod tests {
         };
         let text = String::from_utf8(report.to_csv(true).expect("CSV")).expect("text");
         let teams: Vec<&str> = text.lines().skip(1).map(|line| &line[42..]).collect();
-        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00,";
+        let rest = ",2,0,0,0,0,0,1.500000001,1500000001,,,0,0.00,,0.00";
         assert_eq!(teams[0], format!("'=1+1{rest}"));
         assert_eq!(teams[1], format!("\"a,\"\"b\"\"\"{rest}"));
         assert_eq!(teams[2], format!("größe 5-2{rest}"));

@@ -98,7 +98,7 @@ impl Watch {
         for change in &planned.plan.changes {
             reach.add(change, &planned.before.policy, &planned.after.policy);
         }
-        for budget in BudgetChanges::of_apply(planned, now).spent() {
+        for budget in BudgetChanges::of_apply(planned, state).spent() {
             let owner = match (budget.id.virtual_key(), budget.id.scope) {
                 (Some(key), _) => format!("key {key}"),
                 (None, ScopeKind::Team) => format!("team {}", budget.id.entity),

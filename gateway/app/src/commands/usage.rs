@@ -162,9 +162,9 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
             rows.chain([row(&report.from, "TOTAL".to_owned(), &report.total)]),
         ) + &report
             .total
-            .savings()
+            .remarks()
             .map(|it| it + "\n")
-            .unwrap_or_default()
+            .collect::<String>()
             + &report.refusals.unwrap_or_default().to_text()
     })
 }

@@ -84,6 +84,12 @@ fn condition(
         is_silent: occurrence.is_none(),
         sites: vec![name.clone()],
         cause: Some(cause),
+        since: match problem {
+            SiteProblem::Condition(condition) => {
+                Some(policy::Timestamp(condition.since_ms).to_rfc3339())
+            }
+            _ => None,
+        },
         ..Condition::new(AlertKind::Site, reason, name, id, text)
     }
 }

@@ -71,6 +71,7 @@ pub(super) fn state(parts: &NodeComponents) -> AdminState {
             .clone()
             .map(|handle| Arc::new(handle) as Arc<dyn gateway_admin::ClusterBackend>),
         usage: Some(Arc::new(UsageLogReader::new(&parts.node))),
+        budgets: Some(parts.budgets.clone()),
         prices: parts.prices.board.clone(),
         local_signer: SessionSigner::new(None),
         mcp: parts.services.mcp.clone(),

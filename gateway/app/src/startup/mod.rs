@@ -36,6 +36,7 @@ use ::cluster::{ClusterHandle, Node, NodeConfig};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use certificates::Certificates;
+use gateway_admin::budget_count::BudgetCounter;
 use gateway_admin::conditions::ConditionBoard;
 use gateway_config::live::LiveConfig;
 use gateway_config::{Environment, Problem, StartupConfig};
@@ -66,8 +67,7 @@ use tokio::sync::watch;
 
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
-use self::recording::{content_log, start_otlp, tool_audit};
-use crate::budget_warnings::BudgetWarnings;
+use self::recording::{content_log, refusal_log, start_otlp, tool_audit};
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
 use crate::shutdown::GracefulShutdown;
@@ -100,6 +100,7 @@ struct NodeComponents {
     cluster: Option<ClusterHandle>,
     counters: Arc<CounterTable>,
     prices: PriceSync,
+    budgets: Arc<BudgetCounter>,
     /// True if the store was unreachable at the start and has not been read since.
     store_pending: Arc<AtomicBool>,
     /// Moved to the data plane and the admin API.
@@ -123,11 +124,8 @@ impl NodeComponents {
             reloader: self.reloader.clone(),
             entity_service: self.entity_service.clone(),
             freezes: self.services.freezes.clone(),
-            budgets: BudgetWarnings {
-                live: self.live.clone(),
-                usage: Arc::new(admin::UsageLogReader::new(&self.node)),
-                clock: self.clock.clone(),
-            },
+            live: self.live.clone(),
+            budgets: self.budgets.clone(),
             tls: self.tls.all(),
             predecessor_usage: self.predecessor_usage.take(),
             recovery: StoreRecovery {
@@ -185,8 +183,10 @@ impl NodeComponents {
             .report_expiry(self.metrics.clone(), self.clock.clone());
         let models = crate::model_discovery::follow(self.live.clone(), self.reloader.clone());
         let site_health = gateway_admin::report_conditions_to_hub(admin::state(self));
+        let budgets = self.budgets.clone().run();
         let all = async {
             tokio::join!(
+                budgets,
                 mcp,
                 models,
                 users,
@@ -265,6 +265,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
         peers.join();
     }
     admin.into_iter().for_each(gateway_admin::AdminServer::join);
+    parts.budgets.save();
     parts.services.mcp.stop();
     parts.services.tool_audit.stop();
     parts.services.content_log.flush();
@@ -373,6 +374,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     } = load_config(conf)?;
     working_directory::check(conf, &started.startup)?;
     let mut ports = BoundPorts::bind(&started.startup, upgrade)?;
+    let is_new = !::cluster::has_had_node(&started.startup.data_dir);
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time.clone();
     // Set before `/readyz` can be called.
@@ -409,13 +411,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         live: started.live.clone(),
         clock: clock.clone(),
         recorder: node.recorder(),
-        refusals: cluster_store::RefusalLog::start(
-            node.usage_log(),
-            node.node_key(),
-            &startup.node_id,
-            clock.clone(),
-        )
-        .context("log of refusals")?,
+        refusals: refusal_log(&node, &startup, &clock).context("log of refusals")?,
         metrics: metrics.clone(),
         readiness: readiness.clone(),
         freezes: catch_up::freeze_detector(&startup, entities)?,
@@ -444,6 +440,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     });
     Ok(NodeComponents {
         live: started.live,
+        budgets: BudgetCounter::start(services.clone(), &node, &startup.data_dir, is_new),
         services,
         conditions: Arc::default(),
         metrics,

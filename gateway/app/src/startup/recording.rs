@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster::Node;
+use cluster_store::RefusalLog;
 use gateway_config::StartupConfig;
 use gateway_entities::EntityService;
 use gateway_net::upstream::ClientPool;
@@ -24,6 +25,19 @@ pub(super) fn content_log(
 ) -> std::io::Result<ContentLog> {
     let queue_bytes = startup.memory.content_queue();
     ContentLog::start(node.usage_log(), queue_bytes, metrics.clone())
+}
+
+pub(super) fn refusal_log(
+    node: &Node,
+    startup: &StartupConfig,
+    clock: &Arc<dyn policy::Clock>,
+) -> std::io::Result<Arc<RefusalLog>> {
+    RefusalLog::start(
+        node.usage_log(),
+        node.node_key(),
+        &startup.node_id,
+        clock.clone(),
+    )
 }
 
 /// Starts to export traces and metrics, if there is a collector.

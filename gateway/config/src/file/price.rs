@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Money;
 
-/// Prices in US dollars per million tokens. Prices that a service tier or a long
-/// prompt leaves out are taken from the rest of the table. Models that are sold by the
-/// image, minute, character or search need neither `input` nor `output`.
+/// Prices in US dollars per million tokens. If the price list has the model, what the table leaves out
+/// follows the list, scaled by `input`, and the fees of tools are the list's. The defaults below apply to
+/// other models. Prices that a service tier or a long prompt leaves out are taken from the rest of the
+/// table. Models that are sold by the image, minute, character or search need neither `input` nor `output`.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -96,8 +96,8 @@ pub struct Provider {
     /// without usage are charged an estimate.
     #[serde(default)]
     pub usage_in_stream: UsageInStream,
-    /// What happens to a request whose client disconnects. Default: `cancel`, unless a strict
-    /// limit needs the usage that the provider reports at the end.
+    /// What happens to a request whose client disconnects. Default: `complete` where the provider
+    /// bills output that Tyr cannot see, and `cancel` for other streams.
     pub on_disconnect: Option<OnDisconnect>,
     /// Whether the client's own provider credential is passed on if the virtual
     /// key was sent in `x-tyr-key`.

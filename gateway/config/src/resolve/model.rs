@@ -24,10 +24,23 @@ pub(super) struct ModelPlan {
 
 /// The source of a model's price.
 pub(super) enum PriceOrigin {
-    /// The configuration.
-    Written,
+    /// Nothing is charged.
+    Free,
+    /// The configuration. The price list has what that leaves out.
+    Written(Box<policy::PartialPrice>),
     /// The price list, with the model's name in it if the configuration sets one.
     List(Option<String>),
+}
+
+impl PriceOrigin {
+    /// The price of a model that the list lacks.
+    fn without_list(&self) -> policy::Price {
+        match self {
+            Self::Free => policy::Price::FREE,
+            Self::Written(own) => own.complete(),
+            Self::List(_) => policy::Price::UNKNOWN,
+        }
+    }
 }
 
 /// The models with an entry.
@@ -64,11 +77,7 @@ pub(super) fn models(
             max_input_tokens: entry.max_input_tokens,
             checks_prompt_length: entry.max_input_tokens.is_some(),
             max_output_tokens: entry.max_output_tokens,
-            ..policy::Model::new(id, entry.name.as_str(), price)
-        };
-        let price = match entry.price {
-            Some(Price::Catalogue) => PriceOrigin::List(entry.catalogue_name.clone()),
-            _ => PriceOrigin::Written,
+            ..policy::Model::new(id, entry.name.as_str(), price.without_list())
         };
         models.push(ModelPlan {
             policy,
@@ -131,7 +140,7 @@ fn look_up(
     }
 }
 
-fn price_of(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEntry) -> policy::Price {
+fn price_of(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEntry) -> PriceOrigin {
     if entry.catalogue_name.is_some() && entry.price != Some(Price::Catalogue) {
         let message = "needs `price: catalogue`";
         checks.problem(&at.key("catalogue_name"), message);
@@ -142,11 +151,13 @@ fn price_of(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEntry) -> poli
                 at,
                 "`price` is missing: set `price: catalogue`, prices of your own, or `price: free`",
             );
-            policy::Price::FREE
+            PriceOrigin::Free
         }
-        Some(Price::Free) => policy::Price::FREE,
-        Some(Price::Catalogue) => policy::Price::UNKNOWN,
-        Some(Price::PerMillion(table)) => price::table(checks, &at.key("price"), table),
+        Some(Price::Free) => PriceOrigin::Free,
+        Some(Price::Catalogue) => PriceOrigin::List(entry.catalogue_name.clone()),
+        Some(Price::PerMillion(table)) => {
+            PriceOrigin::Written(Box::new(price::table(checks, &at.key("price"), table)))
+        }
     }
 }
 

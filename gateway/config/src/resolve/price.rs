@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier};
+use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, PriceMultiplier};
 
 use super::Checks;
 use crate::file::{ConfigFile, LongPromptPrice, Money, PriceTable};
@@ -18,7 +18,7 @@ const MULTIPLIER_MAX: u64 = 10;
 /// Other names that providers use for the tiers `priority` and `batch`.
 const SYNONYMS: [(&str, &str); 2] = [("fast", "priority"), ("batches", "batch")];
 
-pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable) -> Price {
+pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable) -> PartialPrice {
     let units = [
         &table.image,
         &table.audio_minute,
@@ -67,7 +67,6 @@ pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable)
         regions: factors(checks, &at.key("inference_geo"), &table.inference_geo),
         pictures,
     }
-    .complete()
 }
 
 fn above(

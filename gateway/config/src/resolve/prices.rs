@@ -14,7 +14,7 @@ use crate::file::ConfigFile;
 use crate::live::LiveConfig;
 use crate::prices::{
     ListedModel, ModelMode, PriceList, PriceQuery, PriceSource, Pricing, builtin,
-    with_cache_discount,
+    with_cache_discount, with_tool_fees,
 };
 use crate::problem::FieldPath;
 use crate::reference::{TextSource, text_source};
@@ -127,8 +127,8 @@ pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pri
     })
 }
 
-/// Copies what the list says to a model: always its limits, capabilities and retirement,
-/// and the price if the configuration names none. The price of a model that is not in
+/// Copies what the list says to a model: its limits, capabilities and retirement, and as much
+/// of the price as the configuration leaves out. The price of a model that is not in
 /// the list stays unknown. Returns true if the price is that of a delisted entry.
 pub(super) fn from_list(
     model: &mut policy::Model,
@@ -140,15 +140,19 @@ pub(super) fn from_list(
 ) -> bool {
     let list = vendor.price_list(list);
     let mut wanted = vendor.query(&provider.name, provider.dialect, &model.base_model);
-    match origin {
-        PriceOrigin::List(name) => wanted.catalogue_name = name.as_deref(),
-        // Another server may have another model of this name.
-        PriceOrigin::Written if !vendor.is_direct => return false,
-        PriceOrigin::Written => {}
+    if let PriceOrigin::List(name) = origin {
+        wanted.catalogue_name = name.as_deref();
     }
     let Some(listed) = list.find(&wanted) else {
         return false;
     };
+    if let PriceOrigin::Written(own) = origin {
+        model.price = own.complete_from(&with_tool_fees(listed.price_at(now), listed));
+    }
+    // Another server may have another model of this name.
+    if !vendor.is_direct && !matches!(origin, PriceOrigin::List(_)) {
+        return false;
+    }
     let mut is_delisted = false;
     if matches!(origin, PriceOrigin::List(_)) {
         let general = listed.price_at(now);
@@ -159,10 +163,11 @@ pub(super) fn from_list(
         let regional = entry_in_aws_region(vendor, &wanted, list).filter(|_| !is_chosen);
         is_delisted = regional.unwrap_or(listed).delisted_at.is_some();
         let regional = regional.map(|it| with_cache_discount(it.price_at(now), general));
-        let price = regional.as_ref().unwrap_or(general);
+        let price = with_tool_fees(regional.as_ref().unwrap_or(general), listed);
+        model.is_price_listed = true;
         model.price = match vendor.surcharge {
             Some(region) => price.in_region(region),
-            None => price.clone(),
+            None => price,
         };
         model.max_output_tokens = model.max_output_tokens.or(listed.max_output_tokens);
         model.is_max_output_listed = model.max_output_tokens == listed.max_output_tokens;

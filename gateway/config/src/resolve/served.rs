@@ -271,7 +271,7 @@ pub(super) fn served(
                 let is_free = is_server && listed.is_none();
                 let mut plan = plan(id, name, listed);
                 if is_free {
-                    (plan.policy.price, plan.price) = (Price::FREE, PriceOrigin::Written);
+                    (plan.policy.price, plan.price) = (Price::FREE, PriceOrigin::Free);
                 }
                 served.push(plan);
             }

@@ -15,8 +15,9 @@ use crate::source::Notes;
 impl ImportPlan {
     /// Sets `catalogue_name` for models that Tyr would not find automatically. A model
     /// that is not in the list costs what a listed one costs whose name is part of its
-    /// name, as deployments often have. Any other is free, as in the source. Notes name
-    /// both. A price of the source is completed from the list.
+    /// name, as deployments often have. Any other is free on the operator's own server, and elsewhere
+    /// is not served until it has a price. Notes name all three. A price of the source is completed
+    /// from the list.
     pub(crate) fn find_prices(&mut self, notes: &mut Notes) {
         let list = builtin();
         for model in &mut self.models {
@@ -50,16 +51,17 @@ impl ImportPlan {
                 (Some((name, _)), _) => model.listed = Some(name),
                 (None, Some(_)) => model.listed = None,
                 (None, None) => {
-                    let similar = match is_private(&provider.base_url) {
-                        true => None,
-                        false => similar(&list, provider, model),
-                    };
+                    let is_server =
+                        vendor::find(&provider.name).is_some_and(|it| it.server.is_some());
+                    let is_own = is_server || is_private(&provider.base_url);
+                    let similar = similar(&list, provider, model).filter(|_| !is_own);
                     let costs = match &similar {
                         Some(name) => format!("it costs the same as `{name}`"),
-                        None => "its requests are free".to_owned(),
+                        None if is_own => "its requests are free".to_owned(),
+                        None => "it is not served".to_owned(),
                     };
                     if similar.is_none() {
-                        model.price = Some(Price::Free);
+                        model.price = is_own.then_some(Price::Free);
                         model.comment = "not in the price list";
                     }
                     model.listed = similar;

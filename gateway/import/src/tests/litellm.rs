@@ -305,7 +305,7 @@ fn prices_keep_their_parts() {
         (
             "model: openai/m, output_cost_per_second: 0.1",
             &[
-                FREE,
+                "price: catalogue  # not in the price list",
                 "model_list[0].litellm_params.output_cost_per_second (line 3): not imported: Tyr has no such price",
             ],
         ),
@@ -319,8 +319,8 @@ fn prices_keep_their_parts() {
         (
             "model: openai/m, api_base: 'https://models.example.com/v1'",
             &[
-                FREE,
-                "model_list[0] (line 2): the price list does not contain `x` of provider `openai`: its requests are free until",
+                "price: catalogue  # not in the price list",
+                "model_list[0] (line 2): the price list does not contain `x` of provider `openai`: it is not served until",
             ],
         ),
     ] {

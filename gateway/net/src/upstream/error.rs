@@ -58,6 +58,10 @@ pub enum SendError {
     /// The connection ended before the head of a response.
     #[error("the connection was closed before a response: {}", Causes(.0.as_ref()))]
     Closed(#[source] BoxError),
+    /// A connection from the pool ended at once. The provider had closed it as idle before the request
+    /// arrived, so it cannot have worked on that.
+    #[error("an idle connection was closed before a response: {}", Causes(.0.as_ref()))]
+    Stale(#[source] BoxError),
     /// The provider's response is not HTTP, or not that of an API.
     #[error("the response is not valid: {}", Causes(.0.as_ref()))]
     Protocol(#[source] BoxError),

@@ -3,6 +3,7 @@
 use policy::Dialect;
 
 use crate::json_view as view;
+use crate::reported_cost::ReportedCost;
 use crate::usage_accumulator::{UsageAccumulator, word};
 
 impl UsageAccumulator {
@@ -74,8 +75,10 @@ impl UsageAccumulator {
 
     /// Reads the usage of an Anthropic message.
     pub(crate) fn message_usage(&mut self, value: &[u8]) {
-        for (name, value) in view::fields(value) {
+        let whole = value;
+        for (name, value) in view::fields(whole) {
             match (name, word(value)) {
+                (b"cost", _) => self.cost = ReportedCost::read(whole),
                 (b"service_tier", Some(tier)) => self.terms.read_tier(tier, Dialect::Anthropic),
                 (b"speed", Some(speed)) => self.terms.read_speed(speed),
                 (b"inference_geo", Some(region)) => self.terms.read_region(region),

@@ -21,6 +21,8 @@ pub(crate) struct AnthropicUsage {
     /// Of the output tokens.
     thinking: u64,
     searches: u64,
+    /// The response has run code, which is free beside a web search or fetch.
+    pays_container: bool,
     /// Calls that the counts cover, and their sum.
     covered: Usage,
     /// Calls that the counts leave out: compactions, advisors.
@@ -106,8 +108,10 @@ impl AnthropicUsage {
                 self.thinking = self.thinking.max(thinking);
             }
             b"server_tool_use" => {
-                let searches = view::field(value, b"web_search_requests").map_or(0, number);
-                self.searches = self.searches.max(searches);
+                let count = |name: &[u8]| view::field(value, name).map_or(0, number);
+                self.searches = self.searches.max(count(b"web_search_requests"));
+                let uses_web = self.searches > 0 || count(b"web_fetch_requests") > 0;
+                self.pays_container = count(b"code_execution_requests") > 0 && !uses_web;
             }
             _ => self.counts.merge(name, value),
         }
@@ -163,6 +167,7 @@ impl AnthropicUsage {
         };
         Usage {
             web_search: self.searches,
+            containers: self.pays_container.into(),
             ..missing
         }
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use policy::{BillingUnit, Tokens, Usage};
 
 use crate::delta_pattern::DeltaPattern;
-use crate::{ApiOperation, JsonScanner, PriceTerms, UsageAccumulator, json_view};
+use crate::{ApiOperation, JsonScanner, PriceTerms, ReportedCost, UsageAccumulator, json_view};
 
 mod digest;
 mod ending;
@@ -335,16 +335,41 @@ impl Meter {
         usage.answer() == 0 && self.tally.output_bytes > 0 && is_missing()
     }
 
-    /// Returns true if a count of zero means that there is none. Google leaves out zeros, and servers
-    /// that translate into these protocols write them for what they do not know. Only a refusal is
-    /// really free.
+    /// Returns true if a count of zero means that there is none. Google leaves out zeros, and gateways
+    /// write them for what they do not know. Only a refusal is really free, and in OpenAI's protocols
+    /// a response without output.
     fn is_zero_missing(&self) -> bool {
         use ApiOperation::{Converse, GenerateContent, Messages};
-        matches!(self.endpoint, Messages | GenerateContent | Converse)
+        let has_output = has_text(self.endpoint) && self.tally.output_bytes > 0;
+        (has_output || matches!(self.endpoint, Messages | GenerateContent | Converse))
             && !matches!(
                 self.finish_reason(),
                 Some("refusal" | "guardrail_intervened")
             )
+    }
+
+    /// The cost that the provider has stated with its usage.
+    pub fn reported_cost(&self) -> Option<ReportedCost> {
+        self.tally.cost
+    }
+
+    /// Replaces the one session that a container counts as by the result of `sessions` for its id.
+    /// Further calls change nothing.
+    pub fn count_container(&mut self, sessions: impl FnOnce(&str) -> u64) {
+        if let Some(id) = self.tally.hosted.container.take() {
+            self.tally.hosted.container_sessions = sessions(&id);
+        }
+    }
+
+    /// The tokens of reported reasoning that the response has not shown.
+    pub fn hidden_reasoning(&self, usage: &Usage) -> u64 {
+        let shown = self.tally.output_bytes / BYTES_PER_TOKEN;
+        usage.reasoning.min(usage.answer().saturating_sub(shown))
+    }
+
+    /// Returns true if the provider has counted the whole output, whatever it says about the prompt.
+    pub fn has_counted_output(&self) -> bool {
+        self.tally.usage_is_final && self.tally.usage.is_some_and(|it| it.answer() > 0)
     }
 
     /// The model calls that make up [`Meter::reported`], and [`Meter::svg_calls`], each billed by
@@ -359,12 +384,20 @@ impl Meter {
             true => tally.billed().unwrap_or_default(),
             false => tally.message.rest(),
         };
-        let rest = (self.served_by(), tally.with_searches(rest));
+        let rest = (self.served_by(), tally.with_tools(rest));
         let images = (ServedBy::ImageTool, tally.hosted.images);
         let beside = [rest, images].into_iter();
         let all = calls.chain(beside.filter(|(_, usage)| !usage.is_zero()));
         all.skip_while(|(_, usage)| tally.refusals.are_free() && usage.answer() == 0)
             .chain(self.svg_calls())
+    }
+
+    /// What the model of the image tool has used. [`Meter::partial`] includes it.
+    pub fn image_tool_usage(&self) -> Usage {
+        self.tally
+            .usage
+            .map(|_| self.tally.hosted.images)
+            .unwrap_or_default()
     }
 
     /// Who has served the usage that belongs to no call of its own.
@@ -400,9 +433,11 @@ impl Meter {
     /// larger. `prompt_estimate` is used until the provider reports the
     /// prompt's tokens.
     pub fn partial(&self, prompt_estimate: Tokens) -> Usage {
-        let mut usage = self.tally.total().unwrap_or(Usage {
-            input: prompt_estimate.0,
-            ..Usage::default()
+        let mut usage = self.tally.total().unwrap_or_else(|| {
+            self.tally.with_tools(Usage {
+                input: prompt_estimate.0,
+                ..Usage::default()
+            })
         });
         if self.lacks_prompt(&usage) {
             usage.input = prompt_estimate.0;

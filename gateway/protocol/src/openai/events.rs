@@ -4,6 +4,7 @@ use policy::{Dialect, Usage};
 
 use super::{image_tool, missing_counts, usage as read_usage};
 use crate::json_view as view;
+use crate::reported_cost::ReportedCost;
 use crate::usage_accumulator::UsageAccumulator;
 
 impl UsageAccumulator {
@@ -75,9 +76,11 @@ impl UsageAccumulator {
         if usage.prompt() == 0 || usage.answer() == 0 {
             self.missing = missing_counts(value);
         }
-        // Mistral and Vertex AI report the service tier here.
-        for (name, value) in view::fields(value) {
+        let whole = value;
+        for (name, value) in view::fields(whole) {
             match name {
+                b"cost" => self.cost = ReportedCost::read(whole),
+                // Mistral and Vertex AI report the service tier here.
                 b"service_tier" => self.read_tier(value, Dialect::OpenAi),
                 b"extra_properties" => {
                     let google = view::field(value, b"google").unwrap_or_default();
@@ -189,8 +192,10 @@ impl UsageAccumulator {
                 self.response_begins(response.unwrap_or(b""));
             }
             b"error" => self.fail(),
-            b"response.output_item.done" if is_search(item) => self.hosted.searches_seen += 1,
-            b"response.output_item.done" => self.hosted.svg.read_item(item),
+            b"response.output_item.done" => {
+                self.hosted.svg.read_item(item);
+                self.read_tool_call(item);
+            }
             // Audio, not text.
             b"response.audio.delta" => {}
             _ if kind.ends_with(b".delta") => {
@@ -265,9 +270,32 @@ impl UsageAccumulator {
     /// The last event of a stream repeats all output items. A resumed stream has skipped the first ones.
     fn read_output(&mut self, output: &[u8]) {
         self.hosted.svg.read_output(output);
-        if memchr::memmem::find(output, b"web_search_call").is_some() {
-            let searches = view::items(output).filter(|item| is_search(item)).count();
-            self.hosted.searches_seen = self.hosted.searches_seen.max(searches as u64);
+        let streamed = (
+            std::mem::take(&mut self.hosted.searches_seen),
+            std::mem::take(&mut self.hosted.file_searches),
+        );
+        if memchr::memmem::find(output, b"_call").is_some() {
+            view::items(output).for_each(|item| self.read_tool_call(item));
+        }
+        self.hosted.searches_seen = self.hosted.searches_seen.max(streamed.0);
+        self.hosted.file_searches = self.hosted.file_searches.max(streamed.1);
+    }
+
+    /// Counts an output item if it is a call for which the provider has a fee.
+    fn read_tool_call(&mut self, item: &[u8]) {
+        let item = view::Json(item);
+        let container = |of: view::Json<'_>| view::owned_text(of.at("container_id").0);
+        match view::text(item.at("type").0).unwrap_or_default() {
+            b"web_search_call" => {
+                // Reading a page that was found is free.
+                let action = view::text(item.at("action").at("type").0);
+                let is_free = matches!(action, Some(b"open_page" | b"find_in_page"));
+                self.hosted.searches_seen += u64::from(!is_free);
+            }
+            b"file_search_call" => self.hosted.file_searches += 1,
+            b"code_interpreter_call" => self.use_container(container(item)),
+            b"shell_call" => self.use_container(container(item.at("environment"))),
+            _ => {}
         }
     }
 
@@ -284,16 +312,6 @@ impl UsageAccumulator {
             }
         }
     }
-}
-
-/// Returns true if an item of a response is a web search. Reading a page that was found is free.
-fn is_search(item: &[u8]) -> bool {
-    let action = view::field(item, b"action").and_then(|action| view::field(action, b"type"));
-    view::field(item, b"type") == Some(b"\"web_search_call\"")
-        && !matches!(
-            action.and_then(view::text),
-            Some(b"open_page" | b"find_in_page")
-        )
 }
 
 #[cfg(test)]
@@ -366,7 +384,9 @@ mod tests {
     fn reading_a_page_is_no_search() {
         for (action, expected) in [("search", 1), ("open_page", 0), ("find_in_page", 0)] {
             let item = format!(r#"{{"action":{{"type":"{action}"}},"type":"web_search_call"}}"#);
-            assert_eq!(u64::from(is_search(item.as_bytes())), expected, "{action}");
+            let mut tally = UsageAccumulator::default();
+            tally.read_tool_call(item.as_bytes());
+            assert_eq!(tally.hosted.searches_seen, expected, "{action}");
             let mut scanner = JsonScanner::new();
             scanner.push(format!(r#"{{"output":[{item}]}}"#).as_bytes());
             assert_eq!(scanner.searches(), expected, "{action}");

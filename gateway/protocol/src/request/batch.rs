@@ -53,6 +53,7 @@ pub struct BatchItem {
     /// Its index in [`BatchRequests::groups`].
     pub group: usize,
     pub prompt_bytes: u64,
+    pub media: super::MediaSize,
     pub max_output_tokens: Option<u64>,
     /// Its body within that of the batch.
     body: Range<usize>,
@@ -218,6 +219,7 @@ impl BatchRequests {
         let item = BatchItem {
             group: self.group_of(&facts, endpoint)?,
             prompt_bytes: facts.prompt_bytes,
+            media: facts.media,
             max_output_tokens: facts.reserved_bound(),
             body: start..start + text.len(),
             model_span: start + span.start..start + span.end,

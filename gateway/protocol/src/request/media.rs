@@ -1,47 +1,97 @@
-//! Distinguishes inlined media from text.
+//! Measures inlined media by what they are, because their bytes say little about their tokens.
 //!
-//! A string counts as media only if all of it is base64 that decodes to the
-//! start of a known kind of file. Everything else is text and counts in full.
+//! A string counts as media only if all of it is base64 of a binary file. Everything else is text and
+//! counts in full.
 
-use super::INLINE_MEDIA_BYTES;
+use memchr::memmem;
 
-/// What a kind of media counts as. The values are chosen so that a quarter of
-/// the count is about the tokens of the densest such file.
-#[derive(Clone, Copy)]
-enum MediaKind {
-    /// Costs by its size in tiles, not in bytes.
-    Image,
-    /// Costs by its length in time or pages: one in this many bytes.
-    Timed(u64),
+use super::{INLINE_MEDIA_BYTES, audio};
+use crate::text_file;
+
+/// This much base64 shows the kind of a file.
+const HEAD_LENGTH: usize = 256;
+
+/// A file states its tracks, and a PDF its pages, within so many bytes of either end.
+const HEADER_BYTES: usize = 64 * 1024;
+
+/// The rate of a video that does not state its length: 1 Mbit/s.
+const VIDEO_BYTES_PER_SECOND: u64 = 125_000;
+
+/// The size of a page, in a document that does not state their number.
+const PAGE_BYTES: u64 = 64 * 1024;
+
+/// No provider reads more pages of one document.
+const PAGES_MAX: u64 = 1_000;
+
+/// The audio, video and documents in a prompt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MediaSize {
+    pub audio_seconds: u64,
+    pub video_seconds: u64,
+    pub pages: u64,
 }
 
-/// The kind by the file's first bytes.
-fn kind(head: &[u8; 12]) -> Option<MediaKind> {
+/// What one file counts as.
+pub(super) struct InlineFile {
+    /// Its part of `RequestFacts::prompt_bytes`.
+    pub(super) prompt_bytes: u64,
+    pub(super) size: MediaSize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MediaKind {
+    Image,
+    Audio,
+    Video,
+    /// A container for both audio and video.
+    Tracks,
+    Pdf,
+    /// Any other binary file, such as a spreadsheet.
+    Other,
+}
+
+impl MediaSize {
+    pub(super) fn add(&mut self, other: Self) {
+        self.audio_seconds += other.audio_seconds;
+        self.video_seconds += other.video_seconds;
+        self.pages += other.pages;
+    }
+}
+
+/// The kind by the file's first bytes; `None` for text.
+fn kind(head: &[u8]) -> Option<MediaKind> {
+    let has = |at: usize, marks: &[&[u8]]| {
+        let rest = head.get(at..).unwrap_or_default();
+        marks.iter().any(|mark| rest.starts_with(mark))
+    };
+    let is_binary = text_file::is_binary(head);
+    let images: &[&[u8]] = &[b"\x89PNG", b"\xff\xd8\xff", b"GIF8", b"II*\0", b"MM\0*"];
+    let videos: &[&[u8]] = &[
+        b"FLV\x01",
+        b"\0\0\x01\xba",
+        b"\0\0\x01\xb3",
+        b"\x30\x26\xb2\x75",
+    ];
     Some(match head {
-        [0x89, b'P', b'N', b'G', ..]
-        | [0xff, 0xd8, 0xff, ..]
-        | [b'G', b'I', b'F', b'8', ..]
-        | [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'E', b'B', b'P'] => MediaKind::Image,
-        [_, _, _, _, b'f', b't', b'y', b'p', brand @ ..]
-            if [b"heic", b"heix", b"mif1", b"avif"].contains(&brand) =>
-        {
-            MediaKind::Image
-        }
-        [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'A', b'V', b'E'] => MediaKind::Timed(128),
-        [b'I', b'D', b'3', ..] | [b'f', b'L', b'a', b'C', ..] | [b'O', b'g', b'g', b'S', ..] => {
-            MediaKind::Timed(16)
-        }
-        // The sync word of MP3 and AAC frames.
-        [0xff, second, ..] if second & 0xe0 == 0xe0 => MediaKind::Timed(16),
-        [b'%', b'P', b'D', b'F', ..] => MediaKind::Timed(8),
+        _ if has(0, images) || has(8, &[b"WEBP"]) => MediaKind::Image,
+        _ if has(4, &[b"ftypheic", b"ftypheix", b"ftypmif1", b"ftypavif"]) => MediaKind::Image,
+        [b'B', b'M', ..] if is_binary => MediaKind::Image,
+        _ if has(0, &[b"ID3", b"fLaC", b"OggS", b"#!AMR"]) => MediaKind::Audio,
+        _ if has(8, &[b"WAVE", b"AIFF", b"M4A "]) => MediaKind::Audio,
+        _ if has(0, videos) || has(8, &[b"AVI "]) => MediaKind::Video,
+        _ if has(4, &[b"ftyp"]) || has(0, &[b"\x1a\x45\xdf\xa3"]) => MediaKind::Tracks,
+        // The byte order mark of UTF-16 looks like the sync word of MP3 and AAC frames.
+        [0xff, 0xfe, ..] => return None,
+        [0xff, second, ..] if second & 0xe0 == 0xe0 => MediaKind::Audio,
+        [b'%', b'P', b'D', b'F', ..] => MediaKind::Pdf,
+        _ if is_binary => MediaKind::Other,
         _ => return None,
     })
 }
 
-/// The bytes that a string's content counts as when it is media, bare or as a
-/// `data:` URL. Of escapes it may have only those of slashes; `len` is its
-/// length in bytes without them.
-pub(super) fn counts_as(content: &[u8], len: u64) -> Option<u64> {
+/// Measures a string's content if it is media, bare or as a `data:` URL. Of escapes it may have only
+/// those of slashes.
+pub(super) fn measure(content: &[u8]) -> Option<InlineFile> {
     let encoded = match content.starts_with(b"data:") {
         false => content,
         true => {
@@ -53,41 +103,68 @@ pub(super) fn counts_as(content: &[u8], len: u64) -> Option<u64> {
             &content[comma + 1..]
         }
     };
-    let kind = kind(&decoded_head(encoded)?)?;
+    let kind = kind(&text_file::bytes_in_json(encoded, HEAD_LENGTH)?)?;
     // Text may follow the head of an image, so every byte is checked.
     if !encoded.chunks(4096).all(is_base64) {
         return None;
     }
-    Some(match kind {
-        MediaKind::Image => INLINE_MEDIA_BYTES,
-        MediaKind::Timed(part) => (len / part).max(INLINE_MEDIA_BYTES),
-    })
-}
-
-/// The first twelve bytes of what is encoded.
-fn decoded_head(encoded: &[u8]) -> Option<[u8; 12]> {
-    let mut head = [0; 12];
-    let mut letters = encoded.iter().filter(|letter| **letter != b'\\');
-    for bytes in head.chunks_mut(3) {
-        let mut group = 0_u32;
-        for _ in 0..4 {
-            group = group << 6 | u32::from(value(*letters.next()?)?);
+    let file = || text_file::bytes_in_json(encoded, usize::MAX).unwrap_or_default();
+    let bytes = encoded.len() as u64 * 3 / 4;
+    let pages = |stated: Option<u64>| stated.unwrap_or(bytes.div_ceil(PAGE_BYTES)).min(PAGES_MAX);
+    let mut size = MediaSize::default();
+    match kind {
+        MediaKind::Image => {}
+        MediaKind::Pdf => size.pages = pages(stated_pages(&file())),
+        MediaKind::Other => size.pages = pages(None),
+        MediaKind::Audio | MediaKind::Video | MediaKind::Tracks => {
+            let file = file();
+            if kind == MediaKind::Audio || kind == MediaKind::Tracks && has_only_audio(&file) {
+                size.audio_seconds = audio::seconds(&file);
+            } else {
+                let guess = bytes.div_ceil(VIDEO_BYTES_PER_SECOND);
+                size.video_seconds = audio::stated_seconds(&file).unwrap_or(guess).max(1);
+            }
         }
-        let [_, first, second, third] = group.to_be_bytes();
-        bytes.copy_from_slice(&[first, second, third]);
     }
-    Some(head)
+    let is_image = kind == MediaKind::Image;
+    let prompt_bytes = if is_image { INLINE_MEDIA_BYTES } else { 0 };
+    Some(InlineFile { prompt_bytes, size })
 }
 
-fn value(letter: u8) -> Option<u8> {
-    Some(match letter {
-        b'A'..=b'Z' => letter - b'A',
-        b'a'..=b'z' => letter - b'a' + 26,
-        b'0'..=b'9' => letter - b'0' + 52,
-        b'+' | b'-' => 62,
-        b'/' | b'_' => 63,
-        _ => return None,
-    })
+fn both_ends(file: &[u8]) -> [&[u8]; 2] {
+    let length = file.len().min(HEADER_BYTES);
+    [&file[..length], &file[file.len() - length..]]
+}
+
+/// Looks for the handlers of MP4's tracks, and for the codecs of WebM's.
+fn has_only_audio(file: &[u8]) -> bool {
+    let has = |marks: &[&[u8]]| {
+        let is_in = |part| marks.iter().any(|mark| memmem::find(part, mark).is_some());
+        both_ends(file).into_iter().any(is_in)
+    };
+    has(&[b"\0\0\0\0soun", b"A_OPUS", b"A_VORBIS"])
+        && !has(&[b"\0\0\0\0vide", b"V_VP8", b"V_VP9", b"V_AV1", b"V_MPEG"])
+}
+
+/// Reads the pages of a PDF from its linearization header, or else from the root of its page tree,
+/// unless that is compressed.
+fn stated_pages(file: &[u8]) -> Option<u64> {
+    let number_in_object = |part: &[u8], mark: &str, name: &str| {
+        let numbers = memmem::find_iter(part, mark).take(64).filter_map(|at| {
+            let start = memmem::rfind(&part[..at], b"obj")?;
+            let object = &part[start..at + memmem::find(&part[at..], b"endobj")?];
+            let value =
+                object[memmem::find(object, name.as_bytes())? + name.len()..].trim_ascii_start();
+            let digits = value.iter().take_while(|it| it.is_ascii_digit()).count();
+            str::from_utf8(&value[..digits]).ok()?.parse::<u64>().ok()
+        });
+        numbers.max()
+    };
+    let [head, tail] = both_ends(file);
+    let of_tree = |part| number_in_object(part, "/Pages", "/Count");
+    number_in_object(head, "/Linearized", "/N")
+        .or_else(|| of_tree(head).max(of_tree(tail)))
+        .filter(|pages| *pages > 0)
 }
 
 /// Either alphabet, padding, and the backslash of an escaped slash. Without a
@@ -105,3 +182,6 @@ fn is_base64(block: &[u8]) -> bool {
     });
     bad == 0
 }
+
+#[cfg(test)]
+mod tests;

@@ -37,6 +37,7 @@ pub use bound::{RESPONSES_LEAST, min_output_tokens};
 pub use error::RequestBodyError;
 pub use form::Separator;
 pub use letter_case::miscased_in;
+pub use media::MediaSize;
 pub use named::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
 pub use path_model::PathModel;
 pub use reader::BodyReader;
@@ -61,9 +62,10 @@ pub struct RequestFacts {
     /// Bytes that stand for the prompt when its tokens are estimated: the text
     /// of all strings with runs of spaces merged, and four bytes for each
     /// number or word, but neither white space nor punctuation of the JSON.
-    /// Inlined media in a message (base64 of a known kind of file) counts as
-    /// `INLINE_MEDIA_BYTES`, or a part of its length for audio and documents.
+    /// An inlined image in a message counts as `INLINE_MEDIA_BYTES`.
     pub prompt_bytes: u64,
+    /// The other inlined files, which `prompt_bytes` leaves out.
+    pub media: MediaSize,
     /// The prompt contains inlined media, whose bytes say little about its
     /// tokens.
     pub has_media: bool,
@@ -230,6 +232,7 @@ pub fn read_facts(
         include_usage,
         prompt_bytes: size.prompt_bytes,
         has_media: size.has_media,
+        media: size.media,
         answer: answer_kind(known.modalities),
         terms: terms(&known, endpoint.dialect()),
         named_models: named.names,

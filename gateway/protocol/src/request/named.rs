@@ -66,6 +66,8 @@ pub struct NamedTerms {
     pub speeds: Vec<(Box<str>, Option<Box<str>>)>,
     /// Most web searches, or zero if there is no search tool or no bound.
     pub searches: u64,
+    /// The memory that it asks for a container, in GB, or zero.
+    pub container_gb: u64,
     /// The models that OpenAI's image tool may run: named ones, and its default.
     pub image_models: Vec<Box<str>>,
     /// The values of `model` in fields that are not known to run one.
@@ -223,6 +225,8 @@ enum FieldRole {
     ToolModel,
     /// A bound on the calls of the provider's tools.
     MaxCalls,
+    /// The memory of a container, such as `4g`.
+    Memory,
     /// A message, or an item of `input`.
     Message,
     /// A block of its content.
@@ -252,6 +256,7 @@ impl FieldRole {
             "speed" => Some(FieldRole::Speed),
             "type" => Some(FieldRole::Type),
             "max_uses" | "max_tool_calls" => Some(FieldRole::MaxCalls),
+            "memory_limit" => Some(FieldRole::Memory),
             "model" | "models" | "fallbacks" if runs_models => Some(FieldRole::Name),
             "model" | "models" | "fallbacks" => Some(FieldRole::Mention),
             "svg" if runs_models => Some(FieldRole::ToolPart),
@@ -331,6 +336,10 @@ impl NamedModels {
                 if place == FieldRole::ToolType {
                     self.tool.is_of_client = matches!(text, "function" | "custom");
                 }
+            }
+            FieldRole::Memory => {
+                let size = text.trim_end_matches('g').parse().unwrap_or(0);
+                self.terms.container_gb = self.terms.container_gb.max(size);
             }
             FieldRole::Name | FieldRole::ToolModel | FieldRole::Mention => {
                 self.last_name = Some(cut(text).into());

@@ -137,6 +137,7 @@ pub(crate) fn generate_content_facts(
         include_usage: true,
         prompt_bytes: size.prompt_bytes,
         has_media: size.has_media,
+        media: size.media,
         answer: match () {
             () if asks_for("audio") => OutputModality::Audio,
             () if asks_for("image") => OutputModality::Image,

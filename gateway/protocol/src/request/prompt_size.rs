@@ -11,7 +11,8 @@
 use std::ops::ControlFlow;
 
 use super::letter_case::miscased_field;
-use super::{INLINE_MEDIA_BYTES, RequestBodyError, media, not_json};
+use super::media::{self, MediaSize};
+use super::{INLINE_MEDIA_BYTES, RequestBodyError, not_json};
 use crate::FIELDS_MAX;
 use crate::json_index::{JsonIndex, StringInfo, Token, syntax_error};
 use crate::translation::may_be_marked;
@@ -22,6 +23,7 @@ pub(super) struct PromptSize {
     pub(super) prompt_bytes: u64,
     /// See `RequestFacts::has_media`.
     pub(super) has_media: bool,
+    pub(super) media: MediaSize,
     /// The names that were passed.
     pub(super) names: FieldNames,
     /// See `RequestFacts::may_have_marks`.
@@ -32,7 +34,7 @@ pub(super) struct PromptSize {
 /// What the names of fields say about a body, at any depth. Most bodies need no further search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct FieldNames {
-    /// How many can name models or bound searches.
+    /// How many can name models or change the fees of tools.
     models: u32,
     /// One can name files.
     files: bool,
@@ -57,7 +59,7 @@ impl FieldNames {
         match name {
             b"model" | b"models" => self.models += 1,
             // More than the model that every request has.
-            b"fallbacks" | b"max_uses" | b"max_tool_calls" => self.models += 2,
+            b"fallbacks" | b"max_uses" | b"max_tool_calls" | b"memory_limit" => self.models += 2,
             b"file_id" | b"file_ids" => self.files = true,
             _ => {}
         }
@@ -71,7 +73,16 @@ const SCALAR_BYTES: u64 = 4;
 const MERGED_SPACES: u64 = 16;
 
 /// Names of fields that carry media rather than prompt text.
-const MEDIA_NAMES: [&[u8]; 5] = [b"url", b"image_url", b"data", b"file_data", b"result"];
+const MEDIA_NAMES: [&[u8]; 8] = [
+    b"url",
+    b"image",
+    b"image_url",
+    b"audio_url",
+    b"video_url",
+    b"data",
+    b"file_data",
+    b"result",
+];
 
 /// The top-level fields that contain messages, or what Gemini embeds.
 const ROOT_NAMES: [&[u8]; 6] = [
@@ -85,11 +96,13 @@ const ROOT_NAMES: [&[u8]; 6] = [
 
 /// The fields of a message that lead to its media. What is below other fields
 /// (arguments of tools, their schemas) is text to the model.
-const PART_NAMES: [&[u8]; 11] = [
+const PART_NAMES: [&[u8]; 13] = [
     b"content",
     b"output",
     b"source",
     b"image_url",
+    b"audio_url",
+    b"video_url",
     b"input_audio",
     b"file",
     b"parts",
@@ -118,6 +131,7 @@ pub(super) fn measure(body: &str, max_depth: usize) -> Result<PromptSize, Reques
     Ok(PromptSize {
         prompt_bytes: text - scanner.padding + scanner.padding / MERGED_SPACES,
         has_media: scanner.media > 0,
+        media: scanner.media_size,
         names: scanner.names,
         may_have_marks: scanner.may_have_marks,
         index,
@@ -142,6 +156,9 @@ struct PromptScanner<'a> {
     padding: u64,
     /// How many of `bytes` are media that counts as less.
     media: u64,
+    media_size: MediaSize,
+    /// The size of the media in `object`.
+    object_media: MediaSize,
 }
 
 /// The innermost object, as far as nothing is nested in it.
@@ -187,9 +204,13 @@ impl<'a> PromptScanner<'a> {
                     && !info.has_escapes
                     && self.opaque.is_none()
                     && name.is_some_and(|it| MEDIA_NAMES.contains(&it))
-                    && let Some(counts) = media::counts_as(content, bytes)
+                    && let Some(file) = media::measure(content)
                 {
-                    self.object.excess += bytes.saturating_sub(counts);
+                    if self.object.excess == 0 {
+                        self.object_media = MediaSize::default();
+                    }
+                    self.object.excess += bytes - file.prompt_bytes;
+                    self.object_media.add(file.size);
                 }
             }
             Token::Scalar => self.bytes += SCALAR_BYTES,
@@ -247,8 +268,9 @@ impl<'a> PromptScanner<'a> {
     }
 
     fn close(&mut self) {
-        if !self.object.text {
+        if !self.object.text && self.object.excess > 0 {
             self.media += self.object.excess;
+            self.media_size.add(self.object_media);
         }
         self.object = Object::MIXED;
         self.depth = self.depth.saturating_sub(1);

@@ -194,6 +194,7 @@ pub(super) fn form_facts(
         include_usage: false,
         prompt_bytes: prompt_bytes + known.prompt.map_or(0, str::len) as u64,
         has_media: true,
+        media: super::MediaSize::default(),
         answer: OutputModality::Text,
         terms,
         named_models: known.svg_authors()?,

@@ -1,5 +1,7 @@
 //! Translates a provider's response for the client, whole or as a stream.
 
+use policy::Usage;
+
 use super::response_editor::ResponseEditor;
 use super::{read_response, stream_reader, stream_writer, write_response};
 use crate::ApiOperation;
@@ -24,6 +26,8 @@ pub struct ResponseTranslation {
     pub stop: StopFilter,
     /// What was left out of the request.
     pub notes: Notes,
+    /// What the client gets in place of the provider's usage, if that lacks a count.
+    pub estimate: Option<Usage>,
 }
 
 impl ResponseTranslation {
@@ -121,6 +125,11 @@ impl StreamTranslator {
         }
         let events = std::mem::take(&mut self.events);
         self.write(events, out);
+    }
+
+    /// Sets [`ResponseTranslation::estimate`], which for a stream is known only at its end.
+    pub fn set_estimate(&mut self, estimate: Option<Usage>) {
+        self.editor.estimate = estimate;
     }
 
     /// The provider's stream is complete.

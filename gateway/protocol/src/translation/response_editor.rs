@@ -11,6 +11,7 @@ use crate::{ApiOperation, gemini};
 
 /// The state of one response.
 pub(super) struct ResponseEditor {
+    pub(super) estimate: Option<policy::Usage>,
     caller: Caller,
     past_calls: PastCalls,
     stop: StopFilter,
@@ -29,6 +30,7 @@ impl ResponseEditor {
     pub(super) fn new(translation: &ResponseTranslation) -> Self {
         let (from, to) = (translation.from, translation.to);
         ResponseEditor {
+            estimate: translation.estimate,
             caller: translation.caller.clone(),
             past_calls: translation.past_calls.clone(),
             stop: translation.stop.clone(),
@@ -45,6 +47,9 @@ impl ResponseEditor {
     pub(super) fn edit(&mut self, events: Vec<StreamEvent>) -> Vec<StreamEvent> {
         let mut edited = Vec::with_capacity(events.len());
         for mut event in events {
+            if let StreamEvent::Finish { usage, .. } = &mut event {
+                *usage = self.estimate.unwrap_or(*usage);
+            }
             if let StreamEvent::Begin(content) = &mut event {
                 self.caller.restore_name(content);
                 if let Content::ToolCall(call) = content {

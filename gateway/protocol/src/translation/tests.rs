@@ -6,6 +6,7 @@ mod citations;
 mod limits;
 mod merge;
 mod model_rules;
+mod prompt_cache;
 mod provider_rules;
 mod responses;
 mod signed_reasoning;
@@ -93,6 +94,7 @@ fn between(from: ApiOperation, to: ApiOperation) -> ResponseTranslation {
         past_calls: Default::default(),
         stop: StopFilter::default(),
         notes: Notes::default(),
+        estimate: None,
     }
 }
 
@@ -143,6 +145,7 @@ fn translated(from: ApiOperation, to: ApiOperation) -> String {
         past_calls: Default::default(),
         stop: StopFilter::default(),
         notes,
+        estimate: None,
     };
     let mut stream = String::new();
     let mut translator = StreamTranslator::new(&translation);

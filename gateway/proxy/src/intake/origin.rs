@@ -108,7 +108,7 @@ impl Origin {
     }
 }
 
-pub(crate) fn new_record_id(services: &Services, now: Timestamp) -> String {
+pub fn new_record_id(services: &Services, now: Timestamp) -> String {
     let mut id = ascending_uuid(now);
     if let Some(site) = &services.site {
         site.mark_record_id(&mut id);

@@ -6,7 +6,7 @@
 use std::hash::Hash;
 
 use gateway_config::live::LiveConfig;
-use gateway_protocol::request::{OutputModality, RequestFacts};
+use gateway_protocol::request::{MediaSize, OutputModality, RequestFacts};
 use gateway_protocol::{ApiOperation, PriceTerms};
 use policy::{
     BillingUnit, Candidate, CountedTokens, Demand, Dialect, MaxTokensRule, Model, ModelId, NanoUsd,
@@ -34,6 +34,8 @@ pub(crate) struct RequestProfile {
     pub endpoint: ApiOperation,
     /// Bytes that stand for the prompt (`RequestFacts::prompt_bytes`).
     pub prompt_bytes: u64,
+    /// The audio, video and documents beside those bytes.
+    pub media: MediaSize,
     /// The output bound that the request states for each response, in tokens.
     pub max_output_tokens: Option<u64>,
     /// What limits have left of that bound.
@@ -63,6 +65,7 @@ impl RequestProfile {
             max_output_tokens: facts.reserved_bound(),
             answers: facts.choices_n,
             has_media: facts.has_media,
+            media: facts.media,
             answer: facts.answer,
             terms: facts.terms.clone(),
             units: facts.units,
@@ -80,6 +83,7 @@ impl RequestProfile {
             answers: 1,
             counted: None,
             has_media: false,
+            media: MediaSize::default(),
             answer: OutputModality::Text,
             terms: PriceTerms::default(),
             vertex_terms: None,
@@ -175,9 +179,21 @@ impl RequestProfile {
         most.min(ASSUMED_OUTPUT.max(predicted.map_or(0, |it| it.longest)))
     }
 
+    /// The likely tokens of the prompt.
+    pub(crate) fn likely_prompt(&self, model: &Model) -> Tokens {
+        self.with_media(model, model.estimate.estimate(self.prompt_bytes))
+    }
+
+    fn with_media(&self, model: &Model, text: Tokens) -> Tokens {
+        match self.has_media {
+            true => text.saturating_add(Tokens(self.media.usage_at(&model.identity).prompt())),
+            false => text,
+        }
+    }
+
     /// An upper estimate of the prompt's tokens.
     fn strict_prompt(&self, model: &Model, dialect: Dialect) -> Tokens {
-        let by_size = model.estimate.estimate_strict(self.prompt_bytes);
+        let by_size = self.with_media(model, model.estimate.estimate_strict(self.prompt_bytes));
         let Some(count) = self.counted.filter(|_| dialect == Dialect::OpenAi) else {
             return by_size;
         };
@@ -226,7 +242,7 @@ impl RequestProfile {
         if self.endpoint.counts_tokens() {
             return demand;
         }
-        let prompt = model.estimate.estimate(self.prompt_bytes);
+        let prompt = self.likely_prompt(model);
         let strict_prompt = self.strict_prompt(model, dialect);
         let usage = |prompt: Tokens, output: u64| {
             let output = output.saturating_mul(responses);
@@ -377,7 +393,7 @@ pub(crate) fn candidate(
     let model = snapshot.model(id);
     let dialect = snapshot.provider(model.provider).dialect;
     let predicted = predictor.output.predict(&key.name, &model.name);
-    let prompt = model.estimate.estimate(profile.prompt_bytes);
+    let prompt = profile.likely_prompt(model);
     let mut demand = profile.demand(model, dialect, predicted);
     let cached = predictor
         .cache

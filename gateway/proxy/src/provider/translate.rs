@@ -556,6 +556,7 @@ impl RequestWriter {
             past_calls,
             stop,
             notes,
+            estimate: None,
         };
         Ok(ProviderRequest {
             omitted: self.omitted,

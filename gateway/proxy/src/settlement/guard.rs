@@ -181,6 +181,15 @@ impl RequestGuard {
         }
     }
 
+    /// Lets the caller's next request run, while this one goes on without its client.
+    pub(crate) fn release_caller_slots(&mut self) {
+        if let Some(reservation) = &mut self.reservation {
+            reservation.release_caller_slots(self.services.clock.now());
+            self.running.clear();
+            self.services.queues.wake();
+        }
+    }
+
     pub(crate) fn is_admitted(&self) -> bool {
         self.is_admitted
     }

@@ -3,6 +3,5 @@
 pub(crate) mod account;
 pub(crate) mod guard;
 pub(crate) mod jobs;
-pub(crate) mod opening_balance;
 pub(crate) mod pending_jobs;
 pub(crate) mod unit_usage;

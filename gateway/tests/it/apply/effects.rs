@@ -17,7 +17,7 @@ fn a_plan_shows_the_spend_overrides_and_successors_of_budgets() {
     );
     assert_contains(
         &apply(&node, "", &text),
-        &["+ team/web/usd/never/fixed: $3.00; $0.00 spent"],
+        &["+ team/web/usd/never/fixed: $3.00; begins with $0.00 spent"],
     );
     node.printed("limits opening-balance team/web/usd/never/fixed 2");
     node.printed("limits raise team/web/usd/never/fixed 4 --until 1d");

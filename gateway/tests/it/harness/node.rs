@@ -277,6 +277,24 @@ impl Node {
         })
     }
 
+    /// Returns the lines with which the node has saved running requests.
+    pub fn checkpoints(&self) -> String {
+        let files = std::fs::read_dir(self.folder().join("data"))
+            .unwrap()
+            .flatten();
+        let saved = files.filter(|it| it.file_name().to_string_lossy().starts_with("running-"));
+        saved
+            .flat_map(|it| std::fs::read_to_string(it.path()))
+            .collect()
+    }
+
+    /// Waits until a crash would leave a record of this request.
+    pub fn await_checkpoint(&self, request_id: &str) {
+        eventually("the running request is saved", || {
+            self.checkpoints().contains(request_id).then_some(())
+        });
+    }
+
     /// Waits for a line of the log that contains all `words`.
     #[track_caller]
     pub fn await_log(&self, words: &[&str]) -> String {

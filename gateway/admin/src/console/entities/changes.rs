@@ -12,13 +12,10 @@ use serde_json::{Value, json};
 use super::editor::{Editor, Tab};
 use super::field_errors::FieldError;
 use super::form::{self, Submitted};
-use super::{
-    api_path, fields, kind_at, may, provider_models, standings, vendors, warnings, writable,
-};
+use super::{api_path, fields, kind_at, may, provider_models, vendors, warnings, writable};
 use crate::KeyChoices;
 use crate::client::url;
 use crate::console::api::{Api, ApiRefusal};
-use crate::console::limits;
 use crate::console::widgets::{copyable, entity_url, select};
 use crate::entities::WARNING_HEADER;
 
@@ -185,9 +182,6 @@ pub(super) async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Resp
             div.filters {
                 a.button.primary href=(next) { "Continue" }
                 @if kind == EntityKind::Provider { (provider_models::test_button(&name)) }
-                @for budget in standings(entity).iter().filter(|limit| limit.unit == "usd" && api.me.may("limits:run")) {
-                    a.button href=(limits::page_url(&budget.id)) { "Set the opening balance of " (budget.id) }
-                }
             }
         };
         return api.page(name, content).into_response();

@@ -53,6 +53,8 @@ const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a request is sent again that a server has refused unprocessed.
 const RESENDS_MAX: u32 = 6;
+/// A connection that was closed before a request arrived shows that within a round trip.
+const STALE_WITHIN: Duration = Duration::from_millis(500);
 /// Larger requests have connections of their own. Others would wait behind them in the socket.
 const BULK_BYTES: u64 = 1024 * 1024;
 
@@ -108,7 +110,9 @@ impl Client {
         };
         let mut resends = 0;
         loop {
-            let slot = match self.reuse(&pool, purpose, progress) {
+            let reused = self.reuse(&pool, purpose, progress);
+            let reused_at = reused.is_some().then(Instant::now);
+            let slot = match reused {
                 Some(slot) => slot,
                 None => self.new_slot(&pool, purpose, progress).await?,
             };
@@ -130,7 +134,12 @@ impl Client {
                 }
                 _ => progress.note_failure(),
             }
-            return response;
+            let is_lost = response.as_ref().is_err_and(SendError::is_connection_lost);
+            let is_stale = is_lost && reused_at.is_some_and(|at| at.elapsed() < STALE_WITHIN);
+            return match response {
+                Err(SendError::Closed(cause)) if is_stale => Err(SendError::Stale(cause)),
+                other => other,
+            };
         }
     }
 

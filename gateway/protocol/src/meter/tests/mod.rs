@@ -568,14 +568,14 @@ proptest! {
 
     #[test]
     fn usage_is_found_in_any_valid_json(
-        before in ".{0,20}", after in prop::collection::vec(".{0,8}", 0..4), tokens in any::<u32>(), size in 1..50_usize,
+        before in ".{0,20}", after in prop::collection::vec(".{0,8}", 0..4), tokens in 1..u32::MAX, size in 1..50_usize,
     ) {
         let body = serde_json::json!({
             "a": before, "choices": [{"x": after.clone()}], "model": before,
-            "usage": {"prompt_tokens": tokens, "completion_tokens": 0}, "z": after,
+            "usage": {"prompt_tokens": tokens, "completion_tokens": 1}, "z": after,
         }).to_string();
         let told = json(ApiOperation::ChatCompletions, body.as_bytes().chunks(size));
-        prop_assert_eq!(told.reported, Some(usage(tokens.into(), 0, 0, 0, 0)));
+        prop_assert_eq!(told.reported, Some(Usage { output: 1, ..usage(tokens.into(), 0, 0, 0, 0) }));
         prop_assert_eq!(told.model.unwrap_or_default(), before);
     }
 }

@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 
 use super::write_input::{ID_MAX, InputPart, Item, short_id, write_input};
 use crate::conversation::{
-    Content, Effort, Message, Notes, OutputFormat, Request, Role, StopFilter, Target, Text, Tool,
-    ToolChoice, ToolKind, TranslationError, identifier, mentions_json, schema, write_body,
+    Effort, Notes, OutputFormat, Request, StopFilter, Target, Text, Tool, ToolChoice, ToolKind,
+    TranslationError, identifier, mentions_json, schema, write_body,
 };
 use crate::openai::model::ReasoningModel;
 use crate::parameter_rules::Parameters;
@@ -24,7 +24,6 @@ const NAME_MAX: usize = 128;
 #[derive(Debug, Serialize)]
 struct Body<'a> {
     model: &'a str,
-    instructions: Option<String>,
     input: Vec<Item<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tools: Vec<ToolBody<'a>>,
@@ -113,23 +112,21 @@ pub fn write_request(
     let model = ReasoningModel::of(target.base_model);
     let (reasoning, include) = write_reasoning(request, model, notes);
     note_missing_parameters(request, notes);
-    let (instructions, rest) = split_instructions(&request.messages);
-    let mut input = write_input(rest)?;
+    // System messages stay in `input`, because newer models do not cache `instructions`.
+    let mut input = write_input(&request.messages)?;
     if matches!(request.format, OutputFormat::JsonObject)
-        && !mentions_json(rest)
+        && !mentions_json(&request.messages)
         && let Some(text) = request.format.instruction()
     {
-        // The API refuses the format otherwise, and `instructions` do not count.
+        // The API refuses the format otherwise. At the end, this would keep the next turn from the cache.
         let text = text.into();
-        input.push(Item::Message {
-            role: "developer",
-            content: vec![InputPart::InputText { text }],
-        });
+        let content = vec![InputPart::InputText { text }];
+        let role = "developer";
+        input.insert(0, Item::Message { role, content });
     }
     let has_tools = !request.tools.is_empty();
     let body = Body {
         model: target.model,
-        instructions,
         input,
         tools: request
             .tools
@@ -180,23 +177,6 @@ pub fn write_chat_request(
         }
     }
     Ok(body)
-}
-
-/// Separates the leading system messages. They are the beginning of every prompt, so that the
-/// provider's cache has them; later ones stay where they are.
-fn split_instructions(messages: &[Message]) -> (Option<String>, &[Message]) {
-    let end = messages
-        .iter()
-        .position(|message| message.role != Role::System);
-    // The API wants some input.
-    let (leading, rest) = messages.split_at(end.unwrap_or(0));
-    let parts = leading.iter().flat_map(|message| &message.parts);
-    let texts = parts.filter_map(|part| match &part.content {
-        Content::Text(text) if !text.is_empty() => Some(&**text),
-        _ => None,
-    });
-    let texts: Vec<&str> = texts.collect();
-    ((!texts.is_empty()).then(|| texts.join("\n\n")), rest)
 }
 
 fn write_reasoning(

@@ -17,6 +17,12 @@ const BYTES_PER_SECOND: u64 = 4_000;
 
 /// The length of a file in seconds, at least 1.
 pub(super) fn seconds(file: &[u8]) -> u64 {
+    let guess = (file.len() as u64).div_ceil(BYTES_PER_SECOND);
+    stated_seconds(file).unwrap_or(guess).max(1)
+}
+
+/// The length that a file of audio or video states.
+pub(super) fn stated_seconds(file: &[u8]) -> Option<u64> {
     let known = wav(file)
         .or_else(|| flac::seconds(file))
         .or_else(|| mp4::seconds(file))
@@ -24,9 +30,7 @@ pub(super) fn seconds(file: &[u8]) -> u64 {
         .or_else(|| ogg::seconds(file))
         .or_else(|| mpeg::seconds(file));
     // A head may say anything, but no format has less than 100 bytes per second.
-    let longest = file.len() as u64 / 100;
-    let guess = (file.len() as u64).div_ceil(BYTES_PER_SECOND);
-    known.map_or(guess, |known| known.min(longest)).max(1)
+    Some(known?.min(file.len() as u64 / 100))
 }
 
 /// Converts ticks to seconds, rounded up. `None` for zero, which recorders write while they do not

@@ -114,11 +114,11 @@ fn inlined_media_counts_by_its_kind() {
         ),
         (
             json!({"type": "input_audio", "input_audio": {"data": wav, "format": "wav"}}),
-            6_400,
+            0,
         ),
         (
             json!({"type": "file", "file": {"file_data": url("application/pdf", &pdf)}}),
-            7_510,
+            0,
         ),
         (
             json!({"type": "tool_result", "content": [{"type": "image", "source":

@@ -319,6 +319,7 @@ fn received(to: ApiOperation, message: &Value, request_id: &str) -> Value {
             ..Caller::default()
         },
         past_calls: ["call_0"].into_iter().collect(),
+        estimate: None,
         stop: StopFilter::default(),
         notes: Notes::default(),
     };

@@ -369,6 +369,7 @@ fn profile(requests: &BatchRequests, item: &BatchItem) -> RequestProfile {
     let group = &requests.groups[item.group];
     RequestProfile {
         prompt_bytes: item.prompt_bytes,
+        media: item.media,
         max_output_tokens: item.max_output_tokens,
         ..RequestProfile::from_body(group.endpoint(), &group.facts)
     }

@@ -37,9 +37,10 @@ impl Wait<'_> {
         } else {
             LONG_WAIT
         };
+        let mut tick = clock::monotonic() + interval;
         loop {
-            let tick = clock::monotonic() + interval;
-            let wake_at = self.until.map_or(tick, |until| until.min(tick));
+            let wake_at = tick.min(account.checkpoint_at());
+            let wake_at = self.until.map_or(wake_at, |until| until.min(wake_at));
             let waiting = pin!(tokio::time::timeout_at(wake_at.into(), future.as_mut()));
             let waited = if account.is_client_gone {
                 Ok(waiting.await)
@@ -49,7 +50,9 @@ impl Wait<'_> {
             match waited {
                 Ok(Ok(output)) => return Ok(Some(output)),
                 Ok(Err(_)) if self.until == Some(wake_at) => return Ok(None),
+                Ok(Err(_)) if wake_at < tick => account.checkpoint_if_due(clock::monotonic()),
                 Ok(Err(_)) => {
+                    tick = clock::monotonic() + interval;
                     account.note_long_wait();
                     if self.begins_early {
                         // The next wait notices a client that has left.

@@ -143,7 +143,10 @@ impl AttemptOutcome {
                     ErrorReason::UpstreamFailed,
                 )
             },
-            E::Send(SendError::Closed(_)) => Self::of_model("closed", Fault::Closed, Unreachable),
+            E::Send(lost @ (SendError::Closed(_) | SendError::Stale(_))) => Self {
+                is_billed: matches!(lost, SendError::Closed(_)),
+                ..Self::of_model("closed", Fault::Closed, Unreachable)
+            },
             E::Send(SendError::Protocol(_)) => {
                 Self::of_model("protocol", Fault::InvalidResponse, Unreachable)
             }

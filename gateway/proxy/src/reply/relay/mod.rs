@@ -50,10 +50,6 @@ use crate::state::request_error::RequestError;
 const USAGE_WAIT: Duration = Duration::from_secs(2);
 const USAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// The same before the finish reason, if the model hides its reasoning: the relayed text says little
-/// about the cost then. It is short, because the provider may still be generating.
-const HIDDEN_USAGE_WAIT: Duration = Duration::from_millis(500);
-
 /// A response that is being relayed.
 struct ResponseRelay<'a> {
     session: &'a mut ServerSession,
@@ -394,7 +390,7 @@ impl ResponseRelay<'_> {
             return self.end_broken_stream(&defect, true).await;
         }
         if let Some(translator) = &mut self.translator {
-            let last = translator.end();
+            let last = translator.end(self.account.missing_usage());
             if !translator.has_ended() {
                 let failure = self.account.defect().unwrap_or(AttemptError::broken(None));
                 return self.end_broken_stream(&failure, true).await;
@@ -449,16 +445,9 @@ impl ResponseRelay<'_> {
             None => (true, false, None),
         };
         let (terminal, finished, reported) = seen(self);
-        let wait = match finished {
-            // The response is complete and only its usage is missing.
-            true => Some(USAGE_WAIT),
-            false => self
-                .account
-                .has_hidden_output()
-                .then_some(HIDDEN_USAGE_WAIT),
-        };
-        if let Some(wait) = wait.filter(|_| !terminal && reported.is_none()) {
-            let _ = tokio::time::timeout(wait, self.read_usage(splitter)).await;
+        // The response is complete and only its usage is missing.
+        if finished && !terminal && reported.is_none() {
+            let _ = tokio::time::timeout(USAGE_WAIT, self.read_usage(splitter)).await;
         }
         let end = match terminal {
             true => self.whole_end(),
@@ -646,7 +635,7 @@ impl ResponseRelay<'_> {
         self.account.note_response();
         self.account.note_received_output();
         match &mut self.translator {
-            Some(translator) => translator.push(bytes, is_part),
+            Some(translator) => translator.push(bytes, is_part, self.account.missing_usage()),
             None => bytes,
         }
     }

@@ -7,6 +7,7 @@ use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
 use gateway_protocol::vendor::FinishClass;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::response::Parts;
+use policy::Usage;
 
 use super::guarded::StreamFilter;
 use super::{RelayEvent, ResponseRelay};
@@ -37,8 +38,9 @@ impl EventTranslator {
     }
 
     /// Translates whole events. `is_part`: an event is not complete yet, so that nothing follows
-    /// from it.
-    pub(super) fn push(&mut self, bytes: Bytes, is_part: bool) -> Bytes {
+    /// from it. `estimate` replaces the usage if these events end the response.
+    pub(super) fn push(&mut self, bytes: Bytes, is_part: bool, estimate: Option<Usage>) -> Bytes {
+        self.stream.set_estimate(estimate);
         let mut out = String::with_capacity(bytes.len());
         if self.part.len() + bytes.len() > DOCUMENT_MAX {
             self.part = Vec::new();
@@ -66,7 +68,8 @@ impl EventTranslator {
     }
 
     /// The provider's stream is complete.
-    pub(super) fn end(&mut self) -> Bytes {
+    pub(super) fn end(&mut self, estimate: Option<Usage>) -> Bytes {
+        self.stream.set_estimate(estimate);
         let mut out = String::new();
         self.stream.end(&mut out);
         out.into()
@@ -192,6 +195,14 @@ impl ResponseRelay<'_> {
         if let Some(defect) = self.account.defect() {
             return Err(self.refuse(&defect));
         }
+        let estimated = self
+            .account
+            .missing_usage()
+            .map(|usage| ResponseTranslation {
+                estimate: Some(usage),
+                ..translation.clone()
+            });
+        let translation = estimated.as_ref().unwrap_or(translation);
         let text = match self.account.request.stream {
             stream if events => {
                 let mut events: Vec<_> = Events::new(&document, true).collect();

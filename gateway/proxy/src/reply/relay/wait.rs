@@ -76,9 +76,11 @@ impl ResponseRelay<'_> {
         }
         // A fast provider always has data ready, and the timer below would
         // never be polled.
-        if clock::monotonic() >= self.deadline {
+        let now = clock::monotonic();
+        if now >= self.deadline {
             return Ok(RelayEvent::Failed(AttemptError::TotalTimeout));
         }
+        self.account.checkpoint_if_due(now);
         loop {
             tokio::select! {
                 biased;
@@ -170,7 +172,7 @@ impl ResponseRelay<'_> {
         Ok(())
     }
 
-    /// The timer is set to the earliest of three deadlines, which move while it
+    /// The timer is set to the earliest of several deadlines, which move while it
     /// runs. Checking them when it fires is cheaper than resetting it each
     /// time.
     fn on_timer(&mut self) -> Option<RelayEvent> {
@@ -188,6 +190,7 @@ impl ResponseRelay<'_> {
             };
             return Some(RelayEvent::Failed(timeout));
         }
+        self.account.checkpoint_if_due(now);
         let due = !self.keep_alive.is_zero() && now >= self.last_sent + self.keep_alive;
         if due {
             self.last_sent = now;
@@ -198,7 +201,10 @@ impl ResponseRelay<'_> {
 
     /// Sets the timer to the earliest deadline.
     pub(super) fn arm(&mut self) {
-        let mut next = self.deadline.min(self.idle_at());
+        let mut next = self
+            .deadline
+            .min(self.idle_at())
+            .min(self.account.checkpoint_at());
         if !self.keep_alive.is_zero() {
             next = next.min(self.last_sent + self.keep_alive);
         }

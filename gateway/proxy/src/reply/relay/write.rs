@@ -124,10 +124,19 @@ impl ResponseRelay<'_> {
         self.last_byte = Some(*last);
         // After the deadline there is still a moment to send an error event.
         let deadline = self.deadline;
-        let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
         let sent = {
-            let writing = pin!(self.session.write_response_body(bytes, false));
-            clock::lazy_timeout(limit, writing).await
+            let mut writing = pin!(self.session.write_response_body(bytes, false));
+            // A client that does not read must not keep the request from its checkpoint.
+            let checkpoint_at = self.account.checkpoint_at().min(deadline);
+            let first = || checkpoint_at - clock::monotonic();
+            match clock::lazy_timeout(first, writing.as_mut()).await {
+                Err(_) => {
+                    self.account.checkpoint_if_due(clock::monotonic());
+                    let limit = || (deadline - clock::monotonic()).max(FINAL_WRITE_TIMEOUT);
+                    clock::lazy_timeout(limit, writing).await
+                }
+                sent => sent,
+            }
         };
         self.last_sent = clock::monotonic();
         match sent {

@@ -1,5 +1,5 @@
-//! Attempts that timed out or broke off after the request was sent. Each provider may bill the
-//! prompt.
+//! Attempts that timed out or broke off after the request was sent. Each provider may bill
+//! its part.
 //!
 //! The record of the request has the last attempt. Each earlier one gets a record of its own, so
 //! that usage and cost are those of the provider that bills them. Its id is that of the request
@@ -8,36 +8,37 @@
 use std::time::Duration;
 
 use cluster_store::{Basis, EndReason, UsageRecord};
+use gateway_protocol::meter::Meter;
 use http::StatusCode;
 use policy::{NanoUsd, Reservation, Usage};
 
 use super::{AttemptTarget, RequestAccount};
 use crate::settlement::guard::millis;
 
-/// An attempt whose provider may bill the prompt although another one may serve the request.
+/// An attempt whose provider may bill it although another one may serve the request.
 #[derive(Debug)]
 pub(super) struct AbandonedAttempt {
     /// Its number among the attempts of the request.
     pub(super) number: u32,
     pub(super) target: AttemptTarget,
     pub(super) usage: Usage,
+    basis: Basis,
     pub(super) cost: NanoUsd,
     pub(super) ended: Duration,
     pub(super) end: EndReason,
 }
 
 impl RequestAccount {
-    /// Charges the current attempt with what its provider has reported, or else with its prompt.
-    pub(super) fn charge_abandoned(&mut self, reported: Option<Usage>) {
+    /// Charges the current attempt with what its provider has reported, or else with an estimate.
+    pub(super) fn charge_abandoned(&mut self, meter: Option<&Meter>) {
         let Some(served) = &self.served else {
             return;
         };
-        let usage = match self.parts_usage.as_deref() {
-            Some((usage, _)) => *usage,
-            None if self.request.profile.endpoint.counts_tokens() => Usage::default(),
-            None => reported
-                .filter(|_| !self.is_media())
-                .unwrap_or_else(|| self.abandoned_usage(served)),
+        let reported = meter.and_then(Meter::reported).filter(|_| !self.is_media());
+        let (usage, basis) = match (self.parts_usage.as_deref(), reported) {
+            (Some((usage, _)), _) => (*usage, Basis::PartialEstimate),
+            (None, Some(usage)) => (usage, Basis::Reported),
+            (None, None) => (self.likely_usage(meter), Basis::PartialEstimate),
         };
         let Some(reservation) = &mut self.guard.reservation else {
             return;
@@ -53,6 +54,7 @@ impl RequestAccount {
             number: self.attempts,
             target: served.clone(),
             usage,
+            basis,
             cost,
             ended: self.guard.started.elapsed(),
             end: self.outcome.end,
@@ -91,27 +93,34 @@ impl RequestAccount {
             let outcome = &mut self.guard.outcome;
             outcome.earlier_tokens = outcome.earlier_tokens.saturating_add(attempt.usage.total());
             outcome.earlier_cost = outcome.earlier_cost.saturating_add(attempt.cost);
-            self.guard.services.recorder.record(UsageRecord {
-                // After the record of the request, and before that of the next one.
-                request_id: format!("{}.{}", self.guard.origin.record_id, attempt.number),
-                model_served: Some(model.name.to_string()),
-                provider: Some(attempt.target.provider.to_string()),
-                credential: Some(attempt.target.credential.to_string()),
-                usage: attempt.usage,
-                cost: attempt.cost,
-                basis: Basis::PartialEstimate,
-                status: match attempt.end {
-                    EndReason::Timeout => StatusCode::GATEWAY_TIMEOUT,
-                    _ => StatusCode::BAD_GATEWAY,
-                }
-                .as_u16(),
-                duration_ms: millis(attempt.ended),
-                attempts: 1,
-                end: attempt.end,
-                ..self.guard.record()
-            });
+            self.guard
+                .services
+                .recorder
+                .record(self.record_of(&attempt));
         }
         self.abandoned.extend(last);
+    }
+
+    pub(super) fn record_of(&self, attempt: &AbandonedAttempt) -> UsageRecord {
+        UsageRecord {
+            // After the record of the request, and before that of the next one.
+            request_id: format!("{}.{}", self.guard.origin.record_id, attempt.number),
+            model_served: Some(attempt.target.model().name.to_string()),
+            provider: Some(attempt.target.provider.to_string()),
+            credential: Some(attempt.target.credential.to_string()),
+            usage: attempt.usage,
+            cost: attempt.cost,
+            basis: attempt.basis,
+            status: match attempt.end {
+                EndReason::Timeout => StatusCode::GATEWAY_TIMEOUT,
+                _ => StatusCode::BAD_GATEWAY,
+            }
+            .as_u16(),
+            duration_ms: millis(attempt.ended),
+            attempts: 1,
+            end: attempt.end,
+            ..self.guard.record()
+        }
     }
 
     /// The record's usage, cost and basis: the response, and the last attempt if it was abandoned.
@@ -126,6 +135,6 @@ impl RequestAccount {
             return (response, cost, basis);
         };
         let cost = cost.saturating_add(last.cost);
-        (response.plus(&last.usage), cost, Basis::PartialEstimate)
+        (response.plus(&last.usage), cost, last.basis)
     }
 }

@@ -43,6 +43,10 @@ impl RequestAccount {
         self.outcome = AttemptOutcome::SUCCESS;
         self.served = Some(served);
         self.active = active;
+        if self.checkpoints.written.is_some() {
+            // The checkpoint has the earlier provider.
+            self.checkpoints.due_at = began;
+        }
     }
 
     /// Notes that the model has begun to respond. Keep-alives do not show that.
@@ -81,7 +85,7 @@ impl RequestAccount {
         self.guard.origin.timeline.enter(Phase::Processing);
         if self.outcome.is_billed {
             // The charge stands even if another provider serves the request.
-            self.charge_abandoned(meter.and_then(Meter::reported));
+            self.charge_abandoned(meter);
         } else if self.outcome.progress == Progress::NotSent {
             self.reach = self.reach_before;
             if let Some(reservation) = &mut self.guard.reservation {

@@ -1,13 +1,13 @@
 //! Decides whether a request goes on after its client has disconnected.
 //!
-//! A cancelled request is charged for the output that was relayed. The provider also bills what it
-//! has not sent: hidden reasoning, or a whole response. Only the end of the response reports that.
+//! A provider also bills what it has not sent: hidden reasoning, or a whole response. Only the end of the
+//! response reports that, so such a request goes on. Any other is cancelled, and its usage is estimated.
 
 use std::time::Duration;
 
 use gateway_net::clock;
 use gateway_protocol::meter::Meter;
-use policy::{Capabilities, Capability, Dialect, Unit};
+use policy::{Capabilities, Capability, Unit};
 
 use super::RequestAccount;
 use crate::provider::outcome::error::AttemptError;
@@ -25,6 +25,9 @@ impl RequestAccount {
         is_sent: bool,
     ) -> Result<(), RequestError> {
         self.is_client_gone = is_sent && self.must_complete();
+        if self.is_client_gone {
+            self.guard.release_caller_slots();
+        }
         let (goes_on, hung) = (self.is_client_gone, AttemptError::Hung);
         if is_hung && let Some(mut attempt) = self.sent_attempt() {
             if attempt.endpoint.state.health.last_success() < Some(attempt.active.began()) {
@@ -72,27 +75,18 @@ impl RequestAccount {
         if self.meter.as_ref().is_some_and(Meter::saw_terminal) {
             return false;
         }
-        let model = served.model();
-        served
-            .upstream()
-            .config
-            .complete_on_disconnect
-            .unwrap_or_else(|| {
-                let is_unseen = !self.request.stream || may_reason(model.capabilities);
-                is_unseen
-                    && (self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd))
-            })
-    }
-
-    /// Returns true if output has passed from a model that reasons without showing it, as OpenAI's do.
-    pub(crate) fn has_hidden_output(&self) -> bool {
-        let has_output = self.meter.as_ref().is_some_and(Meter::output_seen);
-        has_output
-            && self.served.as_ref().is_some_and(|served| {
-                let model = served.model();
-                served.live.policy.provider(model.provider).dialect == Dialect::OpenAi
-                    && model.capabilities.supports(Capability::Reasoning) == Some(true)
-            })
+        let configured = served.upstream().config.complete_on_disconnect;
+        configured.unwrap_or_else(|| {
+            let capabilities = served.model().capabilities;
+            let is_strict = self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd);
+            let reasons = match is_strict {
+                true => may_reason(capabilities),
+                false => capabilities.supports(Capability::Reasoning) == Some(true),
+            };
+            // An operator's own server sends no bill, and is better off without the work.
+            let is_billed = self.is_paid() && served.upstream().config.server.is_none();
+            (!self.request.stream || reasons) && (is_strict || is_billed)
+        })
     }
 }
 

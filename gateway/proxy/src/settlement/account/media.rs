@@ -4,7 +4,7 @@ use cluster_store::{Basis, EndReason};
 use gateway_protocol::meter::Meter;
 use policy::{BillingUnit, Usage};
 
-use super::{AttemptTarget, RequestAccount};
+use super::RequestAccount;
 
 impl RequestAccount {
     /// Returns true if the endpoint is billed by other units than tokens of text.
@@ -38,17 +38,6 @@ impl RequestAccount {
                 )
             }
             _ => (Usage::default(), Basis::None),
-        }
-    }
-
-    /// What a provider may bill for an attempt that timed out.
-    pub(super) fn abandoned_usage(&self, served: &AttemptTarget) -> Usage {
-        match self.is_media() {
-            true => self.request.profile.billed_usage(served.model(), None, 0).0,
-            false => Usage {
-                input: self.prompt_estimate.0,
-                ..Usage::default()
-            },
         }
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use cluster_store::{Basis, EndReason, UsageDetails};
 use policy::{
-    ActualUsage, Candidate, CountedTokens, Model, ModelId, NanoUsd, Reservation, Tokens, Usage,
+    ActualUsage, Candidate, CountedTokens, Model, ModelId, NanoUsd, OutputLength, Reservation,
+    Tokens, Usage,
 };
 
 use crate::provider::outcome::AttemptOutcome;
@@ -19,8 +20,10 @@ use crate::state::context::CallContext;
 mod abandoned;
 mod attempts;
 mod cached_prompt;
+mod checkpoint;
 mod copy;
 mod disconnect;
+mod estimate;
 mod first_output;
 mod media;
 mod request_cost;
@@ -31,6 +34,7 @@ mod trace;
 mod trail;
 
 use abandoned::AbandonedAttempt;
+use checkpoint::Checkpoints;
 pub(crate) use disconnect::LONG_WAIT;
 use first_output::FirstOutput;
 use gateway_config::live::LiveConfig;
@@ -130,6 +134,7 @@ pub(crate) struct RequestAccount {
     outcome: AttemptOutcome,
     /// Attempts that ended after the request had left, and that the provider may bill.
     abandoned: Vec<AbandonedAttempt>,
+    checkpoints: Checkpoints,
     /// Output tokens at which the reservation is checked next.
     top_up_at: u64,
     /// A stream has reported its prompt before its end.
@@ -176,6 +181,10 @@ impl RequestAccount {
         } else {
             FirstOutput::NotStreamed
         };
+        let checkpoints = Checkpoints {
+            due_at: guard.started + checkpoint::FIRST_AFTER,
+            written: None,
+        };
         let mut account = Box::new(RequestAccount {
             guard,
             request,
@@ -193,6 +202,7 @@ impl RequestAccount {
             has_first_event: false,
             outcome: AttemptOutcome::SUCCESS,
             abandoned: Vec::new(),
+            checkpoints,
             top_up_at: TOP_UP_EVERY,
             is_prompt_reported: false,
             first_byte: None,
@@ -219,7 +229,7 @@ impl RequestAccount {
             .live
             .policy
             .model(self.request.candidates[self.choice].model);
-        model.estimate.estimate(self.request.profile.prompt_bytes)
+        self.request.profile.likely_prompt(model)
     }
 
     /// The attempts so far, if the client wants to see them.
@@ -241,6 +251,7 @@ impl RequestAccount {
     /// Prices a response that the meter has read completely, unless the client gets a stream.
     pub(crate) fn note_cost(&mut self) {
         if self.meter.is_some() && !self.request.stream && !self.is_pending() {
+            self.count_container();
             let (usage, basis) = self.usage(EndReason::Success);
             self.early_bill = self.bill(&usage, basis);
         }
@@ -276,8 +287,10 @@ impl RequestAccount {
         }
         let stored = self.stored_response();
         if let Some(response) = stored.clone().filter(|_| self.is_pending()) {
-            return self.defer(response, reservation);
+            self.defer(response, reservation);
+            return self.end_checkpoints();
         }
+        self.count_container();
         let (usage, mut basis) = self.usage(end);
         self.learn(&usage, basis);
         self.compare_latency(&usage, basis);
@@ -311,6 +324,18 @@ impl RequestAccount {
         self.hand_over_copy();
         self.guard.reservation = Some(reservation);
         self.guard.settle();
+        self.end_checkpoints();
+    }
+
+    /// A container costs by its memory, and nothing while an earlier response has paid for it.
+    fn count_container(&mut self) {
+        let (services, terms) = (&self.guard.services, &self.request.named_terms);
+        if let Some(meter) = &mut self.meter {
+            meter.count_container(|id| {
+                let containers = &services.predictor.containers;
+                u64::from(containers.begins(id, services.clock.now())) * terms.container_gb.max(1)
+            });
+        }
     }
 
     /// Adds everything to the outcome that does not depend on the usage of the response.
@@ -341,20 +366,12 @@ impl RequestAccount {
         if let Some(usage) = self.meter.as_ref().and_then(Meter::reported) {
             return (usage, Basis::Reported);
         }
-        match &self.meter {
-            _ if !self.is_billed() => (Usage::default(), Basis::None),
-            Some(meter) if meter.output_seen() || meter.usage_seen() => {
-                let usage = meter.partial(self.prompt_estimate);
-                (usage, Basis::PartialEstimate)
-            }
-            _ => {
-                let input = self.prompt_estimate.0;
-                let usage = Usage {
-                    input,
-                    ..Usage::default()
-                };
-                (usage, Basis::PartialEstimate)
-            }
+        match self.is_billed() {
+            true => (
+                self.likely_usage(self.meter.as_ref()),
+                Basis::PartialEstimate,
+            ),
+            false => (Usage::default(), Basis::None),
         }
     }
 
@@ -408,19 +425,25 @@ impl RequestAccount {
         // Further calls and searches have prompts that the client did not send.
         let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
         let may_lack_parts = self.parts_usage.is_some() && self.attempts > 1;
-        if has_several_calls || may_lack_parts || usage.web_search > 0 || self.is_media() {
+        if has_several_calls || may_lack_parts || usage.has_tool_fees() || self.is_media() {
             return;
         }
         if !self.is_prompt_reported {
             self.learn_cache(model, usage);
         }
-        model
-            .estimate
-            .learn(self.request.profile.prompt_bytes, usage.prompt());
+        // The tokens of media would distort the ratio for text.
+        if !self.request.profile.has_media {
+            let bytes = self.request.profile.prompt_bytes;
+            model.estimate.learn(bytes, usage.prompt());
+        }
         // A response that a limit shortened does not predict the next one.
         let responses = self.request.profile.answers.max(1);
         if self.request.profile.most_output(model) > 0 && self.clamp().is_none() {
-            let output = usage.answer().div_ceil(responses);
+            let meter = self.meter.as_ref();
+            let output = OutputLength {
+                all: usage.answer().div_ceil(responses),
+                hidden: meter.map_or(0, |it| it.hidden_reasoning(usage)) / responses,
+            };
             let key = &self.request.caller.key.name;
             self.guard
                 .services

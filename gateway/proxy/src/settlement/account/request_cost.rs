@@ -5,8 +5,8 @@ use gateway_config::prices::is_same_model;
 use gateway_protocol::meter::{Meter, ServedBy};
 use gateway_protocol::request::DEFAULT_IMAGE_MODEL;
 use gateway_protocol::request::batch::TIER as BATCH_TIER;
-use gateway_protocol::{ApiOperation, PriceTerms, gemini};
-use policy::{NanoUsd, Price, PriceTermsRef, Usage, is_completion_window};
+use gateway_protocol::{ApiOperation, PriceTerms, ReportedCost, gemini};
+use policy::{NanoUsd, Price, PriceMultiplier, PriceTermsRef, Usage, is_completion_window};
 
 use super::{AttemptTarget, RequestAccount};
 use crate::limits::demand::RequestProfile;
@@ -94,7 +94,7 @@ impl RequestAccount {
                 let calls = calls.chain(routed_call(served, meter, usage));
                 stated.fallback = chosen.or_else(|| fallback_model(served, meter));
                 let terms = billed_terms(served, meter, &request.profile);
-                RequestCost::new(served, calls, terms, stated)
+                RequestCost::new(served, calls, terms, stated).or_reported(served, meter)
             }
             // Terms that the response has not stated are assumed to be as requested.
             meter => {
@@ -105,7 +105,11 @@ impl RequestAccount {
                     .as_ref()
                     .and_then(|it| self.model_chosen_by_provider(it));
                 let by = meter.as_ref().map_or(ServedBy::Requested, Meter::served_by);
-                let calls = routed.chain([(chosen.map_or(by, ServedBy::Named), *usage)]);
+                let images = meter.as_ref().map(Meter::image_tool_usage);
+                let images = images.filter(|it| !it.is_zero());
+                let own = images.map_or(*usage, |it| usage.with(&it, u64::saturating_sub));
+                let calls = routed.chain([(chosen.map_or(by, ServedBy::Named), own)]);
+                let calls = calls.chain(images.map(|it| (ServedBy::ImageTool, it)));
                 let calls = calls.chain(meter.iter().flat_map(Meter::svg_calls));
                 RequestCost::new(served, calls, reported.unwrap_or(asked), stated)
             }
@@ -188,6 +192,25 @@ impl RequestCost {
             details.add(name, &usage, cost);
         }
         bill
+    }
+
+    /// A reseller's own figure is better than the price list's, because its backends have different
+    /// prices. An operator's own price still comes first.
+    fn or_reported(mut self, served: &AttemptTarget, meter: &Meter) -> Self {
+        let model = served.model();
+        let is_trusted = |_: &_| {
+            model.is_price_listed && served.live.destination(served.model).profile.reports_cost
+        };
+        let Some(reported) = meter.reported_cost().filter(is_trusted) else {
+            return self;
+        };
+        let multiplier = served.live.price_multiplier(model.provider);
+        let multiplier = multiplier.unwrap_or(PriceMultiplier::ONE);
+        match reported {
+            ReportedCost::Total(cost) => (self.cost, self.is_exact) = (multiplier.of(cost), true),
+            ReportedCost::Fee(fee) => self.cost = self.cost.saturating_add(multiplier.of(fee)),
+        }
+        self
     }
 
     fn add(&mut self, price: &Price, terms: PriceTermsRef<'_>, usage: &Usage) -> NanoUsd {

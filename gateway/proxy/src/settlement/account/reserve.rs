@@ -16,7 +16,7 @@ impl RequestAccount {
         self.request.profile.select(candidate.model);
         let model = self.guard.live.policy.model(candidate.model);
         let profile = &self.request.profile;
-        self.prompt_estimate = model.estimate.estimate(profile.prompt_bytes);
+        self.prompt_estimate = profile.likely_prompt(model);
         // A strict limit has reserved only the counted tokens.
         if profile.counted.is_some() {
             self.prompt_estimate = self.prompt_estimate.min(candidate.demand.prompt_tokens);

@@ -11,6 +11,7 @@ impl RequestAccount {
     pub(crate) fn begin_session(&mut self) {
         self.guard.status = StatusCode::SWITCHING_PROTOCOLS.as_u16();
         self.reach = ReachedProviders::default();
+        self.end_checkpoints();
         self.note_first_event();
         self.guard.origin.timeline.enter(Phase::Generation);
         let now = self.guard.services.clock.now();

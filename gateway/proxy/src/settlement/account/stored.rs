@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster_store::StoredObject;
 use gateway_protocol::meter::Meter;
-use policy::{Reservation, Usage};
+use policy::Reservation;
 
 use super::RequestAccount;
 use crate::intake::route::ObjectKind;
@@ -68,18 +68,18 @@ impl RequestAccount {
     pub(super) fn defer(&mut self, mut response: StoredObject, reservation: Reservation) {
         self.describe_attempts(None);
         self.active = None;
-        let likely = Usage {
-            input: self.prompt_estimate.0,
-            output: self.pending_output(),
-            ..Usage::default()
-        };
+        // The provider completes it, whether or not a stream of it has a reader.
+        self.request.stream = false;
+        let likely = self.likely_usage(None);
         let terms = self.request.profile.terms.as_terms();
         let price = self.served.as_ref().map(|served| &served.model().price);
         let details = JobDetails {
             image_models: self.request.named_terms.image_models.clone(),
             completion_window: self.request.stored.completion_window.clone(),
-            prompt_tokens: likely.input,
-            output_tokens: likely.output,
+            prompt_tokens: likely.prompt(),
+            output_tokens: likely
+                .answer()
+                .max(self.meter.as_ref().map_or(0, Meter::output_tokens)),
             cost: price.map_or(0, |price| price.cost(&likely, terms).0),
             batch: None,
             record: self.guard.record().bounded(),
@@ -94,22 +94,5 @@ impl RequestAccount {
             details: Arc::new(details),
         };
         self.guard.services.jobs.add(job, reservation);
-    }
-
-    fn pending_output(&self) -> u64 {
-        let Some(served) = &self.served else {
-            return 0;
-        };
-        let model = served.model();
-        let profile = &self.request.profile;
-        let key = &self.request.caller.key.name;
-        let predicted = self
-            .guard
-            .services
-            .predictor
-            .output
-            .predict(key, &model.name);
-        let seen = self.meter.as_ref().map_or(0, Meter::output_tokens);
-        profile.likely_output(model, predicted).max(seen)
     }
 }

@@ -21,8 +21,9 @@ const BODY_MAX: usize = 32 * 1024 * 1024;
 const POLL_TIME: Duration = Duration::from_secs(30);
 const BATCH_POLL_TIME: Duration = Duration::from_secs(900);
 
-/// A job that has not ended after this time is settled with its estimate. Batches may take a day.
-const GIVE_UP: Duration = Duration::from_secs(3 * 86_400);
+/// A job that has not ended after this time is settled with its estimate. Azure lets a batch run
+/// beyond its window, and providers keep results for no longer than this.
+const GIVE_UP: Duration = Duration::from_secs(30 * 86_400);
 
 /// Polls a job of this node at once, and settles it if it has ended.
 pub(crate) async fn poll_now(services: &Services, object: &Arc<StoredObject>) {

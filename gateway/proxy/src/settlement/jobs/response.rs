@@ -42,13 +42,8 @@ fn result(services: &Services, job: &Job, meter: &Meter) -> Option<JobResult> {
             let calls: Vec<_> = meter.calls().collect();
             return Some(billed(services, job, &calls, meter.terms(), end));
         }
-        (None, _) if meter.usage_seen() => meter.partial(Tokens(details.estimate().prompt())),
-        (None, EndReason::UpstreamError) => Usage::default(),
-        // It ran for a while, and the provider does not say how far it got.
-        (None, _) => Usage {
-            output: 0,
-            ..details.estimate()
-        },
+        (None, EndReason::UpstreamError) if !meter.output_seen() => Usage::default(),
+        (None, _) => meter.partial(Tokens(details.estimate().prompt())),
     };
     Some(estimated(services, job, usage, end))
 }

@@ -87,10 +87,10 @@ models:
     price: free  # not in the price list
   - name: llama-3.1-8b-instant
     provider: groq
-    price: free  # not in the price list
+    price: catalogue  # not in the price list
   - name: nova-pro
     provider: bedrock
-    price: free  # not in the price list
+    price: catalogue  # not in the price list
   - name: gpt-4o
     provider: openai
     price: catalogue

@@ -36,7 +36,7 @@ providers:
 models:
   - name: "Modell Eins"
     provider: "Labor Zürich"
-    price: free  # not in the price list
+    price: catalogue  # not in the price list
   - name: gpt-6-luna
     provider: azure
     price: catalogue

@@ -59,7 +59,7 @@ models:
   - name: reports
     provider: azure
     upstream_name: reports-eu
-    price: free  # not in the price list
+    price: catalogue  # not in the price list
   - name: gpt-6-luna-openai
     provider: openai
     upstream_name: gpt-6-luna

@@ -194,7 +194,7 @@ models:
   - name: groq/llama-3.1-8b-instant
     provider: groq
     upstream_name: llama-3.1-8b-instant
-    price: free  # not in the price list
+    price: catalogue  # not in the price list
   - name: rerank
     provider: cohere
     upstream_name: rerank-english-v3.0

@@ -3,9 +3,10 @@
 use super::Check;
 use super::restarts::roll;
 use super::windows::timed_fleet;
-use crate::harness::client::chat;
-use crate::harness::eventually;
-use crate::isolated::harness::fleet::Fleet;
+use crate::harness::client::{Connection, chat};
+use crate::harness::conf::{KEY, key, model};
+use crate::harness::{Conf, Upstream, eventually};
+use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE};
 
 /// Each pays for 12 requests.
 const BUDGETS: &str = "budgets: [\
@@ -69,5 +70,70 @@ fn an_opening_balance_counts_on_all_nodes() {
     assert_eq!(provider.count(), 3);
     await_used(&fleet, "0.012");
     let audit = fleet.nodes[0].shown("/api/cluster/audit");
+    assert_eq!(audit["explained"], true, "{audit}");
+}
+
+#[test]
+fn a_budget_that_all_nodes_edit_at_once_counts_its_period_once() {
+    let _check = Check::begin("edited budgets");
+    let budgets = |name, month| {
+        format!(
+            "budgets: [{{limit_usd: 0.004, every: 1Y, name: {name}}}, \
+            {{limit_usd: 0.004, every: 1Y, fiscal_start: {month}, enforcement: strict}}]"
+        )
+    };
+    let (before, after) = (budgets("a", 2), budgets("b", 7));
+    let (_, provider, fleet) = timed_fleet(before.clone(), &[]);
+    for node in &fleet.nodes {
+        assert_eq!(node.ask(&chat(5)).status(), 200);
+    }
+    await_used(&fleet, "0.003");
+    std::thread::scope(|scope| {
+        for (number, node) in fleet.nodes.iter().enumerate() {
+            let mut conf = fleet.conf_of(number);
+            conf.keys = conf.keys.replace(&before, &after);
+            node.write_conf(&conf);
+            scope.spawn(|| assert_eq!(node.admin("POST", "/api/reload").status(), 200));
+        }
+    });
+    await_used(&fleet, "0.003");
+    eventually("a node admits the last request", || {
+        let mut nodes = fleet.nodes.iter();
+        nodes.find(|node| node.ask(&chat(5)).status() == 200)
+    });
+    await_used(&fleet, "0.004");
+    assert!(
+        fleet
+            .nodes
+            .iter()
+            .all(|it| it.ask(&chat(5)).status() == 429)
+    );
+    assert_eq!(provider.count(), 4);
+}
+
+#[test]
+fn all_nodes_count_the_requests_that_ran_in_a_crash() {
+    let _check = Check::begin("running requests in a crash");
+    let provider = Upstream::start(|exchange| _ = exchange.left_within(WHOLE));
+    let port = provider.address.port();
+    let plan = Plan {
+        conf: Box::new(move |mock| {
+            let mut conf = Conf::for_upstream((mock.ip(), port).into());
+            conf.models = model("gpt-4o-mini", "openai", "{input: 0, output: 200}", 5);
+            conf.keys = key("demo", KEY, "budgets: [{limit_usd: 1, every: never}]");
+            conf
+        }),
+        also: vec![provider.address],
+        ..Plan::limited("")
+    };
+    let mut fleet = Fleet::start(3, plan);
+    let mut connection = Connection::open(fleet.nodes[0].data);
+    connection.ask(&chat(5));
+    let seen = eventually("the provider has it", || provider.seen().pop());
+    fleet.nodes[0].await_checkpoint(seen.header("x-request-id").unwrap());
+    fleet.nodes[0].process.kill();
+    fleet.nodes[0].start_again();
+    await_used(&fleet, "0.001");
+    let audit = fleet.nodes[1].shown("/api/cluster/audit");
     assert_eq!(audit["explained"], true, "{audit}");
 }

@@ -108,6 +108,8 @@ fn a_conversation_is_written_as_items() {
     };
     let (body, ignored) = write_for("gpt-5.5", &request).unwrap();
     let input = json!([
+        {"type": "message", "role": "developer", "content": [
+            {"type": "input_text", "text": "You are"}, {"type": "input_text", "text": "helpful."}]},
         {"type": "message", "role": "user", "content": [{"type": "input_text", "text": "hi"}]},
         {"type": "message", "role": "developer",
             "content": [{"type": "input_text", "text": "Be brief."}]},
@@ -128,7 +130,6 @@ fn a_conversation_is_written_as_items() {
         body,
         json!({
             "model": "gpt-5.5",
-            "instructions": "You are\n\nhelpful.",
             "input": input,
             "include": ["reasoning.encrypted_content"],
             "store": false,
@@ -274,7 +275,7 @@ fn json_objects_are_asked_for_in_the_input() {
     let mut request = hi();
     request.format = OutputFormat::JsonObject;
     let (body, _) = write_for("gpt-5.5", &request).unwrap();
-    assert_eq!(body["input"][1]["role"], "developer");
+    assert_eq!(body["input"][0]["role"], "developer");
     request
         .messages
         .push(message(Role::User, vec![text("As JSON.")]));

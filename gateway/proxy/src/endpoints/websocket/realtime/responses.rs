@@ -205,6 +205,7 @@ impl Responses {
         account.note_received_output();
         account.note_relayed_output();
         account.top_up();
+        account.checkpoint_if_due(account.guard.started + elapsed);
         if stage == ResponseStage::Ends {
             let end = match account.guard.status {
                 200 => match account.end_response() {

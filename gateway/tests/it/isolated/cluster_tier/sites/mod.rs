@@ -1,6 +1,7 @@
 //! Edge sites: real processes that reach a cluster over TLS and a slow link.
 
 mod applies;
+mod bill;
 mod bundle;
 mod conditions;
 mod differential;

@@ -6,15 +6,13 @@
 use std::collections::BTreeMap;
 
 use cluster_store::{Basis, EndReason, UsageRecord};
+use gateway_proxy::{Services, new_record_id};
 use policy::{Cell, Charge, CounterId, NanoUsd, ScopeKind, Usage};
-
-use crate::intake::origin::new_record_id;
-use crate::state::services::Services;
 
 const ENDPOINT: &str = "opening_balance";
 
 /// Adds a charge to its counter, even beyond the limit, and records it.
-pub fn book_opening_balance(services: &Services, charge: Charge) {
+pub(crate) fn book_opening_balance(services: &Services, charge: Charge) {
     if charge.amount == 0 {
         return;
     }

@@ -1,0 +1,352 @@
+//! Makes a new or edited budget count what its owner has already spent in its period.
+//!
+//! A counter is named after its budget's owner, period and name, so an edit can begin an empty one. The
+//! node that makes the change then compares the usage records of the period with the counter in the
+//! store, and books the difference like an opening balance. For example, a team that has spent $80 this
+//! month gets a monthly budget of $100: the records show $80, the counter nothing, and $80 are booked.
+//!
+//! A second comparison finds nothing, so any number of nodes may make one, one at a time. It is repeated
+//! for a while, for the requests that were running and for nodes that get the change later.
+
+mod booking;
+mod list;
+mod spend;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use cluster::{FlushError, TaskLock};
+use cluster_store::{StoreError, UsageLog};
+use gateway_config::EntityKind;
+use gateway_config::live::LiveConfig;
+use gateway_proxy::Services;
+use parking_lot::Mutex;
+use policy::{Charge, CounterId, NanoUsd, ScopeKind, Timestamp};
+
+pub(crate) use self::booking::book_opening_balance;
+pub use self::list::ChangedPart;
+use self::list::{BudgetList, NewBudgets};
+pub(crate) use self::spend::{SERVED_MODEL, Shortfalls, covers_record, spend_query};
+
+/// The seconds after a change at which its budgets are compared with the records.
+const ROUNDS: [u64; 6] = [0, 2, 10, 60, 180, 600];
+
+/// How long a write, a plan or a start waits for the store.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// How often the list of budgets is saved, if the configuration has changed.
+const SAVE_EVERY: Duration = Duration::from_secs(60);
+
+/// The budgets that the node has had, so that a start notices an edit of its files.
+const FILE: &str = "budgets.json";
+
+pub(crate) const GAPS: &str = "the store lacks records of a new budget's period, so the budget counts too little; `tyr limits opening-balance` adds the rest";
+
+/// Why the earlier spend of new budgets is not known.
+#[derive(Debug, thiserror::Error)]
+pub enum CountError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Flush(#[from] FlushError),
+    #[error("another node is counting")]
+    Busy,
+    #[error("the store has not answered within {PATIENCE:?}")]
+    Slow,
+}
+
+/// Counts the earlier spend of the budgets that this node adds or edits.
+#[derive(Debug)]
+pub struct BudgetCounter {
+    services: Arc<Services>,
+    log: UsageLog,
+    lock: TaskLock,
+    path: PathBuf,
+    /// Locked during a comparison.
+    changes: Mutex<Vec<Change>>,
+    /// The revision of the configuration whose list is in the file.
+    saved: Mutex<Option<u64>>,
+}
+
+/// The budgets of one change, until their last round.
+#[derive(Debug)]
+struct Change {
+    budgets: NewBudgets,
+    made_at: Instant,
+    rounds_done: usize,
+}
+
+impl BudgetCounter {
+    /// Counts for what the files have changed while the node was stopped. Blocks for a few seconds at
+    /// most. `is_new_node`: no node has run in the data directory before.
+    pub fn start(
+        services: Arc<Services>,
+        node: &cluster::Node,
+        data_dir: &Path,
+        is_new_node: bool,
+    ) -> Arc<Self> {
+        let counter = Arc::new(Self {
+            services,
+            log: node.usage_log(),
+            lock: node.task_lock("budget_count"),
+            path: data_dir.join(FILE),
+            changes: Mutex::default(),
+            saved: Mutex::default(),
+        });
+        counter.count_at_start(is_new_node);
+        counter
+    }
+
+    /// Counts for the budgets that the running configuration has and `before` had not. Blocks for a few
+    /// seconds at most, and returns a warning if the count is late or incomplete.
+    pub fn count_since(
+        self: &Arc<Self>,
+        before: &LiveConfig,
+        part: &ChangedPart,
+    ) -> Option<String> {
+        let live = self.services.live.load_full();
+        let budgets = self.new_budgets(&self.list(before, part), &live, part);
+        if budgets.is_empty() {
+            return None;
+        }
+        match self.within_patience(|it| it.count(budgets)) {
+            Ok(has_gaps) => has_gaps.then(|| GAPS.to_owned()),
+            Err(error) => Some(format!(
+                "a new budget does not count the earlier spend of its period yet: {error}; Tyr tries again"
+            )),
+        }
+    }
+
+    /// Counts for the budgets that the files have got since the node last ran. Without a list of that
+    /// time, a new node takes those for new that have never counted anything. A node that has run before
+    /// lacks the list only after an upgrade, which must change no count.
+    fn count_at_start(self: &Arc<Self>, is_new_node: bool) {
+        let saved = std::fs::read(&self.path).ok();
+        let saved = saved.and_then(|json| BudgetList::from_json(&json).ok());
+        let live = self.services.live.load_full();
+        let before = saved.as_ref();
+        let budgets = self.new_budgets(
+            before.unwrap_or(&BudgetList::default()),
+            &live,
+            &ChangedPart::All,
+        );
+        let is_listed = saved.is_some();
+        if budgets.is_empty() || !is_listed && !is_new_node {
+            return self.save();
+        }
+        let counted = self.within_patience(move |it| {
+            if is_listed {
+                return it.count(budgets);
+            }
+            let found = spend::shortfalls(&live, &budgets, &it.log, it.now())?.budgets;
+            let unused = found.into_iter().filter(|(_, it)| it.counted == 0);
+            it.count(
+                unused
+                    .map(|(id, _)| (id.without_generation(), None))
+                    .collect(),
+            )
+        });
+        match counted {
+            Ok(_) => self.save(),
+            Err(error) => {
+                tracing::warn!(%error, "the node starts before new budgets count their earlier spend");
+            }
+        }
+    }
+
+    /// Returns what the new budgets of a proposed configuration would begin with. Blocks for a few
+    /// seconds at most.
+    pub(crate) fn preview(
+        self: &Arc<Self>,
+        before: &LiveConfig,
+        after: &Arc<LiveConfig>,
+    ) -> Result<Shortfalls, CountError> {
+        let all = &ChangedPart::All;
+        let (budgets, after) = (
+            self.new_budgets(&self.list(before, all), after, all),
+            Arc::clone(after),
+        );
+        if budgets.is_empty() {
+            return Ok(Shortfalls::default());
+        }
+        self.within_patience(move |it| {
+            it.services.recorder.flush()?;
+            Ok(spend::shortfalls(&after, &budgets, &it.log, it.now())?)
+        })
+    }
+
+    /// Makes the later rounds, and saves the list. Must not run on a thread that serves requests.
+    pub async fn run(self: Arc<Self>) {
+        let (mut saved_at, mut has_failed) = (Instant::now(), false);
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let is_save_due = saved_at.elapsed() >= SAVE_EVERY;
+            if is_save_due {
+                saved_at = Instant::now();
+            } else if self.changes.try_lock().is_none_or(|it| it.is_empty()) {
+                continue;
+            }
+            let counter = Arc::clone(&self);
+            let round = tokio::task::spawn_blocking(move || {
+                counter.count_due()?;
+                if is_save_due {
+                    counter.save();
+                }
+                Ok::<_, CountError>(())
+            });
+            match round.await {
+                Ok(Err(CountError::Busy)) | Err(_) => {}
+                Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
+                    tracing::warn!(%error, "cannot count the earlier spend of a new budget yet");
+                }
+                Ok(result) => has_failed = result.is_err(),
+            }
+        }
+    }
+
+    /// Saves the list of budgets, unless one of them still waits for its first count.
+    pub fn save(&self) {
+        let live = self.services.live.load_full();
+        let changes = self.changes.try_lock_for(PATIENCE);
+        if changes.is_none_or(|all| all.iter().any(|it| it.rounds_done == 0)) {
+            return;
+        }
+        let mut saved = self.saved.lock();
+        if *saved == Some(live.policy.revision()) {
+            return;
+        }
+        let json = self.list(&live, &ChangedPart::All).to_json();
+        let written = json.map_err(std::io::Error::from).and_then(|json| {
+            match std::fs::read(&self.path).is_ok_and(|known| known == json) {
+                true => Ok(()),
+                false => durable_file::replace_shared_file(&self.path, &json),
+            }
+        });
+        match written {
+            Ok(()) => *saved = Some(live.policy.revision()),
+            Err(error) => tracing::warn!(%error, "cannot save the list of budgets"),
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.services.clock.now()
+    }
+
+    fn list(&self, live: &LiveConfig, part: &ChangedPart) -> BudgetList {
+        BudgetList::of(&live.policy, part, self.now())
+    }
+
+    fn new_budgets(
+        &self,
+        before: &BudgetList,
+        after: &LiveConfig,
+        part: &ChangedPart,
+    ) -> NewBudgets {
+        let mut budgets = self.list(after, part).new_since(before);
+        if self.services.site.is_some() {
+            budgets.retain(|id, _| is_in_site_file(after, id));
+        }
+        budgets
+    }
+
+    /// The work goes on if it takes longer.
+    fn within_patience<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, CountError> + Send + 'static,
+    ) -> Result<T, CountError> {
+        let ((sender, result), counter) = (mpsc::sync_channel(1), Arc::clone(self));
+        let thread = std::thread::Builder::new().name("tyr-budgets".to_owned());
+        // Without a thread the sender is dropped, which ends the wait.
+        let _ = thread.spawn(move || sender.send(work(&counter)).is_ok());
+        result
+            .recv_timeout(PATIENCE)
+            .map_err(|_| CountError::Slow)?
+    }
+
+    /// Makes the first round of a change. Returns true if records of a period are missing.
+    fn count(&self, budgets: NewBudgets) -> Result<bool, CountError> {
+        let made_at = Instant::now();
+        self.changes
+            .lock()
+            .extend((!budgets.is_empty()).then_some(Change {
+                budgets,
+                made_at,
+                rounds_done: 0,
+            }));
+        loop {
+            match self.count_due() {
+                Err(CountError::Busy) if made_at.elapsed() < PATIENCE => {
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn count_due(&self) -> Result<bool, CountError> {
+        let (mut changes, now) = (self.changes.lock(), Instant::now());
+        let passed = |change: &Change| {
+            let age = now.saturating_duration_since(change.made_at).as_secs();
+            ROUNDS.iter().filter(|round| **round <= age).count()
+        };
+        let due = changes.iter().filter(|it| passed(it) > it.rounds_done);
+        let budgets = NewBudgets::from_iter(due.flat_map(|it| it.budgets.clone()));
+        if budgets.is_empty() {
+            return Ok(false);
+        }
+        let has_gaps = self.lock.try_with(|| self.book(&budgets))?;
+        let has_gaps = has_gaps.ok_or(CountError::Busy)?;
+        if has_gaps && changes.iter().any(|it| it.rounds_done == 0) {
+            tracing::warn!("{GAPS}");
+        }
+        changes.retain_mut(|change| {
+            change.rounds_done = passed(change);
+            change.rounds_done < ROUNDS.len()
+        });
+        Ok(has_gaps)
+    }
+
+    fn book(&self, budgets: &NewBudgets) -> Result<bool, CountError> {
+        let (services, now) = (&self.services, self.now());
+        services.recorder.flush()?;
+        let found = spend::shortfalls(&services.live.load_full(), budgets, &self.log, now)?;
+        for (id, shortfall) in &found.budgets {
+            let epoch = id.epoch(now);
+            let charge = Charge {
+                counter: id.to_string().into(),
+                epoch,
+                amount: shortfall.missing,
+                expires_at: id.expires_at(epoch).unwrap_or(Timestamp::NEVER),
+            };
+            book_opening_balance(services, charge);
+        }
+        if !found.budgets.is_empty() {
+            let amounts = found.budgets.values().map(|it| NanoUsd(it.missing));
+            let usd = amounts
+                .fold(NanoUsd::ZERO, NanoUsd::saturating_add)
+                .to_decimal();
+            tracing::info!(
+                budgets = found.budgets.len(),
+                usd,
+                "new budgets count earlier spend"
+            );
+            // The next node to compare must find these amounts.
+            services.recorder.flush()?;
+        }
+        Ok(found.has_gaps)
+    }
+}
+
+/// The hub counts for every other budget of a site, and its usage is not in the site's store.
+fn is_in_site_file(live: &LiveConfig, id: &CounterId) -> bool {
+    let (kind, name) = match id.scope {
+        ScopeKind::McpServer => (EntityKind::McpServer, &*id.entity),
+        ScopeKind::Provider | ScopeKind::Model => {
+            let provider = id.entity.split('/').next().unwrap_or_default();
+            (EntityKind::Provider, provider)
+        }
+        _ => return false,
+    };
+    live.entries.file_entity(kind, name).is_some()
+}

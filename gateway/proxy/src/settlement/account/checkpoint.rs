@@ -1,0 +1,98 @@
+//! Saves what a long request would be charged if the node crashed.
+//!
+//! A checkpoint is the usage record that the request would get now. The journal keeps it until the request
+//! is settled, and the next start stores those that are left. Whatever waits for a provider calls
+//! [`RequestAccount::checkpoint_if_due`], so a short request writes nothing.
+
+use std::time::{Duration, Instant};
+
+use cluster_store::{Basis, Concern, EndReason, UsageDetails, UsageRecord};
+use policy::{ActualUsage, NanoUsd, Usage};
+
+use super::RequestAccount;
+
+/// With the journal's commit interval, the first checkpoint is on disk within a second.
+pub(super) const FIRST_AFTER: Duration = Duration::from_millis(800);
+
+/// The `reason` of such a record.
+const REASON: &str = "node_crashed";
+
+/// The checkpoints of one request.
+#[derive(Debug)]
+pub(super) struct Checkpoints {
+    pub(super) due_at: Instant,
+    /// The attempts and the cost in the latest one.
+    pub(super) written: Option<(u32, NanoUsd)>,
+}
+
+impl RequestAccount {
+    /// When [`Self::checkpoint_if_due`] must be called next.
+    pub(crate) fn checkpoint_at(&self) -> Instant {
+        self.checkpoints.due_at
+    }
+
+    pub(crate) fn checkpoint_if_due(&mut self, now: Instant) {
+        if now >= self.checkpoints.due_at {
+            // The intervals grow with the request's age, so an hour takes some twenty checks.
+            self.checkpoints.due_at = now + (now - self.guard.started) / 2;
+            self.write_checkpoint();
+        }
+    }
+
+    fn write_checkpoint(&mut self) {
+        let (Some(reservation), Some(served)) = (&self.guard.reservation, &self.served) else {
+            return;
+        };
+        // A realtime session is charged by its responses, and a background response by its job.
+        if !self.reach.any || self.is_pending() {
+            return;
+        }
+        let (usage, basis) = match self.in_attempt {
+            true => self.usage(EndReason::Shutdown),
+            false => (Usage::default(), Basis::None),
+        };
+        let cost = self.bill(&usage, basis).map_or(NanoUsd::ZERO, |it| it.cost);
+        let has_changed = self.checkpoints.written.is_none_or(|(attempts, before)| {
+            attempts != self.attempts || cost.0.abs_diff(before.0) > before.0 / 20
+        });
+        if !has_changed {
+            return;
+        }
+        let charges = reservation.charges_for(&ActualUsage {
+            requests: 1,
+            tokens: self.request.profile.used_tokens(served.model(), &usage),
+            cost,
+        });
+        let details = UsageDetails {
+            concern: Some(Concern::Node),
+            reason: Some(REASON.to_owned()),
+            ..UsageDetails::default()
+        };
+        let record = UsageRecord {
+            model_served: Some(served.model().name.to_string()),
+            provider: Some(served.provider.to_string()),
+            credential: Some(served.credential.to_string()),
+            usage,
+            cost,
+            basis: Basis::PartialEstimate,
+            attempts: self.attempts,
+            end: EndReason::Shutdown,
+            details: Some(Box::new(details)),
+            charges,
+            ..self.guard.record()
+        };
+        let earlier = self.abandoned.iter().map(|it| self.record_of(it));
+        let records = earlier.chain([record]).collect();
+        let recorder = &self.guard.services.recorder;
+        recorder.checkpoint(&self.guard.origin.record_id, records);
+        self.checkpoints.written = Some((self.attempts, cost));
+    }
+
+    /// Call it after the final record was handed to the journal.
+    pub(super) fn end_checkpoints(&mut self) {
+        if self.checkpoints.written.take().is_some() {
+            let recorder = &self.guard.services.recorder;
+            recorder.checkpoint(&self.guard.origin.record_id, Vec::new());
+        }
+    }
+}

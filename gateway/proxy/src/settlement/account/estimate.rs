@@ -1,0 +1,79 @@
+//! Estimates the usage that a provider has not reported.
+//!
+//! Disconnects, timeouts, lost connections, crashes, zeros and absent counts all end here. What the
+//! provider has counted stays. The rest is what reservations take for the likely use: the prompt with its
+//! usual cached part, and the output of this key's recent responses.
+
+use gateway_protocol::meter::Meter;
+use policy::{Capability, Model, OutputLength, Tokens, Usage};
+
+use super::RequestAccount;
+use crate::limits::demand::{COLD_OUTPUT, cache_user};
+
+impl RequestAccount {
+    /// What the provider probably bills if the current attempt ends now. `meter` has read its response
+    /// so far.
+    pub(super) fn likely_usage(&self, meter: Option<&Meter>) -> Usage {
+        let profile = &self.request.profile;
+        let served = self.served.as_ref();
+        let Some(served) = served.filter(|_| !profile.endpoint.counts_tokens()) else {
+            return Usage::default();
+        };
+        let model = served.model();
+        if self.is_media() {
+            return profile.billed_usage(model, None, 0).0;
+        }
+        let mut usage = meter.map_or_else(Usage::default, |it| it.partial(Tokens::ZERO));
+        if usage.prompt() == 0 {
+            usage = usage.plus(&self.likely_prompt(model));
+        }
+        if meter.is_some_and(Meter::has_counted_output) {
+            return usage;
+        }
+        let has_finished = meter.is_some_and(|it| it.saw_finish() || it.saw_terminal());
+        let mean = self.mean_output(model, has_finished);
+        let responses = profile.answers.max(1);
+        let most = profile.most_output(model).saturating_mul(responses);
+        let hidden = mean.hidden.saturating_mul(responses);
+        let room = most.saturating_sub(usage.answer());
+        usage.reasoning += hidden.saturating_sub(usage.reasoning).min(room);
+        // A provider notices that a stream has lost its reader. Any other response it completes.
+        if !self.request.stream && !has_finished {
+            let all = mean.all.saturating_mul(responses).min(most);
+            usage = usage.plus(&profile.answer.usage(0, all.saturating_sub(usage.answer())));
+        }
+        usage
+    }
+
+    /// The usage for a translated client, if the response has ended and the provider has left out a count.
+    pub(crate) fn missing_usage(&self) -> Option<Usage> {
+        let meter = self.meter.as_ref()?;
+        let is_missing = (meter.saw_finish() || meter.saw_terminal()) && meter.reported().is_none();
+        is_missing.then(|| self.likely_usage(Some(meter)))
+    }
+
+    fn likely_prompt(&self, model: &Model) -> Usage {
+        let media = self.request.profile.media.usage_at(&model.identity);
+        let candidate = self.request.candidates.get(self.choice);
+        let cached = candidate.map_or(Tokens::ZERO, |it| it.demand.cached);
+        let user = cache_user(&self.guard.live.policy, &self.request.caller.key, model);
+        let cache = &self.guard.services.predictor.cache;
+        let mut usage = cache.divide(user, self.prompt_estimate, cached);
+        // Audio and video have prices of their own.
+        usage.audio_input = media.audio_input.min(usage.input);
+        usage.video_input = media.video_input.min(usage.input - usage.audio_input);
+        usage.input -= usage.media_input();
+        usage
+    }
+
+    /// Before the first report, a response that was cut off is taken to be as long as reservations assume.
+    fn mean_output(&self, model: &Model, has_finished: bool) -> OutputLength {
+        let lengths = &self.guard.services.predictor.output;
+        let learnt = lengths.mean(&self.request.caller.key.name, &model.name);
+        let reasons = model.capabilities.supports(Capability::Reasoning) == Some(true);
+        learnt.unwrap_or(OutputLength {
+            all: COLD_OUTPUT,
+            hidden: COLD_OUTPUT * u64::from(reasons && !has_finished),
+        })
+    }
+}
