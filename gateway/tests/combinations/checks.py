@@ -26,6 +26,10 @@ def served(trial):
 def booked_once(trial):
     if trial.booked != trial.billed:
         yield f"the provider billed {trial.billed}, and Tyr booked {trial.booked}"
+    # This provider always reports usage, so neither a checkpoint nor a fault may leave an estimate.
+    for record in trial.records:
+        if record["cost_nano_usd"] and record["basis"] != "reported":
+            yield f"{record['request_id']} has the basis {record['basis']}"
 
 
 def limits_hold(trial):

@@ -303,7 +303,7 @@ fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
             opening_balance::set,
         )
         .needs(limits, Run)
-        .with_summary("Makes a budget count what was spent before it existed, or any other amount.")
+        .with_summary("Adds spend to a budget that the usage records lack, such as that at a previous gateway.")
         .with_body(schema_of::<opening_balance::OpeningBalanceRequest>)
         .with_response(200, schema_of::<opening_balance::OpeningBalanceResponse>)
         .with_errors(&[400, 404, 409, 503]),

@@ -49,7 +49,7 @@ pub(crate) enum LimitsCommand {
         #[arg(long, value_parser = future_time)]
         until: Option<String>,
     },
-    /// Make a budget count what was spent in its period before it existed.
+    /// Add spend to a budget that the usage records lack, such as that at a previous gateway.
     OpeningBalance {
         /// As `tyr limits list` shows it.
         #[arg(required_unless_present = "from")]

@@ -51,8 +51,9 @@ impl ImportPlan {
                 (Some((name, _)), _) => model.listed = Some(name),
                 (None, Some(_)) => model.listed = None,
                 (None, None) => {
+                    // Only software that operators run themselves is known without a key.
                     let is_server =
-                        vendor::find(&provider.name).is_some_and(|it| it.server.is_some());
+                        vendor::find(&provider.name).is_some_and(|it| it.key_variable.is_none());
                     let is_own = is_server || is_private(&provider.base_url);
                     let similar = similar(&list, provider, model).filter(|_| !is_own);
                     let costs = match &similar {

@@ -84,12 +84,12 @@ impl Providers {
         let mut history = vec![text("user", random.random_range(2_000..4_000))];
         for turn in 0.. {
             let fate = match FAULTS.get(random.random_range(0..2 * FAULTS.len())) {
-                _ if turn == TURNS => Fate::Interrupted,
+                _ if turn == TURNS => Fate::LosesNode,
                 Some(fault) if turn > 3 => *fault,
                 _ => Fate::Completes,
             };
             let is_stream = match fate {
-                Fate::Interrupted | Fate::TimesOut => true,
+                Fate::Interrupted | Fate::LosesNode | Fate::TimesOut => true,
                 Fate::Abandoned => false,
                 _ => random.random(),
             };
@@ -113,7 +113,7 @@ impl Providers {
             let body = json!({"model": "coder", "stream": is_stream, "messages": messages, "user": script});
             let ask = Ask::post("/v1/chat/completions", &body).bearer(KEY);
             match fate {
-                _ if turn == TURNS => return ask,
+                Fate::LosesNode => return ask,
                 Fate::Interrupted => open_stream(node, &ask).leave(),
                 Fate::Abandoned => {
                     let mut connection = Connection::open(node.data);
@@ -171,7 +171,7 @@ impl Providers {
             error * 100.0,
             share * 100.0
         );
-        assert!(error.abs() < 0.05 && share > 0.15, "{error} {share}");
+        assert!(error.abs() < 0.05 && share > 0.1, "{error} {share}");
         exact + estimate
     }
 }
@@ -179,7 +179,8 @@ impl Providers {
 fn open_stream(node: &Node, ask: &Ask) -> Connection {
     let mut connection = Connection::open(node.data);
     connection.ask(ask);
-    assert_eq!(connection.head().unwrap().status, 200);
+    let head = connection.head().unwrap();
+    assert_eq!(head.status, 200, "{head:?}");
     connection.piece().unwrap();
     connection
 }

@@ -20,8 +20,10 @@ const LONG: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
     Completes,
-    /// The stream stays open after its first words, until the client or its node is gone.
+    /// The client leaves after the first words. The stream still ends if Tyr reads on, as for a strict budget.
     Interrupted,
+    /// The stream stays open after its first words, until the node is gone.
+    LosesNode,
     /// The client leaves before the whole response is ready.
     Abandoned,
     TimesOut,
@@ -72,7 +74,10 @@ fn respond(name: &'static str, ledger: &Mutex<Ledger>, exchange: &mut Exchange) 
     let mut books = ledger.lock().unwrap();
     let attempt = books.attempts.entry(script.seed).or_default();
     *attempt += 1;
-    let is_fault = !matches!(script.fate, Fate::Interrupted | Fate::ReportsZeros);
+    let is_fault = !matches!(
+        script.fate,
+        Fate::Interrupted | Fate::LosesNode | Fate::ReportsZeros
+    );
     let fate = if is_fault && *attempt > 1 {
         Fate::Completes
     } else {
@@ -89,7 +94,7 @@ fn respond(name: &'static str, ledger: &Mutex<Ledger>, exchange: &mut Exchange) 
     let (hidden, is_stream) = (random.random_range(300..1_500), body["stream"] == true);
     // A stream that nobody reads ends after the reasoning.
     let words = match fate {
-        Fate::Interrupted => 5,
+        Fate::Interrupted | Fate::LosesNode => 5,
         Fate::TimesOut | Fate::LosesConnection if is_stream => 0,
         _ => random.random_range(100..500_u64),
     };
@@ -132,8 +137,12 @@ fn deliver(exchange: &mut Exchange, fate: Fate, is_stream: bool, text: &str, usa
         _ => {
             exchange.stream();
             exchange.event(&chat_chunk(text));
-            if fate == Fate::Interrupted {
-                exchange.left_within(LONG);
+            let left_after = match fate {
+                Fate::Interrupted => exchange.left_within(Duration::from_secs(1)),
+                Fate::LosesNode => exchange.left_within(LONG),
+                _ => None,
+            };
+            if left_after.is_some() {
                 return;
             }
             let finish = json!([{"index": 0, "delta": {}, "finish_reason": "stop"}]);

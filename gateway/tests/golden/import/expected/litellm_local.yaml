@@ -62,7 +62,7 @@ models:
   - name: qwen-coder
     provider: hosted_vllm
     upstream_name: Qwen/Qwen3-Coder-30B
-    price: catalogue  # not in the price list
+    price: free  # not in the price list
   - name: whatever
     provider: lm_studio
     upstream_name: loaded-model

@@ -6,11 +6,13 @@ use crate::provider_bill::Providers;
 #[test]
 fn the_hub_agrees_with_the_ledger_of_a_sites_providers() {
     let hub = Hub::start(1);
-    let (providers, mut conf) = (Providers::start(), hub.site_conf(&hub.create("")));
+    let providers = Providers::start();
+    let mut conf = hub.site_conf(&hub.create("--offline-allowance 50"));
     (conf.providers, conf.models) = Default::default();
     // The site's own provider takes the place of the hub's.
     providers.add_to(&mut conf, ["local", "openai"]);
     let mut site = Node::start(&conf);
+    hub.await_allowance(50);
     providers.run_agents(&mut site, 2);
     let counted = policy::NanoUsd(providers.compare(hub.node()));
     eventually("the budget has all of it", || {
