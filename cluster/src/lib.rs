@@ -69,7 +69,9 @@ pub use cluster_core::config::{
 pub use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 pub use cluster_core::key_id::KeyId;
 pub use cluster_core::lease::STRANDED_AFTER;
-pub use cluster_core::message::{ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome};
+pub use cluster_core::message::{
+    CAP_CLAIMS, ConfigurationMark, NOTICE_BYTES, Notice, OUTCOME_BYTES, Outcome,
+};
 pub use cluster_core::origin::{NodeKey, Origin};
 pub use cluster_core::view::{
     AppliedOn, ClusterView, DegradedReason, ForgottenLeases, LeaseView, LimitView, MemberView,

@@ -29,6 +29,7 @@ ENTITIES = """providers:
     kind: openai
     base_url: http://{provider}/v1
     allow_private_addresses: true
+    forward_headers: [x-mock]
     keys: [{{name: main, value: any}}]
 models:
 {models}

@@ -321,7 +321,7 @@ pub(crate) fn bytes(file: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn read(file: &Path) -> io::Result<String> {
-    crate::encoding::decode(bytes(file)?).map_err(io::Error::other)
+    crate::encoding::decode(&bytes(file)?).map_err(io::Error::other)
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Problem {

@@ -30,6 +30,7 @@ mod keys;
 mod lead_edits;
 mod limits;
 mod many_keys;
+mod new_fields;
 mod notifier;
 mod opening_balance;
 pub mod preview;

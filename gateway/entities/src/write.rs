@@ -148,6 +148,7 @@ impl EntityService {
         stored: Option<&Value>,
     ) -> Result<EntityDraft, EntityWriteError> {
         let draft = validate(kind, body, stored, &state.ring)?;
+        self.refuse_new_fields(kind, &draft.body)?;
         match kind {
             EntityKind::LimitOverride => {
                 super::limits::validate_override(live, draft, self.running.parts.clock.now())

@@ -143,7 +143,7 @@ pub enum ImportError {
 /// # Errors
 /// If the file cannot be parsed.
 pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, ImportError> {
-    let text = gateway_config::encoding::decode(file.to_vec())?;
+    let text = gateway_config::encoding::decode(file)?;
     let mut notes = Notes::default();
     let mut plan = match format {
         Format::Bifrost => {

@@ -6,6 +6,8 @@
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use base64::{Engine as _, alphabet};
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::Encoding;
 
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
@@ -15,23 +17,21 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
 );
 /// This much base64 shows most binary files, so that a photo is not decoded.
 const HEAD_LENGTH: usize = 256;
+const SAMPLE_BYTES: usize = 16 * 1024;
 
-/// Returns the text of a file in base64: UTF-8, UTF-16 with a byte order mark, or Latin-1.
+/// Returns the text of a file in base64: UTF-8, UTF-16 with a byte order mark, or a legacy encoding.
 pub fn decode(base64: &str) -> Option<String> {
     if is_binary(&bytes_of(base64, HEAD_LENGTH)?) {
         return None;
     }
     let bytes = bytes_of(base64, usize::MAX)?;
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = rest.as_chunks().0.iter().copied().map(unit);
-        char::decode_utf16(units).map(Result::ok).collect()
-    };
-    match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ if is_binary(&bytes) => None,
-        _ => String::from_utf8(bytes).map_or_else(|error| latin1(error.as_bytes()), Some),
+    if is_binary(&bytes) {
+        return None;
     }
+    if let Some((encoding, _)) = Encoding::for_bom(&bytes) {
+        return Some(encoding.decode(&bytes).0.into_owned());
+    }
+    String::from_utf8(bytes).map_or_else(|error| legacy_text(error.as_bytes()), Some)
 }
 
 /// Returns a text as UTF-8 in base64.
@@ -68,12 +68,21 @@ pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     bytes.starts_with(b"%PDF") || !is_utf16 && bytes.contains(&0)
 }
 
-/// Spreadsheets export such files. Any bytes are valid Latin-1, so they must also look like text.
-fn latin1(bytes: &[u8]) -> Option<String> {
+/// Spreadsheets export such files. Any bytes are valid in some encoding, so they must also look like text.
+fn legacy_text(bytes: &[u8]) -> Option<String> {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    let ascii = bytes.iter().filter(|byte| byte.is_ascii()).count();
-    (2 * ascii > bytes.len() && !bytes.iter().any(is_control))
-        .then(|| bytes.iter().copied().map(char::from).collect())
+    let has_layout = bytes.iter().any(|byte| b"\n ,;\t".contains(byte));
+    let is_mostly_ascii = 2 * bytes.iter().filter(|byte| byte.is_ascii()).count() > bytes.len();
+    if bytes.iter().any(is_control) || !(has_layout || is_mostly_ascii) {
+        return None;
+    }
+    // The detector is slow, so it reads only a sample that begins near the first legacy character.
+    let start = Encoding::ascii_valid_up_to(bytes).saturating_sub(64);
+    let end = bytes.len().min(start + SAMPLE_BYTES);
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(&bytes[start..end], end == bytes.len());
+    let encoding = detector.guess(None, Utf8Detection::Deny);
+    Some(encoding.decode(bytes).0.into_owned())
 }
 
 #[cfg(test)]
@@ -87,6 +96,12 @@ mod tests {
         for (bytes, expected) in [
             ("Zoë?>".as_bytes(), Some("Zoë?>")),
             (b"Zo\xeb,1", Some("Zoë,1")),
+            (b"\x93Pro\x94 \x96 120 \x80", Some("“Pro” – 120 €")),
+            (
+                b"\xf6\xe5\xed\xe0 \xf2\xee\xe2\xe0\xf0\xe0",
+                Some("цена товара"),
+            ),
+            (b"\xef\xbb\xbfid", Some("id")),
             (b"\xff\xfeZ\0\xeb\0", Some("Zë")),
             (b"\xfe\xff\0Z\0\xeb", Some("Zë")),
             (long.as_bytes(), Some(&*long)),

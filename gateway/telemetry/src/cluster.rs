@@ -9,6 +9,7 @@ use std::time::Duration;
 use cluster_core::view::{
     ClusterStats, ClusterView, DegradedReason, LimitView, MemberState, MemberView,
 };
+use policy::{CounterId, ScopeKind};
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 use crate::factory::{MetricFactory, advance_to, saturating_i64};
@@ -111,11 +112,11 @@ impl ClusterMetrics {
             cells_refused: make.counters("tyr_cluster_cells_refused_total", "Counter values of other nodes that this node refused: there are too many (`full`), or their window begins more than a minute ahead (`ahead`), so a clock is wrong.", &["reason"]),
             flush_lag: make.real_gauge("tyr_cluster_flush_lag_seconds", "Age of the oldest counter value that is not in the store yet."),
             sync_lag: make.real_gauge("tyr_cluster_sync_lag_seconds", "Time until all nodes know of an admission, highest measured value."),
-            overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of each of the 200 fullest limits, in its unit; nano-dollars for budgets.", &["limit"]),
+            overshoot_bound: make.real_gauges("tyr_cluster_overshoot_bound", "Maximum overshoot of each of the 200 fullest limits except those of end users, in its unit; nano-dollars for budgets.", &["limit"]),
             overshoot_observed: make.real_gauges("tyr_cluster_overshoot_observed", "Observed overshoot of a limit in its current window.", &["limit"]),
             free_rights: make.real_gauges("tyr_cluster_free_rights", "What this node has left of its lease of a strict limit, in the limit's unit; nano-dollars for budgets.", &["limit"]),
             runway: make.real_gauges("tyr_cluster_rights_runway_seconds", "How long the lease of this node lasts at the present rate. Absent while the node does not use the limit.", &["limit"]),
-            stranded: make.real_gauges("tyr_cluster_stranded_leases", "Amount of a strict limit that counts as used because failed nodes had leased it, for up to 200 limits. All nodes report the same.", &["limit"]),
+            stranded: make.real_gauges("tyr_cluster_stranded_leases", "Amount of a strict limit that counts as used because failed nodes had leased it, for up to 200 limits; `user` is the sum of end users. All nodes report the same.", &["limit"]),
         }
     }
 
@@ -181,7 +182,9 @@ impl ClusterMetrics {
         self.free_rights.reset();
         self.runway.reset();
         for limit in limits {
-            let name = limit.counter.without_generation().to_string();
+            let Some(name) = label_of(&limit.counter) else {
+                continue;
+            };
             let label = [name.as_str()];
             if let Some(bound) = limit.overshoot_bound {
                 let gauge = self.overshoot_bound.with_label_values(&label);
@@ -206,7 +209,8 @@ impl ClusterMetrics {
             .stranded
             .chunk_by(|one, other| one.counter == other.counter);
         for lease in of_limits.take(cluster_core::view::VIEW_LIMITS).flatten() {
-            let name = lease.counter.without_generation().to_string();
+            // Those of all end users are one series, so that an alert still sees them.
+            let name = label_of(&lease.counter).unwrap_or_else(|| "user".to_owned());
             self.stranded
                 .with_label_values(&[name])
                 .add(lease.amount as f64);
@@ -275,6 +279,11 @@ impl ClusterMetrics {
 fn seconds_of(millis: i64) -> f64 {
     let length = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
     if millis < 0 { -length } else { length }
+}
+
+/// Returns `None` for the limit of an end user, because anybody may read the metrics.
+fn label_of(counter: &CounterId) -> Option<String> {
+    (counter.scope != ScopeKind::User).then(|| counter.without_generation().to_string())
 }
 
 /// The word for a state.

@@ -211,13 +211,13 @@ fn a_member_that_left_leaves_the_metrics_and_counts_never_fall() {
     let sent = r#"tyr_cluster_bytes_total{channel="gossip",direction="sent"}"#;
     assert_eq!(of(sent), Some(100.0));
     let mut later = view("n3");
-    later.limits.clear();
+    later.limits[0].counter = "user/ann@shop.test/requests/1m/sliding".parse().unwrap();
     later.figures = ClusterStats::default();
     metrics.observe_cluster(&later);
     let all = samples(&metrics.render());
     assert!(all.contains_key(r#"tyr_cluster_peer_up{peer="n3"}"#));
     assert!(!all.contains_key(r#"tyr_cluster_peer_up{peer="n2"}"#));
-    assert!(!all.contains_key(bound));
+    assert!(!all.contains_key(bound) && !metrics.render().contains("ann@"));
     assert_eq!(all.get(sent), Some(&100.0));
 }
 

@@ -138,6 +138,7 @@ providers:
     kind: openai
     base_url: {mock.url}/v1
     allow_private_addresses: true
+    forward_headers: [x-mock]
     keys: [{{name: main, value: any}}]
 models: [{{name: model, provider: mock, price: free}}]
 virtual_keys: [{{name: test, value: {KEY}, providers: [{{name: mock}}]}}]

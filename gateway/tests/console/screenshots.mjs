@@ -28,6 +28,7 @@ const conf = {
     kind: name,
     base_url: `http://${mock}/v1`,
     allow_private_addresses: true,
+    forward_headers: ["x-mock"],
     keys: [{ name: "main", value: "sk-mock" }],
   })),
   models: KEYS.map(([, , provider, name]) => ({ name, provider, price: "catalogue" })),

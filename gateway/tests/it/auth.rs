@@ -255,13 +255,13 @@ fn no_header_carries_the_virtual_key_to_a_provider() {
     let (upstream, node) = node();
     let request = unsigned("/v1/chat/completions")
         .bearer(KEY)
-        .header("helicone-auth", &format!("Bearer {KEY}"))
-        .header("referer", &format!("https://app.example/?key={KEY}&a=1"))
+        .header("x-mock", &format!("Bearer {KEY}"))
+        .header("user-agent", &format!("https://app.example/?key={KEY}&a=1"))
         .header("x-request-id", KEY)
-        .header("x-title", "kept");
+        .header("x-app", "kept");
     assert_eq!(node.ask(&request).status(), 200);
     let seen = &upstream.seen()[0];
-    assert_eq!(seen.header("x-title"), Some("kept"));
+    assert_eq!(seen.header("x-app"), Some("kept"));
     for (name, value) in &seen.headers {
         assert!(!value.contains(KEY), "{name}");
     }

@@ -148,6 +148,9 @@ fn a_crash_leaves_one_record_of_each_long_request_and_short_ones_write_no_more()
     }
     ended.leave();
     node.records_exactly(2);
+    eventually("its checkpoint ends", || {
+        node.checkpoints().contains(r#""records":[]"#).then_some(())
+    });
     for _ in 0..2 {
         node.process.kill();
         node.start_again();

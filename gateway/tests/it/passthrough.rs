@@ -299,21 +299,22 @@ fn hop_by_hop_and_gateway_headers_stay_here() {
     let (upstream, node) = renamed();
     let ask = Ask::post_bytes(CHAT, odd_body("house", 0))
         .bearer(KEY)
-        .header("connection", "keep-alive, x-private")
-        .header("x-private", "1")
+        .header("connection", "keep-alive, x-session-id")
+        .header("x-session-id", "1")
         .header("te", "trailers")
         .header("proxy-authorization", "Basic abc")
-        .header("x-custom", "kept")
+        .header("x-app", "kept")
+        .header("x-vault-token", "of-the-company")
         .header(
             "traceparent",
             "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
         );
     assert_eq!(node.ask(&ask).status(), 200);
     let seen = upstream.seen().remove(0);
-    for gone in ["x-private", "te", "proxy-authorization"] {
+    for gone in ["x-session-id", "te", "proxy-authorization", "x-vault-token"] {
         assert_eq!(seen.header(gone), None, "{gone} is for one hop");
     }
-    assert_eq!(seen.header("x-custom"), Some("kept"));
+    assert_eq!(seen.header("x-app"), Some("kept"));
     assert!(
         seen.header("traceparent")
             .is_some_and(|value| value.contains("0af7651916cd43dd8448eb211c80319c"))

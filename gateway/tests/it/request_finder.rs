@@ -150,7 +150,7 @@ pub fn records_searches_and_reports_agree_on_outcomes(store: &dyn Store) {
         "openai",
         mock.address,
         OPENAI_SECRET,
-        "retries: {max: 0}",
+        "retries: {max: 0}\nforward_headers: [x-mock]",
     ) + &provider("anthropic", "anthropic", mock.address, OPENAI_SECRET, "");
     let node = Node::start(&store.under(conf));
     let request = |id, mock| {

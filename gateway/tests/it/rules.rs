@@ -56,12 +56,25 @@ fn limit_of(answer: &Answer) -> Option<&str> {
 }
 
 #[test]
+fn a_client_skips_no_rule_by_leaving_out_a_header() {
+    let (a, b) = (Upstream::chat(), Upstream::chat());
+    let mut conf = two(a.address, b.address, ["", ""]);
+    rule(
+        &mut conf,
+        r#"name: safe, when: "headers['x-data'] != 'public'", targets: [{provider: b, model: m}]"#,
+    );
+    let node = Node::start(&conf);
+    let asks = [chat("any").header("x-data", "public"), chat("any")];
+    assert_eq!(asks.map(|ask| served_by(&node, [&a, &b], &ask)), ["a", "b"]);
+}
+
+#[test]
 fn a_rule_sends_requests_elsewhere_and_is_named_in_the_record() {
     let (a, b) = (Upstream::chat(), Upstream::chat());
     let mut conf = two(a.address, b.address, ["", ""]);
     rule(
         &mut conf,
-        r#"name: gold, when: "headers['x-tier'] == 'gold' && params['v'] == 'a b'", targets: [{provider: b, model: m}]"#,
+        r#"name: gold, when: "headers['x-tier'] == 'gold' && params['v'] == 'a b' || int(headers['x-seats']) > 9", targets: [{provider: b, model: m}]"#,
     );
     rule(
         &mut conf,
@@ -71,10 +84,10 @@ fn a_rule_sends_requests_elsewhere_and_is_named_in_the_record() {
     let mut gold = chat("any").header("x-tier", "gold");
     gold.path += "?v=a+b";
     assert_eq!(served_by(&node, [&a, &b], &gold), "b");
-    let mut silver = chat("any").header("x-tier", "silver");
+    let mut silver = chat("any").header("x-seats", "1");
     silver.path += "?v=a+b";
     assert_eq!(served_by(&node, [&a, &b], &silver), "a");
-    // Without the header the condition cannot be told, which is no match.
+    // A missing header is empty, which is no number. That failure counts as no match.
     assert_eq!(served_by(&node, [&a, &b], &chat("any")), "a");
     let records = node.records_exactly(3);
     let rules: Vec<_> = records

@@ -91,10 +91,8 @@ class Client(threading.Thread):
         message = {"role": "user", "content": "hello"}
         body = {"model": "model", "messages": [message], "stream": self.stream > 0}
         tokens = f"tokens={self.stream * 10:.0f} token_ms=100"
-        headers = {
-            "authorization": f"Bearer {KEY}",
-            "x-mock": tokens if self.stream else "tokens=2 ttft=100",
-        }
+        body["metadata"] = {"mock": tokens if self.stream else "tokens=2 ttft=100"}
+        headers = {"authorization": f"Bearer {KEY}"}
         connection.request("POST", "/v1/chat/completions", json.dumps(body), headers)
         answer = connection.getresponse()
         text = answer.readline()

@@ -90,12 +90,6 @@ pub enum RuleError {
 /// Why a rule could not be evaluated for one request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleFailure {
-    /// The request has no such header.
-    #[error("the request has no header '{0}'")]
-    NoHeader(String),
-    /// The request has no such query parameter.
-    #[error("the request has no query parameter '{0}'")]
-    NoParameter(String),
     /// A list is shorter than the index.
     #[error("index {0} is out of range")]
     Index(i64),

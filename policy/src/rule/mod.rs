@@ -2,9 +2,8 @@
 //! the default order does.
 //!
 //! A compiled rule cannot panic or meet a wrong type, and its run time is
-//! proportional to the length of the rule and of the request's headers. If a
-//! request lacks something that the rule reads, such as a header, the rule fails
-//! and counts as not matched.
+//! proportional to the length of the rule and of the request's headers. A rule that
+//! fails, as by a division by zero, counts as not matched.
 //!
 //! The language is CEL without maps, messages, timestamps and nested loops. The
 //! `cel` crate parses it. Evaluation uses a typed tree of our own, because the
@@ -25,6 +24,7 @@ use std::sync::Arc;
 pub use error::{RuleError, RuleFailure};
 pub use set::RuleSet;
 
+use crate::scope::ScopeKind;
 use lower::Lowered;
 pub(crate) use variables::{Percents, RequestVariables};
 
@@ -118,6 +118,12 @@ impl Rule {
     #[must_use]
     pub fn spec(&self) -> &RuleSpec {
         &self.spec
+    }
+
+    /// The teams, customers and virtual keys that the condition names, as in `team_name == 'legal'`.
+    #[must_use]
+    pub fn named_entities(&self) -> &[(ScopeKind, String)] {
+        &self.condition.entities
     }
 
     /// Returns true if the rule reads headers.

@@ -194,10 +194,9 @@ fn value<'a>(node: &'a TypedExpr, context: EvalContext<'a, '_>) -> EvalResult<'a
         },
         TypedExpr::Lookup(table, name) => {
             let name = text(name, context)?;
-            match context.variables.entry(*table, &name) {
-                Some(found) => Ok(Value::Text(Cow::Borrowed(found))),
-                None => Err(absent(*table, &name)),
-            }
+            // CEL fails here, by which a client could skip a rule. Only `in` and `has` tell the difference.
+            let found = context.variables.entry(*table, &name);
+            Ok(Value::Text(Cow::Borrowed(found.unwrap_or_default())))
         }
         TypedExpr::Element(sides) => element(value(&sides.0, context)?, value(&sides.1, context)?),
         TypedExpr::Size(inner) => Ok(size(match value(inner, context)? {
@@ -219,13 +218,6 @@ fn text<'a>(
     match value(node, context)? {
         Value::Text(text) => Ok(text),
         _ => Err(RuleFailure::Mistyped),
-    }
-}
-
-fn absent(table: Table, name: &str) -> RuleFailure {
-    match table {
-        Table::Headers => RuleFailure::NoHeader(name.to_owned()),
-        Table::Params => RuleFailure::NoParameter(name.to_owned()),
     }
 }
 

@@ -5,9 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Weak;
 use std::time::Duration;
 
+use ::cluster::view::MemberState;
 use ::cluster::{
-    Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError, PartitionPolicy,
-    Task, TlsFiles,
+    CAP_CLAIMS, Change, ClusterConfig, ClusterHandle, ConfigurationMark, Entity, KeyError,
+    PartitionPolicy, Task, TlsFiles,
 };
 use anyhow::Context;
 use arc_swap::ArcSwap;
@@ -172,6 +173,14 @@ impl ClusterNotifier for ClusterHandleNotifier {
 
     fn set_configuration(&self, mark: ConfigurationMark) {
         self.handle.set_configuration(mark);
+    }
+
+    fn nodes_of_last_release(&self) -> Vec<String> {
+        let view = self.handle.view();
+        let is_gone = |state| matches!(state, MemberState::Down | MemberState::Left);
+        let live = view.members.iter().filter(|member| !is_gone(member.state));
+        let earlier = live.filter(|member| member.capabilities & CAP_CLAIMS == 0);
+        earlier.map(|member| member.node.clone()).collect()
     }
 
     fn set_secrets(&self, secrets: &[SecretText]) {

@@ -108,6 +108,10 @@ pub struct Provider {
     /// `user`, `email` or `groups` in its name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
+    /// Names of further request headers that the provider receives. By default it gets only those of
+    /// its protocol, of coding agents and of tracing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forward_headers: Vec<String>,
     /// Additional CAs, and a client certificate.
     pub tls: Option<ProviderTls>,
     /// The HTTP proxy for this provider, `http://[USER:PASSWORD@]HOST:PORT`; default:

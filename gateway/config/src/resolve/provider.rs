@@ -272,6 +272,7 @@ fn plan(
         complete_on_disconnect: (provider.on_disconnect).map(|it| it == OnDisconnect::Complete),
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         forward_identity_headers: provider.forward_identity_headers,
+        forward_headers: forward_headers(checks, &at.key("forward_headers"), provider),
         headers: super::content::headers(checks, at, "provider", &name, &provider.headers),
         tls: client_tls(
             checks,
@@ -542,6 +543,24 @@ fn session_header(
     }
     let is_affine = provider.balancing == Balancing::CacheAffinity;
     name.ok().filter(|_| is_affine)
+}
+
+fn forward_headers(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    provider: &file::Provider,
+) -> Vec<HeaderName> {
+    let parse = |text: &str| match text.parse::<HeaderName>() {
+        Ok(name) if vendor::request_headers().is_reserved(name.as_str()) => {
+            Err("is never taken from a client: to send a fixed value, use `headers`")
+        }
+        Ok(name) if !text.contains(['*', '_']) => Ok(name),
+        _ => Err("must be the whole name of a header, without `*` or `_`"),
+    };
+    let texts = provider.forward_headers.iter().enumerate();
+    texts
+        .filter_map(|(index, text)| checks.ok_or_report(&at.index(index), parse(text)))
+        .collect()
 }
 
 fn base_url(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use policy::{RouteTarget, Rule, RuleError, RuleSpec};
+use policy::{RouteTarget, Rule, RuleError, RuleSpec, ScopeKind};
 
 use super::model::choose;
 use super::names::EntityNames;
@@ -24,17 +24,18 @@ pub(super) fn rules(
     let all = FieldPath::root().key("routing_rules");
     let mut seen = BTreeMap::new();
     let mut plans = Vec::with_capacity(file.routing_rules.len());
+    let is_key = |key: &str| {
+        let in_file = || file.virtual_keys.iter().any(|known| known.name == key);
+        let of_api = |api: &EntityIndex| {
+            api.stored(EntityKind::VirtualKey, key).is_some()
+                || api.file_entity(EntityKind::VirtualKey, key).is_some()
+        };
+        api.map_or_else(in_file, of_api)
+    };
     for (index, rule) in file.routing_rules.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "routing rule", &rule.name, &at.key("name"));
-        subject(checks, names, &at, rule, |key| {
-            let in_file = || file.virtual_keys.iter().any(|known| known.name == key);
-            let of_api = |api: &EntityIndex| {
-                api.stored(EntityKind::VirtualKey, key).is_some()
-                    || api.file_entity(EntityKind::VirtualKey, key).is_some()
-            };
-            api.map_or_else(in_file, of_api)
-        });
+        subject(checks, names, &at, rule, is_key);
         for (index, target) in rule.targets.iter().enumerate() {
             self::target(checks, names, &at.key("targets").index(index), target);
         }
@@ -51,7 +52,12 @@ pub(super) fn rules(
             }
         }
         match Rule::compile(spec(rule)) {
-            Ok(rule) => plans.push(rule),
+            Ok(rule) => {
+                for (kind, name) in rule.named_entities() {
+                    check_entity(checks, names, &at.key("when"), (*kind, name), is_key);
+                }
+                plans.push(rule);
+            }
             // Already reported with a place, above or by the schema.
             Err(RuleError::Targets(_)) => {}
             Err(error) => checks.problem(&at.key("when"), error.to_string()),
@@ -109,15 +115,31 @@ fn subject(
         }
         (_, Some(name)) => name,
     };
-    let message = match rule.scope {
-        RuleScope::Customer if !names.has_customer(name) => {
+    let kind = match rule.scope {
+        RuleScope::Customer => ScopeKind::Customer,
+        RuleScope::Team => ScopeKind::Team,
+        RuleScope::VirtualKey => ScopeKind::VirtualKey,
+        RuleScope::Global | RuleScope::User => return,
+    };
+    check_entity(checks, names, &at_subject, (kind, name), is_key);
+}
+
+fn check_entity(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    at: &FieldPath,
+    (kind, name): (ScopeKind, &str),
+    is_key: impl Fn(&str) -> bool,
+) {
+    let message = match kind {
+        ScopeKind::Customer if !names.has_customer(name) => {
             unknown("customer", name, names.customers.iter())
         }
-        RuleScope::Team if !names.has_team(name) => unknown("team", name, names.teams.iter()),
-        RuleScope::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
+        ScopeKind::Team if !names.has_team(name) => unknown("team", name, names.teams.iter()),
+        ScopeKind::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
         _ => return,
     };
-    checks.missing(&at_subject, name, message);
+    checks.missing(at, name, message);
 }
 
 fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: &RuleTarget) {

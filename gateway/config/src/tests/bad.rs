@@ -98,14 +98,6 @@ fn yaml() {
         "t.yaml:1: version: not valid YAML: while scanning a plain scalar, found a tab",
     );
     alone(
-        "a: &x 1\nb: *x\n",
-        "t.yaml:1: a: anchors (`&name`) are not supported: write the value out\nt.yaml:2: b: aliases (`*name`) are not supported: write the value out",
-    );
-    alone(
-        "a: {<<: {b: 1}}\n",
-        "t.yaml:1: a.<<: merge keys (`<<`) are not supported: write the fields out",
-    );
-    alone(
         "version: !!str 1\n",
         "t.yaml:1: version: tags (`!name`) are not supported",
     );
@@ -302,5 +294,14 @@ fn endpoints_of_a_provider() {
         url,
         &format!("{url}\n    health_check: {{path: health}}"),
         "t.yaml:6: providers[0].health_check.path: is not a path that begins with /",
+    );
+}
+
+#[test]
+fn a_misspelt_team_in_the_condition_of_a_rule() {
+    alone(
+        "version: 1\nproviders: [{name: openai, keys: [{value: sk-of-the-test}], models: ['*']}]\nteams: [{name: legal}]\n\
+         routing_rules:\n  - {name: r, when: \"team_name == 'Legal'\", targets: [{provider: openai}]}\n",
+        "t.yaml:5: routing_rules[0].when: there is no team 'Legal', did you mean 'legal'?",
     );
 }

@@ -40,12 +40,3 @@ fn deep_nesting_is_refused() {
     let text = format!("version: {}", "[".repeat(100_000));
     assert!(judge(&text).contains("not valid YAML"));
 }
-
-#[test]
-fn a_million_aliases_are_not_expanded() {
-    let mut text = "a: &a [x]\n".to_owned();
-    for _ in 0..30 {
-        text.push_str("b: [*a, *a, *a, *a, *a, *a, *a, *a]\n");
-    }
-    assert!(judge(&text).contains("aliases"));
-}

@@ -111,6 +111,9 @@ impl Planner<'_> {
             }
         };
         let actor = self.author(kind, past, target.as_mut())?;
+        if let Some(body) = &target {
+            self.service.refuse_new_fields(kind, body)?;
+        }
         let ownership = self.live.entries.ownership(kind, &past.name);
         let mut step = Step::new(kind, &past.name, actor, current, target);
         step.ownership = past.ownership.clone();

@@ -267,6 +267,7 @@ fn every_kind_passes_through_the_log_as_a_peer_offers_it() {
 /// Records the notifications to other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Told {
+    earlier: Mutex<Vec<String>>,
     said: Mutex<Vec<String>>,
     applied: Mutex<Vec<u64>>,
     marks: Mutex<Vec<ConfigurationMark>>,
@@ -312,6 +313,10 @@ impl ClusterNotifier for Told {
         self.marks.lock().expect("no panic").push(mark);
     }
 
+    fn nodes_of_last_release(&self) -> Vec<String> {
+        self.earlier.lock().expect("no panic").clone()
+    }
+
     fn set_secrets(&self, _secrets: &[SecretText]) {}
 }
 
@@ -319,6 +324,26 @@ fn in_cluster() -> (World, Arc<Told>) {
     let (shelf, fleet) = (Arc::<Shelf>::default(), Arc::new(Told::default()));
     let ledger = Arc::clone(&shelf) as Arc<dyn EntityStore>;
     (World::with(FILE, shelf, ledger, Some(fleet.clone())), fleet)
+}
+
+#[test]
+fn a_new_field_waits_for_the_last_node_of_the_previous_release() {
+    let (world, fleet) = in_cluster();
+    let create = |name: &str, headers: &[&str]| {
+        let mut body =
+            json(r#"{"base_url": "https://llm.example/v1", "keys": [{"value": "sk-own"}]}"#);
+        (body["name"], body["forward_headers"]) = (name.into(), headers.into());
+        world
+            .entity_service()
+            .create(EntityKind::Provider, body, &actor())
+    };
+    *fleet.earlier.lock().expect("no panic") = vec!["n2".to_owned()];
+    let refusal = format!("{:?}", create("own", &["x-tenant"]).err());
+    assert!(refusal.contains("run version 0.5: n2"), "{refusal}");
+    fleet.earlier.lock().expect("no panic").clear();
+    create("own", &["x-tenant"]).expect("all nodes read it");
+    let refusal = format!("{:?}", create("leak", &["Cookie"]).err());
+    assert!(refusal.contains("never taken from a client"), "{refusal}");
 }
 
 fn revocation() -> Change {

@@ -30,7 +30,7 @@ fn collect(root: &Value, schema: &Value, path: &str, all: &mut BTreeSet<String>)
 }
 
 #[test]
-fn entities_have_no_field_that_the_last_release_refuses() {
+fn each_field_that_the_last_release_refuses_is_listed() {
     let mut all = BTreeSet::new();
     for kind in EntityKind::ALL {
         if let Some(section) = kind.section() {
@@ -40,8 +40,6 @@ fn entities_have_no_field_that_the_last_release_refuses() {
     }
     let released: BTreeSet<&str> = include_str!("fields_0_5.txt").lines().collect();
     all.retain(|path| !released.contains(path.as_str()));
-    assert!(
-        all.is_empty(),
-        "writes must refuse these while a node or site runs version 0.5: {all:#?}"
-    );
+    let path = |(kind, pointer): (EntityKind, &str)| kind.section().unwrap().join("/") + pointer;
+    assert_eq!(all, crate::new_fields::NEW_FIELDS.map(path).into());
 }

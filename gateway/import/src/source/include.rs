@@ -58,7 +58,7 @@ fn read(file: &Path) -> Result<SourceNode, ImportError> {
     if !file.is_file() {
         return Err(io::Error::other("not a regular file").into());
     }
-    yaml(&decode(fs::read(file)?)?)
+    yaml(&decode(&fs::read(file)?)?)
 }
 
 /// Takes the configuration out of the values of the chart, or of a chart that depends on it.

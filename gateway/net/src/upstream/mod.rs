@@ -105,6 +105,8 @@ pub struct UpstreamConfig {
     pub pass_client_credential: bool,
     /// Forwards the headers that identify the end user.
     pub forward_identity_headers: bool,
+    /// Headers of the client that it gets besides the usual ones.
+    pub forward_headers: Vec<HeaderName>,
     /// Added to every request.
     pub headers: Vec<(HeaderName, Secret)>,
     /// Additional CAs, and a client certificate.

@@ -74,6 +74,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         is_hosted: false,
         pass_client_credential: false,
         forward_identity_headers: false,
+        forward_headers: Vec::new(),
         headers: Vec::new(),
         tls: ClientTls::default(),
         proxy: ProxyChoice::Direct,

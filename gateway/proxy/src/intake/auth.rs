@@ -35,7 +35,7 @@ pub(crate) static KEY_HEADERS: [HeaderName; 4] = [
 ];
 
 /// What Bifrost and LiteLLM have in place of `x-tyr-key`.
-static ALIAS_HEADERS: [HeaderName; 2] = [
+pub(crate) static ALIAS_HEADERS: [HeaderName; 2] = [
     HeaderName::from_static("x-bf-vk"),
     HeaderName::from_static("x-litellm-api-key"),
 ];

@@ -1,21 +1,20 @@
 //! Filters the headers that cross the gateway, in both directions.
 //!
-//! The provider receives the client's headers except hop-by-hop headers,
-//! credentials, identities and those meant for the gateway. The client receives only the
-//! headers on a list, because a provider may echo our credential in any header.
+//! Both directions have an allow list. A client may send the credentials of other gateways, and a provider
+//! may echo our credential in any header.
 
-mod personal;
+mod identity;
 
 use std::borrow::Cow;
 
 use gateway_config::users::UserResolver;
 use gateway_net::upstream::UpstreamConfig;
+use gateway_protocol::vendor::{self, Vendor};
 use http::Method;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use pingora::http::RequestHeader;
 
-use self::personal::PersonalHeader;
-use crate::intake::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER, is_key_header};
+use crate::intake::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER};
 
 /// `x-tyr-prompt: greeting@production`. In responses: the version that was used.
 pub(crate) const PROMPT: HeaderName = HeaderName::from_static("x-tyr-prompt");
@@ -35,40 +34,6 @@ pub(crate) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-up
 /// Names the model of the image tool at Azure.
 const IMAGE_DEPLOYMENT: HeaderName =
     HeaderName::from_static("x-ms-oai-image-generation-deployment");
-
-/// Hop-by-hop headers (RFC 9110, section 7.6.1), headers that the gateway sets
-/// itself, and those that select an account, a model or a method at the provider.
-const DROPPED: [&str; 27] = [
-    "accept-encoding",
-    "anthropic-workspace-id",
-    "azureml-model-deployment",
-    "connection",
-    "content-encoding",
-    "content-length",
-    "cookie",
-    "expect",
-    "forwarded",
-    "host",
-    "http2-settings",
-    "keep-alive",
-    "openai-organization",
-    "openai-project",
-    // Anthropic answers a request of a web page with 401, as if our credential were wrong.
-    "origin",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-    "via",
-    // It can remove the usage from the response.
-    "x-goog-fieldmask",
-    "x-goog-user-project",
-    "x-http-method-override",
-    "x-real-ip",
-    "x-request-id",
-];
 
 /// The response headers that reach the client unchanged. Those that describe
 /// the account of our credential (its limits, plan, credits and organization)
@@ -99,6 +64,8 @@ pub(crate) struct UpstreamHeaderOptions<'a> {
     pub is_translated: bool,
     pub pass_client_credential: bool,
     pub forward_identity_headers: bool,
+    pub forward_headers: &'a [HeaderName],
+    pub vendor: Option<&'static Vendor>,
     pub request_id: &'a str,
     /// Knows the headers that identify the user to the gateway only.
     pub users: &'a UserResolver,
@@ -115,7 +82,7 @@ pub(crate) struct ForwardedHeaders {
 impl<'a> UpstreamHeaderOptions<'a> {
     /// The options for a request in the provider's own protocol.
     pub(crate) fn new(
-        provider: &UpstreamConfig,
+        provider: &'a UpstreamConfig,
         request_id: &'a str,
         users: &'a UserResolver,
     ) -> Self {
@@ -123,21 +90,23 @@ impl<'a> UpstreamHeaderOptions<'a> {
             is_translated: false,
             pass_client_credential: provider.pass_client_credential,
             forward_identity_headers: provider.forward_identity_headers,
+            forward_headers: &provider.forward_headers,
+            vendor: provider.profile.or(provider.vendor),
             request_id,
             users,
         }
     }
 
     fn forwards(&self, header: &HeaderName) -> bool {
-        let name = header.as_str();
-        if !is_end_to_end(name) || self.is_translated && is_of_protocol(name) {
-            return false;
-        }
-        match personal::classify(name) {
-            Some(PersonalHeader::Identity) => self.forward_identity_headers,
-            Some(PersonalHeader::Address | PersonalHeader::Token) => false,
-            None => !self.users.is_private(header),
-        }
+        let (name, lists) = (header.as_str(), vendor::request_headers());
+        let is_wanted = if self.forward_headers.contains(header) {
+            !self.users.is_private(header)
+        } else if identity::describes_person(name) {
+            self.forward_identity_headers && !identity::is_token(name)
+        } else {
+            lists.lists(name, self.vendor, self.is_translated) && !self.users.is_private(header)
+        };
+        is_wanted && !lists.is_reserved(name)
     }
 }
 
@@ -162,25 +131,6 @@ pub(crate) fn towards_provider(
         headers,
         has_client_credential,
     })
-}
-
-/// Returns true for headers that belong to the protocol of the client or describe its SDK.
-fn is_of_protocol(name: &str) -> bool {
-    const PREFIXES: [&str; 5] = [
-        "anthropic-",
-        "openai-",
-        "x-codex-",
-        "x-goog-",
-        "x-stainless-",
-    ];
-    name == "x-app" || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
-fn is_end_to_end(name: &str) -> bool {
-    !(DROPPED.contains(&name)
-        || is_key_header(name)
-        || name.starts_with("x-tyr-")
-        || name.starts_with("x-mcp-") && name.ends_with("-authorization"))
 }
 
 /// The headers that `connection` declares as hop-by-hop.

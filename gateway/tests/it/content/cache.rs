@@ -11,6 +11,9 @@ const MISS: &str = "tyr; fwd=miss";
 
 fn caching(upstream: SocketAddr, lines: &str) -> Conf {
     let mut conf = Conf::for_upstream(upstream);
+    conf.providers = conf
+        .providers
+        .replace("x-mock", "x-reason, x-site, x-tenant");
     let lines = format!("cache: {{ttl: 1h}}\n{lines}");
     conf.keys = conf::key("demo", KEY, &lines) + &conf::key("other", OTHER_KEY, &lines);
     conf.more = USERS.to_owned();

@@ -36,8 +36,14 @@ impl Conf {
     /// Both providers at one address; two keys without limits.
     pub fn for_upstream(upstream: SocketAddr) -> Self {
         let mut conf = Self::empty();
-        conf.providers = provider("openai", "openai", upstream, OPENAI_SECRET, "")
-            + &provider("anthropic", "anthropic", upstream, ANTHROPIC_SECRET, "");
+        conf.providers = provider("openai", "openai", upstream, OPENAI_SECRET, DIRECTIVES)
+            + &provider(
+                "anthropic",
+                "anthropic",
+                upstream,
+                ANTHROPIC_SECRET,
+                DIRECTIVES,
+            );
         conf.models = model(
             "gpt-4o-mini",
             "openai",
@@ -152,6 +158,9 @@ pub fn provider(name: &str, kind: &str, at: SocketAddr, secret: &str, lines: &st
         indented(lines)
     )
 }
+
+/// Lets a test direct the mock provider with a header.
+pub const DIRECTIVES: &str = "forward_headers: [x-mock]";
 
 /// One model of one provider.
 pub fn model(name: &str, provider: &str, price: &str, max_output_tokens: u64) -> String {

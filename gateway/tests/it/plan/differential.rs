@@ -11,8 +11,8 @@ use crate::harness::conf::{KEY, OTHER_KEY};
 use crate::harness::{Ask, Conf, Mock, Node};
 
 const FILE: &str = "providers:
-  - {name: main, kind: openai, base_url: 'http://MOCK/v1', allow_private_addresses: true, keys: [{name: first, value: secret-of-main}]}
-  - {name: spare, kind: openai, base_url: 'http://MOCK/v1', allow_private_addresses: true, keys: [{value: secret-of-spare}]}
+  - {name: main, kind: openai, base_url: 'http://MOCK/v1', allow_private_addresses: true, forward_headers: [x-mock], keys: [{name: first, value: secret-of-main}]}
+  - {name: spare, kind: openai, base_url: 'http://MOCK/v1', allow_private_addresses: true, forward_headers: [x-mock], keys: [{value: secret-of-spare}]}
 models:
   - {name: cheap, provider: main, price: {input: 1, output: 2}}
   - {name: cheap, provider: spare, price: {input: 3, output: 3}}

@@ -424,14 +424,14 @@ fn shadow_disabled_and_failing_rules_decide_nothing() {
             enabled: false,
             ..rule("b", "true", &["openai/mini"])
         },
-        rule("c", "headers['x-none'] == ''", &["openai/mini"]),
+        rule("c", "int(model) == 1", &["openai/mini"]),
         rule("d", "false", &["openai/mini"]),
         rule("e", "true", &["azure/gpt"]),
         rule("f", "true", &["openai/mini"]),
     ];
     check_goes(&specs, "gpt", &["azure/gpt"]);
     let request = request("gpt", Dialect::OpenAi, 0);
-    let failed = RuleOutcome::Failed("the request has no header 'x-none'".to_owned());
+    let failed = RuleOutcome::Failed("cannot convert 'gpt' to int".to_owned());
     let expected = [
         ("a", RuleOutcome::Shadowed),
         ("c", failed),

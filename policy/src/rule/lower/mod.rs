@@ -11,9 +11,10 @@ use cel::parser::Expression;
 
 use crate::rule::error::RuleError;
 use crate::rule::lexer;
-use crate::rule::names::{self, FUNCTIONS, Table, VARIABLES, Variable};
-use crate::rule::typed_expr::{TypedExpr, Value};
+use crate::rule::names::{self, FUNCTIONS, Table, Text, VARIABLES, Variable};
+use crate::rule::typed_expr::{Relation, TypedExpr, Value};
 use crate::rule::value_type::ValueType;
+use crate::scope::ScopeKind;
 
 /// The maximum depth of nested brackets in the text.
 const MAX_BRACKETS: u16 = 24;
@@ -37,6 +38,7 @@ pub(super) struct Needs {
 pub(super) struct Lowered {
     pub(super) node: TypedExpr,
     pub(super) needs: Needs,
+    pub(super) entities: Vec<(ScopeKind, String)>,
 }
 
 /// A part and its type.
@@ -45,6 +47,7 @@ type Typed = Result<(TypedExpr, ValueType), RuleError>;
 struct Lowering<'s> {
     text: &'s str,
     needs: Needs,
+    entities: Vec<(ScopeKind, String)>,
     /// The variable of the loop around.
     item: Option<(&'s str, ValueType)>,
     /// How often the current loop has read its variable.
@@ -65,6 +68,7 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
     let mut lowering = Lowering {
         text,
         needs: Needs::default(),
+        entities: Vec::new(),
         item: None,
         item_reads: 0,
         copies: 1,
@@ -75,6 +79,7 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
         (node, ValueType::Bool) => Ok(Lowered {
             node,
             needs: lowering.needs,
+            entities: lowering.entities,
         }),
         (_, kind) => Err(RuleError::NotBoolean {
             found: kind.to_string(),
@@ -128,7 +133,37 @@ impl<'s> Lowering<'s> {
             Expr::Unspecified => Err(RuleError::Unsupported("an empty expression")),
         };
         self.depth -= 1;
-        part
+        part.inspect(|(node, _)| self.note_entities(node))
+    }
+
+    /// Notes the names that this part compares with the request's team, customer or key.
+    fn note_entities(&mut self, node: &TypedExpr) {
+        let (TypedExpr::Compare(Relation::Equal | Relation::Unequal, sides) | TypedExpr::In(sides)) =
+            node
+        else {
+            return;
+        };
+        let ((TypedExpr::Text(variable), other) | (other, TypedExpr::Text(variable))) = &**sides
+        else {
+            return;
+        };
+        let kind = match variable {
+            Text::VirtualKey => ScopeKind::VirtualKey,
+            Text::Team => ScopeKind::Team,
+            Text::Customer => ScopeKind::Customer,
+            _ => return,
+        };
+        let compared = match other {
+            TypedExpr::List(parts) => parts,
+            one => std::slice::from_ref(one),
+        };
+        for part in compared {
+            if let TypedExpr::Constant(Value::Text(name)) = part
+                && !name.is_empty()
+            {
+                self.entities.push((kind, name.to_string()));
+            }
+        }
     }
 
     fn name(&mut self, name: &str) -> Typed {

@@ -7,11 +7,17 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// They enclose the name of a header that may be missing.
+const MARKS: [char; 2] = ['⟨', '⟩'];
+
 static STANDARD: LazyLock<Arc<cel::Env>> = LazyLock::new(|| Arc::new(cel::Env::stdlib()));
 
 /// The interpreter's answer; `None` when it fails.
 fn interpreted(when: &str) -> Option<bool> {
-    let parsed = cel::parser::PrattParser::new().parse(when).unwrap();
+    // In CEL a missing header is an error, so the marked lookups get our default.
+    let when = when.replace("headers[⟨", "[");
+    let when = when.replace("⟩]", "].map(k, k in headers ? headers[k] : '')[0]");
+    let parsed = cel::parser::PrattParser::new().parse(&when).unwrap();
     let mut context = cel::Context::with_env(Arc::clone(&STANDARD));
     let table = |entries: &[(&str, &str)]| -> HashMap<String, String> {
         entries
@@ -48,7 +54,7 @@ fn texts() -> BoxedStrategy<String> {
         "'7'",
         "'-1.5'",
         "headers['x-region']",
-        "headers['none']",
+        "headers[⟨'none'⟩]",
         "params.note",
         "headers.accept",
         "x",
@@ -59,7 +65,7 @@ fn texts() -> BoxedStrategy<String> {
         prop_oneof![
             (inner.clone(), inner.clone()).prop_map(|(a, b)| format!("({a} + {b})")),
             ints.prop_map(|n| format!("string({n})")),
-            inner.clone().prop_map(|a| format!("headers[{a}]")),
+            inner.clone().prop_map(|a| format!("headers[⟨{a}⟩]")),
             (inner.clone(), inner).prop_map(|(a, b)| format!("[{a}, {b}][1]")),
         ]
     })
@@ -161,7 +167,7 @@ proptest! {
     #[test]
     fn both_agree(when in conditions()) {
         // A loop variable outside of a loop, or too much of something.
-        let Ok(rule) = Rule::compile(spec(&when)) else { return Ok(()) };
+        let Ok(rule) = Rule::compile(spec(&when.replace(MARKS, ""))) else { return Ok(()) };
         let ours = rule.holds(&variables(&percent));
         prop_assert_ne!(&ours, &Err(RuleFailure::Mistyped), "{}", when);
         prop_assert_eq!(ours.clone().ok(), interpreted(&when), "{}: {:?}", when, ours);
@@ -187,7 +193,7 @@ fn the_strategy_makes_rules_that_are_accepted() {
     let accepted = (0..300)
         .filter(|_| {
             let when = conditions().new_tree(&mut runner).unwrap().current();
-            Rule::compile(spec(&when)).is_ok()
+            Rule::compile(spec(&when.replace(MARKS, ""))).is_ok()
         })
         .count();
     assert!(accepted > 100, "{accepted} of 300");

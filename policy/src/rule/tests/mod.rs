@@ -116,15 +116,26 @@ fn operators_and_functions() {
 }
 
 #[test]
-fn what_a_request_lacks_is_a_failure() {
-    fails(
-        "headers['x-none'] == 'a'",
-        "the request has no header 'x-none'",
+fn what_a_request_lacks_is_empty() {
+    holds("headers['x-none'] != 'eu' && params.none == ''");
+    holds("!('x-none' in headers) && !has(params.none)");
+}
+
+#[test]
+fn a_condition_lists_the_entities_that_it_names() {
+    use crate::ScopeKind::{Customer, Team, VirtualKey};
+    let when = "team_name in ['a', ''] && !('b' != customer_id) || virtual_key_id == 'c' \
+                || model == 'd' || team_id.startsWith('e')";
+    let expected = [(Team, "a"), (Customer, "b"), (VirtualKey, "c")];
+    let rule = Rule::compile(spec(when)).unwrap();
+    assert_eq!(
+        rule.named_entities(),
+        expected.map(|(kind, name)| (kind, name.to_owned()))
     );
-    fails(
-        "params.none == 'a'",
-        "the request has no query parameter 'none'",
-    );
+}
+
+#[test]
+fn what_cannot_be_computed_is_a_failure() {
     fails("[1][1] == 1", "index 1 is out of range");
     fails("[1][-1] == 1", "index -1 is out of range");
     fails("1 / (size(model) - 6) == 1", "division by zero");
@@ -138,13 +149,10 @@ fn what_a_request_lacks_is_a_failure() {
     fails("double(model) > 0", "cannot convert 'gpt-4o' to double");
     fails("0.0 / 0.0 > 1", "cannot compare NaN (not a number)");
     // The side that decides outweighs the failure of the other.
-    holds("headers.none == 'a' || model == 'gpt-4o'");
-    holds("model == 'gpt-4o' || headers.none == 'a'");
-    holds("!(headers.none == 'a' && model == 'x')");
-    fails(
-        "headers.none == 'a' && model == 'gpt-4o'",
-        "the request has no header 'none'",
-    );
+    holds("int(model) == 1 || model == 'gpt-4o'");
+    holds("model == 'gpt-4o' || int(model) == 1");
+    holds("!(int(model) == 1 && model == 'x')");
+    fails("int(model) == 1 && true", "cannot convert 'gpt-4o' to int");
     holds("[0, 2].exists(x, 4 / x == 2)");
     fails("[0, 2].all(x, 4 / x == 2)", "division by zero");
     fails("[0, 2].exists_one(x, 4 / x == 2)", "division by zero");

@@ -95,7 +95,7 @@ impl LiteLlmDatabase {
         ignored: &[String],
     ) -> Result<(Imported, Vec<OpeningBalance>), ImportError> {
         let tables = Tables::parse(&self.rows)?;
-        let text = gateway_config::encoding::decode(file.to_vec())?;
+        let text = gateway_config::encoding::decode(file)?;
         // The import of the file has already shown these notes.
         let mut file_notes = Notes::default();
         let mut root = source::litellm_files(&text, path, &mut file_notes)?;

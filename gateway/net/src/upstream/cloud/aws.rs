@@ -133,6 +133,9 @@ impl AwsAuth {
         if let Some(profile) = &self.profile {
             return Err(CloudError::Profile(profile.clone()));
         }
+        if let Some(profile) = profile::missing_from_files(context).await {
+            return Err(CloudError::Profile(profile));
+        }
         let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
             .with_region(self.region.clone())
             .with_regional_sts_endpoint();

@@ -16,6 +16,8 @@ fn outgoing(client: &HeaderMap, pass_client_credential: bool) -> ForwardedHeader
         is_translated: false,
         pass_client_credential,
         forward_identity_headers: false,
+        forward_headers: &[],
+        vendor: None,
         request_id: "r",
         users: &users,
     };
@@ -46,7 +48,7 @@ fn what_names_a_hop_or_a_credential_stays_here() {
         ("anthropic-beta", "c"),
         ("anthropic-version", "2099-01-01"),
         ("traceparent", "00-1-2-3"),
-        ("x-unknown", "kept"),
+        ("x-vault-token", "of-the-company"),
     ]);
     let sent = outgoing(&client, false).headers;
     let mut names: Vec<_> = sent.keys().map(HeaderName::as_str).collect();
@@ -58,7 +60,6 @@ fn what_names_a_hop_or_a_credential_stays_here() {
             "anthropic-version",
             "traceparent",
             "x-request-id",
-            "x-unknown",
         ]
     );
     assert_eq!(sent["anthropic-version"], "2099-01-01");
@@ -108,33 +109,64 @@ fn request_ids() {
 }
 
 #[test]
-fn what_proxies_say_about_a_client_is_not_forwarded() {
-    for name in [
-        "cf-access-jwt-assertion",
-        "cf-connecting-ip",
-        "fastly-client-ip",
-        "true-client-ip",
-        "x-amzn-oidc-accesstoken",
-        "x-auth-request-access-token",
-        "x-goog-iap-jwt-assertion",
-        "x-ms-token-aad-access-token",
+fn a_header_needs_a_list_or_a_setting() {
+    let users = UserResolver::new("x-who".parse().unwrap(), Vec::new(), None, false);
+    let named = ["x-tenant", "x-user-tier"].map(HeaderName::from_static);
+    let plain = UpstreamHeaderOptions {
+        is_translated: false,
+        pass_client_credential: false,
+        forward_identity_headers: false,
+        forward_headers: &[],
+        vendor: None,
+        request_id: "r",
+        users: &users,
+    };
+    let translated = UpstreamHeaderOptions {
+        is_translated: true,
+        ..plain
+    };
+    let with_settings = UpstreamHeaderOptions {
+        forward_identity_headers: true,
+        forward_headers: &named,
+        vendor: vendor::find("openrouter"),
+        ..plain
+    };
+    for (names, expected) in [
+        ("user-agent traceparent x-claude-code-session-id", [true; 3]),
+        (
+            "anthropic-beta x-stainless-os x-codex-turn-state originator",
+            [true, false, true],
+        ),
+        (
+            "x-tenant x-user-tier x-title x-openwebui-user-email",
+            [false, false, true],
+        ),
+        (
+            "apikey helicone-auth x-portkey-api-key cf-aig-authorization",
+            [false; 3],
+        ),
+        (
+            "cf-access-jwt-assertion x-amzn-oidc-accesstoken x-goog-iap-jwt-assertion",
+            [false; 3],
+        ),
+        (
+            "cf-connecting-ip x-forwarded-for origin openai-project x-goog-user-project",
+            [false; 3],
+        ),
     ] {
-        assert!(
-            personal::classify(name).is_some_and(|it| it != PersonalHeader::Identity),
-            "{name}"
-        );
+        for name in names.split(' ').map(HeaderName::from_static) {
+            let found = [plain, translated, with_settings].map(|it| it.forwards(&name));
+            assert_eq!(found, expected, "{name}");
+        }
     }
-    for name in [
-        "cf-aig-cache-ttl",
-        "x-amzn-bedrock-trace",
-        "x-goog-api-client",
-        "x-amz-user-agent",
-        "user-agent",
-        "helicone-user-id",
-        "x-stainless-os",
-    ] {
+}
+
+#[test]
+fn no_header_that_carries_a_key_can_be_forwarded() {
+    let aliases = &crate::intake::auth::ALIAS_HEADERS;
+    for name in KEY_HEADERS.iter().chain(aliases).chain([&TYR_KEY_HEADER]) {
         assert!(
-            is_end_to_end(name) && personal::classify(name).is_none(),
+            vendor::request_headers().is_reserved(name.as_str()),
             "{name}"
         );
     }

@@ -108,9 +108,13 @@ impl Instance {
     }
 }
 
+/// A stream stalls after its first words.
 fn chat(key: &str, stream: bool) -> Ask {
     let mut body = api::chat("gpt-6-luna", 20);
     body["stream"] = stream.into();
+    if stream {
+        body["metadata"] = json!({"mock": "stall_after=3"});
+    }
     Ask::post("/v1/chat/completions", &body).bearer(key)
 }
 
@@ -121,7 +125,7 @@ fn instances_record_cut_streams_and_scale_to_zero() {
     let streams = instances.each_ref().map(|instance| {
         instance.await_healthy(2);
         let mut stream = Connection::open(instance.data);
-        stream.ask(&chat(KEY, true).header("x-mock", "stall_after=3"));
+        stream.ask(&chat(KEY, true));
         stream.head().unwrap();
         stream.piece().unwrap().unwrap();
         stream

@@ -91,7 +91,7 @@ fn read_reports(files: &[PathBuf]) -> Result<Option<ProviderReport>, CommandErro
 
 fn read_report(file: &Path) -> Result<ProviderReport, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let text = gateway_config::encoding::decode(bytes).map_err(|error| error.to_string())?;
+    let text = gateway_config::encoding::decode(&bytes).map_err(|error| error.to_string())?;
     ProviderReport::parse(&text).map_err(|error| error.to_string())
 }
 

@@ -107,6 +107,14 @@ impl AwsAuth {
     }
 }
 
+/// Returns the name in `AWS_PROFILE` if the files lack that profile. One that only has settings, and no
+/// credentials, leaves the search to the other sources, as in the SDKs.
+pub(super) async fn missing_from_files(context: &Context) -> Option<String> {
+    let name = context.env_var("AWS_PROFILE").filter(|it| !it.is_empty())?;
+    let has_settings = |it: Profile| it.get("region").or(it.get("output")).is_some();
+    (!load(context, None).await.is_some_and(has_settings)).then_some(name)
+}
+
 /// Reads a profile; `None` if the files are not valid, which the library reports.
 async fn load(context: &Context, name: Option<&str>) -> Option<Profile> {
     let shared = SharedConfig::new();

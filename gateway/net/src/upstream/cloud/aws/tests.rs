@@ -241,7 +241,8 @@ async fn credentials_are_found_as_the_sdks_find_them() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     let profiles = format!(
         "[default]\naws_access_key_id = AKIDDEFAULT\naws_secret_access_key = {KEY}\n\
-         [work]\naws_access_key_id = AKIDWORK\naws_secret_access_key = {KEY}\n"
+         [work]\naws_access_key_id = AKIDWORK\naws_secret_access_key = {KEY}\n\
+         [settings]\nregion = eu-west-1\n"
     );
     std::fs::write(path("credentials"), profiles).unwrap();
     std::fs::write(path("token"), "of-kubernetes\n").unwrap();
@@ -265,6 +266,7 @@ async fn credentials_are_found_as_the_sdks_find_them() {
         ..role
     });
     let (keys, profile) = (keys(), |name: &str| Some(name.to_owned()));
+    let selected = |name| vec![files, ("AWS_PROFILE", name)];
     let of = |keys, profile, role| AwsAuth {
         keys,
         profile,
@@ -274,11 +276,9 @@ async fn credentials_are_found_as_the_sdks_find_them() {
     for (aws, variables, expected) in [
         (of(None, None, None), vec![pair[0], pair[1], files], Ok(ID)),
         (of(None, None, None), vec![files], Ok("AKIDDEFAULT")),
-        (
-            of(None, None, None),
-            vec![files, ("AWS_PROFILE", "work")],
-            Ok("AKIDWORK"),
-        ),
+        (auth(), selected("work"), Ok("AKIDWORK")),
+        (auth(), selected("settings"), Ok("ASIAMACHINE00000")),
+        (auth(), selected("lost"), Err("the profile 'lost'")),
         (
             of(None, profile("work"), None),
             vec![pair[0], pair[1], files],

@@ -18,6 +18,7 @@ fn provider(name: &str, url: &Value) -> Value {
     json!({
         "name": name, "kind": "openai", "base_url": url, "allow_private_addresses": true,
         "keys": [{"name": "main", "value": "secret-of-the-applied-provider"}],
+        "forward_headers": ["x-mock"],
     })
 }
 

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::api::{ENCRYPTION, chat};
-use crate::harness::conf::{KEY, OTHER_KEY, model};
+use crate::harness::conf::{DIRECTIVES, KEY, OTHER_KEY, model};
 use crate::harness::tls::Authority;
 use crate::harness::{Answer, Ask, Conf, Node, Upstream, eventually};
 use crate::isolated::harness::cable::Cable;
@@ -47,12 +47,24 @@ struct Hub {
 impl Hub {
     /// The team `factory` with the key `demo` and the team `office` each have a strict budget of $100.
     fn start(nodes: usize) -> Self {
-        Self::start_program(nodes, None)
+        Self::start_planned(nodes, |plan| plan)
     }
 
-    /// The same with nodes that run another program at first.
+    /// The same with a configuration that the previous release reads, and nodes that run `program` at first.
     fn start_program(nodes: usize, program: Option<PathBuf>) -> Self {
-        Self::start_planned(nodes, |plan| Plan { program, ..plan })
+        Self::start_planned(nodes, |plan| {
+            let newest = plan.conf;
+            let conf = Box::new(move |mock| {
+                let mut conf = newest(mock);
+                conf.providers = conf.providers.replace(DIRECTIVES, "");
+                conf
+            });
+            Plan {
+                program,
+                conf,
+                ..plan
+            }
+        })
     }
 
     fn start_planned(nodes: usize, change: impl FnOnce(Plan) -> Plan) -> Self {
@@ -160,9 +172,9 @@ fn await_state(node: &Node, state: &str) {
 
 /// A request that costs so many cents at the model `cent`.
 fn request(key: &str, model: &str, cents: u64) -> Ask {
-    Ask::post("/v1/chat/completions", &chat(model, cents))
-        .bearer(key)
-        .header("x-mock", &format!("output={cents}"))
+    let mut body = chat(model, cents);
+    body["metadata"] = json!({"mock": format!("output={cents}")});
+    Ask::post("/v1/chat/completions", &body).bearer(key)
 }
 
 fn ask(node: &Node, key: &str, model: &str) -> Answer {

@@ -20,9 +20,7 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
     site.start_again();
     spend(&site);
     site.records_exactly(80);
-    let slow = request(KEY, "cent", 25)
-        .without("x-mock")
-        .header("x-mock", "ttft=120000");
+    let slow = request(KEY, "cent", 25).header("x-mock", "ttft=120000");
     let running = Pressure::start(&[site.data; 2], &slow, Duration::from_millis(10));
     eventually("the provider has them", || {
         (hub.fleet.mock.requests() == 82).then_some(())

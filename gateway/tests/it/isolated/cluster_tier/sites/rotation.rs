@@ -187,7 +187,7 @@ mod system_tier {
     fn content_of_the_previous_release_outlasts_a_rotation_and_a_rollback() {
         use super::super::system_tier::previous_release::{roll_back, start_previous, upgrade};
 
-        let hub = Hub::start(1);
+        let hub = Hub::start_program(1, None);
         let key = logging_key(&hub);
         let old = hub.create("--offline-allowance 5");
         let mut site = start_previous(&hub.site_conf(&old));

@@ -1,0 +1,32 @@
+//! Keeps new fields out of the store while nodes of the last release run.
+//!
+//! Such a node cannot read an entity with an unknown field, and then applies no further change.
+
+use serde_json::Value;
+
+use crate::body::invalid;
+use crate::{EntityKind, EntityService, EntityWriteError};
+
+/// The fields that version 0.5 does not know.
+pub(crate) const NEW_FIELDS: [(EntityKind, &str); 1] = [(EntityKind::Provider, "/forward_headers")];
+
+impl EntityService {
+    pub(crate) fn refuse_new_fields(
+        &self,
+        kind: EntityKind,
+        body: &Value,
+    ) -> Result<(), EntityWriteError> {
+        let mut fields = NEW_FIELDS.iter();
+        let used = fields.find(|(of, pointer)| *of == kind && body.pointer(pointer).is_some());
+        let (Some((_, pointer)), Some(notifier)) = (used, self.running.notifier.get()) else {
+            return Ok(());
+        };
+        match notifier.nodes_of_last_release().join(", ") {
+            nodes if nodes.is_empty() => Ok(()),
+            nodes => Err(invalid(
+                pointer,
+                &format!("cannot be set while these nodes run version 0.5: {nodes}"),
+            )),
+        }
+    }
+}
