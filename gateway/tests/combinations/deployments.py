@@ -249,6 +249,7 @@ def provider(name, url, fault=None):
         "endpoints": endpoints,
         "keys": keys,
         "allow_private_addresses": True,
+        "forward_headers": ["x-tenant"],
         # Only then must Tyr's count equal the provider's after a disconnect.
         "on_disconnect": "complete",
     }

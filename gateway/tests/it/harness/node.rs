@@ -279,13 +279,25 @@ impl Node {
 
     /// Returns the lines with which the node has saved running requests.
     pub fn checkpoints(&self) -> String {
+        self.checkpoint_files()
+            .flat_map(std::fs::read_to_string)
+            .collect()
+    }
+
+    fn checkpoint_files(&self) -> impl Iterator<Item = PathBuf> {
         let files = std::fs::read_dir(self.folder().join("data"))
             .unwrap()
             .flatten();
         let saved = files.filter(|it| it.file_name().to_string_lossy().starts_with("running-"));
-        saved
-            .flat_map(|it| std::fs::read_to_string(it.path()))
-            .collect()
+        saved.map(|it| it.path())
+    }
+
+    /// Kills it as if its requests were too young for a checkpoint, however slow the machine is.
+    pub fn kill_before_checkpoints(&mut self) {
+        self.process.kill();
+        for file in self.checkpoint_files() {
+            std::fs::remove_file(file).unwrap();
+        }
     }
 
     /// Waits until a crash would leave a record of this request.

@@ -51,7 +51,7 @@ fn requests_in_flight_of_a_killed_node_count_until_it_is_forgotten() {
             (fleet.mock.requests() == 10 && unused).then_some(())
         },
     );
-    fleet.nodes[1].process.kill();
+    fleet.nodes[1].kill_before_checkpoints();
     drop(pressure.stop());
     fleet.network.heal();
     fleet.nodes[1].launch_again();

@@ -187,7 +187,11 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
     let admin = hub.node();
     let moderation = Upstream::start(|exchange| match exchange.seen.header("authorization") {
         Some("Bearer spare-credential") => {
-            exchange.json(200, &json!({"results": [{"flagged": false}]}))
+            let texts = exchange.seen.json()["input"].as_array().map_or(1, Vec::len);
+            exchange.json(
+                200,
+                &json!({"results": vec![json!({"flagged": false}); texts]}),
+            )
         }
         _ => exchange.fail(401, &[]),
     });

@@ -25,7 +25,7 @@ fn the_allowance_is_usable_and_the_budget_holds_across_restarts() {
     eventually("the provider has them", || {
         (hub.fleet.mock.requests() == 82).then_some(())
     });
-    site.process.kill();
+    site.kill_before_checkpoints();
     drop(running.stop());
     site.start_again();
     let recorded = 80 + spend_all(&site, 25);
