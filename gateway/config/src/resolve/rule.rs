@@ -53,8 +53,14 @@ pub(super) fn rules(
         }
         match Rule::compile(spec(rule)) {
             Ok(rule) => {
+                // A file is checked without the store, and a site lacks the entities of other sites.
+                // So an unknown name is not certain to be wrong, and must not prevent a start.
                 for (kind, name) in rule.named_entities() {
-                    check_entity(checks, names, &at.key("when"), (*kind, name), is_key);
+                    if let Some(message) = unknown_entity(names, *kind, name, is_key)
+                        && !checks.is_site
+                    {
+                        checks.warning(&at.key("when"), message);
+                    }
                 }
                 plans.push(rule);
             }
@@ -121,25 +127,26 @@ fn subject(
         RuleScope::VirtualKey => ScopeKind::VirtualKey,
         RuleScope::Global | RuleScope::User => return,
     };
-    check_entity(checks, names, &at_subject, (kind, name), is_key);
+    if let Some(message) = unknown_entity(names, kind, name, is_key) {
+        checks.missing(&at_subject, name, message);
+    }
 }
 
-fn check_entity(
-    checks: &mut Checks<'_>,
+/// Returns the message for a team, customer or key that does not exist.
+fn unknown_entity(
     names: &EntityNames,
-    at: &FieldPath,
-    (kind, name): (ScopeKind, &str),
+    kind: ScopeKind,
+    name: &str,
     is_key: impl Fn(&str) -> bool,
-) {
-    let message = match kind {
+) -> Option<String> {
+    Some(match kind {
         ScopeKind::Customer if !names.has_customer(name) => {
             unknown("customer", name, names.customers.iter())
         }
         ScopeKind::Team if !names.has_team(name) => unknown("team", name, names.teams.iter()),
         ScopeKind::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
-        _ => return,
-    };
-    checks.missing(at, name, message);
+        _ => return None,
+    })
 }
 
 fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: &RuleTarget) {

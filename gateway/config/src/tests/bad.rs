@@ -296,12 +296,3 @@ fn endpoints_of_a_provider() {
         "t.yaml:6: providers[0].health_check.path: is not a path that begins with /",
     );
 }
-
-#[test]
-fn a_misspelt_team_in_the_condition_of_a_rule() {
-    alone(
-        "version: 1\nproviders: [{name: openai, keys: [{value: sk-of-the-test}], models: ['*']}]\nteams: [{name: legal}]\n\
-         routing_rules:\n  - {name: r, when: \"team_name == 'Legal'\", targets: [{provider: openai}]}\n",
-        "t.yaml:5: routing_rules[0].when: there is no team 'Legal', did you mean 'legal'?",
-    );
-}

@@ -75,6 +75,24 @@ fn likely_mistakes_are_named_by_their_field() {
     }
 }
 
+/// It is no error, because the team may be in the store.
+#[test]
+fn an_unknown_team_in_the_condition_of_a_rule_is_reported() {
+    let misspelt = "there is no team 'Legal', did you mean 'legal'?";
+    for (name, expected) in [("Legal", vec![misspelt]), ("legal", vec![])] {
+        let section = format!(
+            "teams: [{{name: legal}}]\nrouting_rules: [{{name: r, when: \"team_name == '{name}'\", targets: [{{provider: p}}]}}]"
+        );
+        let environment = variables(&[("KEY", "sk-of-the-test")]);
+        let mut found = warnings(&section, References::Resolve(&environment));
+        found.retain(|it| it.path == "routing_rules[0].when");
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|it| &*it.message)),
+            expected
+        );
+    }
+}
+
 #[test]
 fn a_variable_that_still_holds_a_reference_is_reported() {
     for (value, count) in [("vault:secret/data/tyr#key", 1), ("sk-real", 0)] {
