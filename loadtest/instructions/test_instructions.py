@@ -23,7 +23,7 @@ import token_issuer
 # An improvement fails too until it lowers them, or it would hide a later regression.
 # Raise them only for a change that is worth its cost.
 EXPECTED = {
-    "unary": 1_235_000,
+    "unary": 1_187_000,
     "stream": 3_464_000,
     "agent": 27_760_000,
     "agent-translated": 48_880_000,

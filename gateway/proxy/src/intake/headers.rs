@@ -99,14 +99,15 @@ impl<'a> UpstreamHeaderOptions<'a> {
 
     fn forwards(&self, header: &HeaderName) -> bool {
         let (name, lists) = (header.as_str(), vendor::request_headers());
-        let is_wanted = if self.forward_headers.contains(header) {
+        if lists.is_reserved(name) {
+            false
+        } else if self.forward_headers.contains(header) {
             !self.users.is_private(header)
         } else if identity::describes_person(name) {
             self.forward_identity_headers && !identity::is_token(name)
         } else {
             lists.lists(name, self.vendor, self.is_translated) && !self.users.is_private(header)
-        };
-        is_wanted && !lists.is_reserved(name)
+        }
     }
 }
 
