@@ -7,7 +7,7 @@ import { chat } from './lib/gateway.js';
 import { firstMessage } from './lib/prompts.js';
 import { byTime, elapsedSeconds, scenario } from './lib/scenario.js';
 import { count, number } from './lib/settings.js';
-import { parseTrace } from './lib/trace.js';
+import { readTrace } from './lib/trace.js';
 
 // One token in common vocabularies.
 const WORD = ' sea';
@@ -15,11 +15,20 @@ const WORD = ' sea';
 const FRAME_BYTES = 500;
 const LATE_SECONDS = 1;
 
+const path = __ENV.TRACE || './traces/azure-conv.csv';
 const speed = number('SPEED', 1, 0.001);
 const seconds = number('SECONDS', Number.POSITIVE_INFINITY, 0.001);
+// k6 runs this file again for each client, for the setup and for the summary. Only the first run fills shared arrays, and
+// it cannot wait inside their functions, so an empty one tells whether the trace has to be read.
+let isFirstRun = false;
+new SharedArray('first run', () => {
+  isFirstRun = true;
+  return [];
+});
+const trace = isFirstRun ? await readTrace(path, () => open(path)) : [];
 const rows = new SharedArray('trace', () => {
   const sum = { bytes: 0, output: 0 };
-  return parseTrace(open(__ENV.TRACE || './traces/azure-conv.csv'))
+  return trace
     .filter((row) => row.second / speed < seconds)
     .map((row) => {
       sum.bytes += row.input * WORD.length + FRAME_BYTES;

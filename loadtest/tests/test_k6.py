@@ -244,6 +244,14 @@ def test_a_trace_is_read_as_people_write_it_and_stays_within_the_cap(k6, tmp_pat
         assert cause in k6("replay", SCRIPT_FAILED, TRACE=trace)
 
 
+def test_a_trace_from_a_spreadsheet_is_replayed(k6, tmp_path):
+    trace = tmp_path / "Verkehr im März.csv"
+    trace.write_text("second;input;output\n0,1;1.200;5\n0,5;1.400;7\n")
+    summary = k6("replay", TRACE=trace)
+    assert figure(summary, "Output tokens") == 12
+    assert 2400 < figure(summary, "Input tokens") < 2900
+
+
 def test_cache_hits_are_reported_apart(k6, nodes, new_key):
     key = new_key(cache={"ttl": "1h"})
     summary = k6(
