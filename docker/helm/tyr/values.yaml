@@ -38,7 +38,7 @@ tyr:
     enabled: false
     type: mesh                        # mesh | broker
     region: ""
-    existingSecret: ""                # has the cluster secret, 32 or more characters; default: tyr.encryptionKeySecret
+    existingSecret: ""                # has the cluster secret, 32 or more characters; a new cluster needs it
     secretKey: cluster-secret
     peers: []                         # default without discovery: all pods of the release
     gossip:
@@ -148,13 +148,13 @@ serviceAccount:
   name: ""                            # default: the name of the other objects
   annotations: {}
 
-networkPolicy:                        # who may connect: lists of NetworkPolicyPeer, [] is everybody
+networkPolicy:                        # who may connect: lists of NetworkPolicyPeer
   enabled: true
-  clients: []
-  monitoring: []
+  clients: []                         # default: everybody
+  monitoring: []                      # to metrics and health on port 9091; default: only the probes of Kubernetes
   nodes: []                           # nodes outside the release
 
-serviceMonitor:                       # needs the Prometheus Operator
+serviceMonitor:                       # needs the Prometheus Operator and networkPolicy.monitoring
   enabled: false
   interval: 30s
   additionalLabels: {}

@@ -1,6 +1,7 @@
 """The Helm chart: what Helm renders. `tests/kubernetes` installs it."""
 
 import functools
+import itertools
 import json
 import os
 import re
@@ -8,7 +9,9 @@ import subprocess
 import textwrap
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import kubernetes_validate  # type: ignore[import-untyped]
@@ -24,7 +27,7 @@ TYR = Path(os.environ.get("TYR_BIN", BUILT)).resolve()
 
 Values = dict[str, Any]
 
-# The values of a Bifrost cluster, with `tyr` in place of `bifrost`.
+# The values of a Bifrost cluster, with `tyr` in place of `bifrost`, and a cluster secret.
 CLUSTER: Values = {
     "replicaCount": 3,
     "storage": {"mode": "postgres"},
@@ -45,6 +48,7 @@ CLUSTER: Values = {
         "encryptionKeySecret": {"name": "tyr-encryption", "key": "key"},
         "cluster": {
             "enabled": True,
+            "existingSecret": "tyr-cluster",
             "region": "us-east-1",
             "gossip": {
                 "port": 7946,
@@ -67,7 +71,9 @@ CLUSTER: Values = {
 MONITORED: Values = {
     "serviceMonitor": {"enabled": True},
     "prometheusRule": {"enabled": True},
+    "networkPolicy": {"monitoring": [{"podSelector": {}}]},
 }
+WATCHED: Values = {"networkPolicy": MONITORED["networkPolicy"]}
 SCALED: Values = {"autoscaling": {"enabled": True}}
 MOCKED: Values = {"mockLlm": {"enabled": True}}
 CONFIGURED: Values = {"tyr": {"config": {"teams": [{"name": "search"}]}}}
@@ -153,9 +159,9 @@ def test_only_nodes_are_behind_the_service() -> None:
         )
 
 
-def documented() -> Values:
-    """The values.yaml of the manual."""
-    found = re.search(r"values.yaml <<'END'\n(.*?)\n *END", PAGE.read_text(), re.DOTALL)
+def documented(file: str) -> Values:
+    """A file with values that the manual writes."""
+    found = re.search(rf"{file} <<'END'\n(.*?)\n *END", PAGE.read_text(), re.DOTALL)
     assert found
     values: Values = yaml.safe_load(textwrap.dedent(found[1]))
     return values
@@ -164,7 +170,8 @@ def documented() -> Values:
 SCENARIOS: dict[str, Values] = {
     "one node": {},
     "cluster": CLUSTER,
-    "manual": documented(),
+    "manual": documented("values.yaml"),
+    "monitored": merged(documented("values.yaml"), documented("monitoring.yaml")),
     "everything": merged(CLUSTER, MONITORED, SCALED, MOCKED, CONFIGURED),
     "deployment": merged(CLUSTER, DEPLOYMENT, SCALED),
 }
@@ -221,6 +228,21 @@ def test_nodes_reach_each_other_before_they_are_ready() -> None:
     assert headless["publishNotReadyAddresses"]
     ports = {(port["port"], port.get("protocol", "TCP")) for port in headless["ports"]}
     assert {(7946, "TCP"), (7946, "UDP"), (10102, "TCP")} <= ports
+
+
+def test_only_monitoring_reaches_the_metrics() -> None:
+    def peers(values: Values) -> list[object]:
+        rules = at(rendered(values), "NetworkPolicy.spec.ingress")
+        return [it.get("from") for it in rules if {"port": "health"} in it["ports"]]
+
+    assert peers({}) == peers(CLUSTER) == []
+    recipe = documented("monitoring.yaml")
+    assert peers(recipe) == [recipe["networkPolicy"]["monitoring"]]
+
+
+def test_monitoring_needs_no_peers_without_a_network_policy() -> None:
+    values = {"serviceMonitor": {"enabled": True}, "networkPolicy": {"enabled": False}}
+    assert "ServiceMonitor" in rendered(values)
 
 
 def test_only_a_search_in_kubernetes_has_rights() -> None:
@@ -332,16 +354,16 @@ CHANGES = [
     Change("postgresql.external.user", "gateway", "Configuration.store.user"),
     Change("postgresql.external.database", "llm", "Configuration.store.database"),
     Change("postgresql.external.sslMode", "require", "Configuration.store.tls.mode"),
-    Change("postgresql.external.existingSecret", "db", f"{SECRETS}.1.secret.name"),
-    Change("postgresql.external.passwordKey", "pw", f"{SECRETS}.1.secret.items.0.key"),
+    Change("postgresql.external.existingSecret", "db", f"{SECRETS}.2.secret.name"),
+    Change("postgresql.external.passwordKey", "pw", f"{SECRETS}.2.secret.items.0.key"),
     Change("tyr.host", "::", "Configuration.server.listen", "[::]:8080"),
-    Change("tyr.encryptionKeySecret.name", "keys", f"{SECRETS}.0.secret.name"),
-    Change("tyr.encryptionKeySecret.key", "k1", f"{SECRETS}.0.secret.items.0.key"),
+    Change("tyr.encryptionKeySecret.name", "keys", f"{SECRETS}.1.secret.name"),
+    Change("tyr.encryptionKeySecret.key", "k1", f"{SECRETS}.1.secret.items.0.key"),
     Change("tyr.cluster.enabled", False, "Configuration.cluster.enabled", ..., {"replicaCount": 1}),
     Change("tyr.cluster.type", "broker", "Configuration.cluster.type", given=merged(BROKER, nested("tyr.cluster.type", "mesh"))),
     Change("tyr.cluster.region", "eu-west-1", "Configuration.cluster.region"),
-    Change("tyr.cluster.existingSecret", "gossip", "Configuration.cluster.secret", "file./run/secrets/tyr/cluster-secret"),
-    Change("tyr.cluster.secretKey", "s", f"{SECRETS}.0.secret.items.0.key", given=nested("tyr.cluster.existingSecret", "gossip")),
+    Change("tyr.cluster.existingSecret", "gossip", f"{SECRETS}.0.secret.name"),
+    Change("tyr.cluster.secretKey", "s", f"{SECRETS}.0.secret.items.0.key"),
     Change("tyr.cluster.peers", ["n1:10101"], "Configuration.cluster.peers", given=STATIC),
     Change("tyr.cluster.gossip.port", 10101, "Configuration.cluster.gossip.port", given=nested("tyr.cluster.discovery.bindPort", 0)),
     Change("tyr.cluster.gossip.config.timeoutSeconds", 5, "Configuration.cluster.gossip.config.timeout_seconds"),
@@ -397,11 +419,11 @@ CHANGES = [
     Change("networkPolicy.enabled", False, "NetworkPolicy", ...),
     Change("networkPolicy.clients", [PEER], "NetworkPolicy.spec.ingress.0.from"),
     Change("networkPolicy.monitoring", [PEER], "NetworkPolicy.spec.ingress.1.from"),
-    Change("networkPolicy.nodes", [PEER], "NetworkPolicy.spec.ingress.2.from.1", PEER),
-    Change("serviceMonitor.enabled", True, "ServiceMonitor.kind", "ServiceMonitor"),
+    Change("networkPolicy.nodes", [PEER], "NetworkPolicy.spec.ingress.1.from.1", PEER),
+    Change("serviceMonitor.enabled", True, "ServiceMonitor.kind", "ServiceMonitor", WATCHED),
     Change("serviceMonitor.interval", "5s", "ServiceMonitor.spec.endpoints.0.interval", given=MONITORED),
     Change("serviceMonitor.additionalLabels", LABELS, "ServiceMonitor.metadata.labels.team", "ai", MONITORED),
-    Change("prometheusRule.enabled", True, "PrometheusRule.kind", "PrometheusRule"),
+    Change("prometheusRule.enabled", True, "PrometheusRule.kind", "PrometheusRule", WATCHED),
     Change("prometheusRule.additionalLabels", LABELS, "PrometheusRule.metadata.labels.team", "ai", MONITORED),
 ]
 # fmt: on
@@ -469,8 +491,14 @@ def test_a_wrong_type_is_refused_by_its_path(value: str) -> None:
         ({"storage": {"mode": "postgres"}}, "postgresql.external.host: "),
         (merged(CLUSTER, {"storage": {"mode": "sqlite"}}), "storage.mode: "),
         (
-            merged(CLUSTER, nested("tyr.encryptionKeySecret.name", "")),
+            merged(CLUSTER, nested("tyr.cluster.existingSecret", "")),
             "tyr.cluster.existingSecret: ",
+        ),
+        (nested("serviceMonitor.enabled", True), "networkPolicy.monitoring: "),
+        (nested("prometheusRule.enabled", True), "networkPolicy.monitoring: "),
+        (
+            {"podAnnotations": {"prometheus.io/scrape": "true"}},
+            "networkPolicy.monitoring: ",
         ),
         (
             merged(CLUSTER, nested("tyr.cluster.grpc.port", 7946)),
@@ -506,6 +534,104 @@ def test_a_contradiction_is_refused_by_its_path(values: Values, problem: str) ->
     assert problem in refusal(values)
 
 
+# The cluster secret
+
+
+ENCRYPTION_KEY = "file./run/secrets/tyr/encryption-key"
+OWN_SECRET = "file./run/secrets/tyr/cluster-secret"
+WITHOUT_SECRET = merged(CLUSTER, nested("tyr.cluster.existingSecret", ""))
+KEPT = merged(WITHOUT_SECRET, nested("tyr.config.cluster.secret", ENCRYPTION_KEY))
+
+
+def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, str]:
+    """The configuration and the errors, if `lookup` finds the installed one."""
+    groups: list[Values] = []
+    answers: Values = {
+        "/version": {"major": "1", "minor": "27", "gitVersion": "v1.27.0"},
+        "/api": {"versions": ["v1"]},
+        "/apis": {"groups": groups},
+    }
+    # Helm asks the server about each kind that it renders.
+    for version, kind in {(it["apiVersion"], it["kind"]) for it in manifests(KEPT)}:
+        group = version.rpartition("/")[0]
+        path = f"/apis/{version}" if group else "/api/v1"
+        if group and path not in answers:
+            versions = [{"groupVersion": version, "version": "v1"}]
+            groups.append({"name": group, "versions": versions})
+        listed = answers.setdefault(path, {"groupVersion": version, "resources": []})
+        resource = {"name": f"{kind.lower()}s", "kind": kind, "namespaced": True}
+        listed["resources"].append(resource)
+    if installed:
+        answers["/api/v1/namespaces/ai/configmaps/tyr"] = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "data": {"tyr.yaml": yaml.safe_dump(installed)},
+        }
+
+    class ApiServer(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            answer = answers.get(self.path.partition("?")[0])
+            self.send_response(200 if answer else 404)
+            self.send_header("content-type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(answer or {}).encode())
+
+    with HTTPServer(("127.0.0.1", 0), ApiServer) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        address = f"--kube-apiserver=http://127.0.0.1:{server.server_port}"
+        command = f"template tyr --dry-run=server --kubeconfig={os.devnull} {address}"
+        options = "--disable-openapi-validation --take-ownership --show-only=templates/configmap.yaml"
+        done = helm.__wrapped__(f"{command} {options}", json.dumps(values))
+        server.shutdown()
+    if done.returncode:
+        return None, done.stderr
+    return yaml.safe_load(yaml.safe_load(done.stdout)["data"]["tyr.yaml"]), ""
+
+
+def test_a_new_cluster_has_a_secret_of_its_own() -> None:
+    assert at(rendered(CLUSTER), "Configuration.cluster.secret") == OWN_SECRET
+    assert "Secret" not in {it["kind"] for it in manifests(CLUSTER)}
+
+
+def test_a_running_cluster_keeps_the_encryption_key_as_its_secret() -> None:
+    installed = rendered(KEPT)["Configuration"]
+    assert installed["cluster"]["secret"] == ENCRYPTION_KEY
+    assert upgrade(installed, WITHOUT_SECRET) == (installed, "")
+
+
+@pytest.mark.parametrize(
+    "before", [None, {}, CLUSTER], ids=["nothing", "one node", "own secret"]
+)
+def test_no_other_release_gets_the_encryption_key_as_its_secret(
+    before: Values | None,
+) -> None:
+    installed = None if before is None else rendered(before)["Configuration"]
+    assert "tyr.cluster.existingSecret: " in upgrade(installed, WITHOUT_SECRET)[1]
+
+
+def test_a_render_without_a_cluster_says_how_to_keep_the_secret() -> None:
+    assert f"tyr.config.cluster.secret to {ENCRYPTION_KEY}" in refusal(WITHOUT_SECRET)
+
+
+def test_pods_accept_each_other_in_the_manuals_move_to_an_own_secret() -> None:
+    rows = re.findall(r"(?m)^\| \d \| (.*) \| (.*) \|$", PAGE.read_text())
+    steps = [rendered(KEPT)["Configuration"]["cluster"]]
+    for row in rows:
+        cells = zip(("secret", "additional_secrets"), row, strict=True)
+        fields = {
+            name: yaml.safe_load(cell.strip("`"))
+            for name, cell in cells
+            if cell != "not set"
+        }
+        values = merged(CLUSTER, nested("tyr.config.cluster", fields))
+        steps.append(rendered(values)["Configuration"]["cluster"])
+    for old, new in itertools.pairwise(steps):
+        for one, other in ((old, new), (new, old)):
+            accepted = [other["secret"], *other.get("additional_secrets", [])]
+            assert one["secret"] in accepted
+    assert ENCRYPTION_KEY not in str(steps[-1])
+
+
 # Nodes
 
 
@@ -517,6 +643,7 @@ ACCEPTED: dict[str, Values] = {
     "udp": merged(CLUSTER, search("udp", udpBroadcastPort=9999)),
     "mdns": merged(CLUSTER, search("mdns", mdnsService="_tyr._tcp")),
     "broker": merged(CLUSTER, BROKER),
+    "kept secret": KEPT,
 }
 
 

@@ -22,7 +22,10 @@ from kubelet import Kubelet
 from programs import ROOT, Program, binary, eventually, free_port, get
 
 CHART = ROOT / "docker/helm/tyr"
-BIFROST = f"{CHART} -f {Path(__file__).with_name('bifrost-values.yaml')}"
+BIFROST = (
+    f"{CHART} -f {Path(__file__).with_name('bifrost-values.yaml')}"
+    " --set tyr.cluster.existingSecret=tyr-cluster"
+)
 PSQL = f"psql -h {fleet.GATEWAY} -U postgres"
 NUMBERS = itertools.count()
 
@@ -59,6 +62,7 @@ def namespace(
         kubectl label namespace {name} pod-security.kubernetes.io/enforce=restricted
         kubectl config set-context test --namespace {name}
         kubectl create secret generic postgres-credentials --from-literal=password=any
+        kubectl create secret generic tyr-cluster --from-literal=cluster-secret=$(openssl rand -hex 32)
         kubectl create secret generic tyr-encryption --from-literal=encryption-key=$(openssl rand -hex 32)""")
     yield
     pods = kubelet.of("tyr") + kubelet.of("tyr-check")

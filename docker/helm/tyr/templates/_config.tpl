@@ -62,15 +62,31 @@ cluster:
 {{- end }}
 {{- end -}}
 
-{{- define "tyr.clusterConfig" -}}
+{{- /*
+The reference to the cluster secret; empty if there is none. The chart never generates one, because it would change with
+each render where `lookup` finds nothing, as in Argo CD.
+
+A cluster that runs with the encryption key as its secret keeps it, or new pods could not talk to old ones.
+*/ -}}
+{{- define "tyr.clusterSecret" -}}
 {{- $secrets := include "tyr.secrets" . | fromYaml -}}
+{{- if hasKey $secrets "cluster-secret" -}}
+  file./run/secrets/tyr/cluster-secret
+{{- else if hasKey $secrets "encryption-key" -}}
+  {{- $key := "file./run/secrets/tyr/encryption-key" -}}
+  {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "tyr.fullname" .) | dig "data" "tyr.yaml" "" | fromYaml -}}
+  {{- if eq (dig "cluster" "secret" "" $installed) $key }}{{ $key }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "tyr.clusterConfig" -}}
 {{- /* The name of the headless service has the addresses of all pods. */ -}}
 {{- $pods := printf "%s-headless" (include "tyr.fullname" .) -}}
 {{- with .Values.tyr.cluster -}}
 enabled: true
 type: {{ .type }}
 region: {{ .region | quote }}
-secret: file./run/secrets/tyr/{{ ternary "cluster-secret" "encryption-key" (hasKey $secrets "cluster-secret") }}
+secret: {{ include "tyr.clusterSecret" $ | quote }}
 gossip:
   bind: {{ $.Values.tyr.host | quote }}
   port: {{ .gossip.port }}

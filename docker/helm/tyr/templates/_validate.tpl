@@ -10,8 +10,12 @@
   {{- if ne .Values.storage.mode "postgres" -}}
     {{- $problems = append $problems "storage.mode: must be postgres with tyr.cluster.enabled" -}}
   {{- end -}}
-  {{- if not (or (hasKey $secrets "cluster-secret") (hasKey $secrets "encryption-key")) -}}
-    {{- $problems = append $problems "tyr.cluster.existingSecret: is required with tyr.cluster.enabled, unless tyr.encryptionKeySecret is set" -}}
+  {{- if not (include "tyr.config" . | fromYaml | dig "cluster" "secret" "") -}}
+    {{- $problem := printf "tyr.cluster.existingSecret: is required with tyr.cluster.enabled. For a new cluster, name a Secret with 32 or more random characters in its key %s" $cluster.secretKey -}}
+    {{- if hasKey $secrets "encryption-key" -}}
+      {{- $problem = print $problem ". A cluster that already runs without this value must keep its secret: set tyr.config.cluster.secret to file./run/secrets/tyr/encryption-key instead" -}}
+    {{- end -}}
+    {{- $problems = append $problems $problem -}}
   {{- end -}}
   {{- $port := int $cluster.gossip.port -}}
   {{- if eq $port (int $cluster.grpc.port) -}}
@@ -53,6 +57,17 @@
 {{- end -}}
 {{- if and .Values.autoscaling.enabled (gt (int .Values.autoscaling.minReplicas) (int .Values.autoscaling.maxReplicas)) -}}
   {{- $problems = append $problems "autoscaling.minReplicas: is greater than autoscaling.maxReplicas" -}}
+{{- end -}}
+{{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.monitoring) -}}
+  {{- $scrapers := dict
+    "serviceMonitor.enabled" .Values.serviceMonitor.enabled
+    "prometheusRule.enabled" .Values.prometheusRule.enabled
+    "the pod annotation prometheus.io/scrape" (eq (toString (get .Values.podAnnotations "prometheus.io/scrape")) "true") -}}
+  {{- range $setting, $isOn := $scrapers -}}
+    {{- if $isOn -}}
+      {{- $problems = append $problems (printf "networkPolicy.monitoring: is required with %s, or Prometheus cannot reach the metrics. Name its namespace, such as [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]" $setting) -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 {{- if lt (int (include "tyr.drainGraceSeconds" .)) 1 -}}
   {{- $problems = append $problems "terminationGracePeriodSeconds: must exceed shutdownDelaySeconds by more than 20" -}}

@@ -13,10 +13,11 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- /* Probes need no rule, because Kubernetes always lets a machine reach its own pods. */}}
+    {{- with .Values.networkPolicy.monitoring }}
     - ports: [{port: health}]
-      {{- with .Values.networkPolicy.monitoring }}
       from: {{- toYaml . | nindent 8 }}
-      {{- end }}
+    {{- end }}
     {{- if .Values.tyr.cluster.enabled }}
     - ports:
         - {port: {{ .Values.tyr.cluster.gossip.port }}}
