@@ -50,6 +50,7 @@ SAVED = {
     "exponents": "second;input;output\n2,5E-01;1,2E+03;301\n1,5;14000;302\n",
     "milliseconds": "second,input,output\n1.000,1200,301\n2.250,14000,302\n",
     "empty cells": "\n;;;\nsecond;input;output;\n0,25;1200;301;\n;;;\n1,5;14000;302;\n",
+    "lines of spaces": PLAIN.replace("\n", "\n\n  \n"),
     "notes": 'a, b;second;input;output\n"x; ""y""\nz";0,25;1200;301\n1.5;1,5;14000;302\n',
     "Windows-1252": "second,input,output,é\n0.25,1200,301,é\n1.5,14000,302,\n".encode(
         "cp1252"

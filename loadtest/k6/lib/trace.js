@@ -73,21 +73,24 @@ async function readCsv(path, readText) {
   if (text.startsWith('\uFEFF')) await file.seek(BYTE_ORDER_MARK_BYTES, fs.SeekMode.Start);
   // `csv.parse` would crash k6 at a malformed line.
   const parser = new csv.Parser(file, { delimiter });
-  const next = () =>
-    parser.next().catch((error) => {
-      throw new Error(`${error}. The first line must name the columns, and each line needs as many cells, separated by ${JSON.stringify(delimiter)}`);
-    });
 
   // The parser skips empty lines and gives no positions, but a message has to name the line that an editor shows.
   const raw = text.split(/\r?\n/);
   const lines = [];
-  for (let passed = 0, record = await next(); !record.done; record = await next()) {
+  let passed = 0;
+  const onFault = (/** @type {unknown} */ error) => {
+    // To the parser, a line of spaces is a row with too few cells.
+    if (raw[passed]?.trim() === '') return { done: false, value: [''] };
+    throw new Error(`${error}. The first line must name the columns, and each line needs as many cells, separated by ${JSON.stringify(delimiter)}`);
+  };
+  while (true) {
     while (raw[passed] === '') passed += 1;
-    const cells = record.value.map((cell) => cell.trim());
+    const { done, value } = await parser.next().catch(onFault);
+    if (done) return { lines, delimiter };
+    const cells = value.map((cell) => cell.trim());
     if (cells.some(Boolean)) lines.push({ line: passed + 1, cells });
-    passed += record.value.join('').split('\n').length;
+    passed += value.join('').split('\n').length;
   }
-  return { lines, delimiter };
 }
 
 /**
