@@ -8,11 +8,12 @@ use std::path::Path;
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_store::audit::AuditKey;
-use cluster_store::{RestoreSummary, SqliteRestore, StoreError};
+use cluster_store::{ContentStore, RestoreSummary, SqliteRestore, StoreError};
 
 use crate::data_dir::exclude_nodes;
 use crate::entity_log::{Entities, LastGoodContents, LastGoodFile, kept_writes};
 use crate::error::{RestoreError, StartError};
+use crate::site::UserErasure;
 
 /// The inputs of a restore.
 #[derive(Debug)]
@@ -53,7 +54,39 @@ impl Restore<'_> {
         );
         let mut summary = restore.finish(&writes, &self.change, &self.audit_key)?;
         summary.kept_changes = has_source.then_some(writes.len() + pending);
+        let erasures = writes
+            .iter()
+            .filter(|write| write.kind == UserErasure::KIND);
+        let erasures = erasures.filter_map(|write| serde_json::from_str(write.body.as_ref()?).ok());
+        if let Err(error) =
+            self.repeat_erasures(&Vec::from_iter(erasures), &mut summary.undone_erasures)
+        {
+            tracing::warn!(%error, "cannot repeat the erasures");
+        }
         Ok(summary)
+    }
+
+    /// Erases what was erased after the backup, and removes that from `undone`. Earlier releases have
+    /// recorded the erasures of end users only if there were sites.
+    fn repeat_erasures(
+        &self,
+        of_users: &[UserErasure],
+        undone: &mut Vec<String>,
+    ) -> Result<(), StoreError> {
+        if of_users.is_empty() && undone.is_empty() {
+            return Ok(());
+        }
+        let content = ContentStore::of_file(self.database)?;
+        for key in undone
+            .iter()
+            .filter_map(|subject| subject.strip_prefix("key/"))
+        {
+            content.erase_key(key)?;
+        }
+        UserErasure::repeat(of_users, &content)?;
+        undone.retain(|subject| !subject.starts_with("key/"));
+        undone.truncate(undone.len().saturating_sub(of_users.len()));
+        Ok(())
     }
 
     fn last_good(&self) -> Result<Option<LastGoodContents>, StoreError> {

@@ -207,6 +207,9 @@ impl Purger {
             tracing::warn!(%reason, "old rows are not removed from the store: check the clocks");
             return Ok(());
         }
+        if let Err(error) = cluster_store::copies::purge(sql, retention) {
+            tracing::warn!(%error, "cannot apply the retention to a copy of the database");
+        }
         let purger = &*self;
         let archive = retention.archive.as_ref();
         let mut steps: Vec<Step<'_>> = vec![

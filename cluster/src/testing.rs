@@ -159,8 +159,8 @@ impl Store for FlakyStore {
         self.inner.summarise(query)
     }
 
-    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
-        self.try_to(|inner| inner.object(id, owner))
+    fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
+        self.try_to(|inner| inner.objects(ids, owner))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

@@ -82,6 +82,8 @@ pub struct Model {
     pub max_input_tokens: Option<u64>,
     /// True if a prompt that is estimated to be longer goes to another choice.
     pub checks_prompt_length: bool,
+    /// True if `max_input_tokens` is only assumed, because its server has not loaded it yet.
+    pub is_context_assumed: bool,
     /// The longest answer, in tokens.
     pub max_output_tokens: Option<u64>,
     /// True if that is the vendor's own maximum, from the price list.
@@ -118,6 +120,7 @@ impl Model {
             quota: Quota::default(),
             max_input_tokens: None,
             checks_prompt_length: false,
+            is_context_assumed: false,
             max_output_tokens: None,
             is_max_output_listed: false,
             is_price_listed: false,

@@ -4,11 +4,13 @@
 //! on this one rather than on each other.
 
 mod http_client;
+mod pem;
 mod proxy;
 mod root_certificates;
 mod tls_advice;
 
 pub use http_client::{HttpClient, LineError, Lines, http_client};
+pub use pem::read_pem;
 pub use proxy::{InvalidProxy, OutboundProxy, ProxyRules};
 pub use root_certificates::{RootCertificatesError, root_certificates};
 pub use tls_advice::with_tls_advice;

@@ -83,6 +83,9 @@ async fn accept(port: HubPort, accepted: Accepted) -> io::Result<()> {
             Some(_) = anonymous.next() => continue,
         };
         match (connection, Arc::clone(&slots).try_acquire_owned()) {
+            (Ok((_, from)), _) if tls.is_none() && !(port.is_private)(from.ip()) => {
+                tracing::warn!(%from, "refused a public address, because `hub.tls` is not set; list a load balancer in `server.trusted_proxies`");
+            }
             (Ok((stream, from)), Ok(_slot)) if anonymous.has_capacity_for(from.ip()) => {
                 let peer = Arc::new(Peer {
                     authenticated: Notify::new(),

@@ -78,11 +78,18 @@ pub trait HubSource: Send + Sync + Debug {
 }
 
 /// The port that sites connect to.
-#[derive(Debug)]
 pub struct HubPort {
     pub listener: TcpListener,
     /// `None` if a load balancer terminates TLS.
     pub tls: Option<Arc<rustls::ServerConfig>>,
+    /// Without `tls`: returns true for the addresses that may get credentials unencrypted.
+    pub is_private: Box<dyn Fn(std::net::IpAddr) -> bool + Send + Sync>,
+}
+
+impl std::fmt::Debug for HubPort {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("HubPort").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]

@@ -32,7 +32,13 @@ pub fn open_store(config: &StoreConfig) -> Result<StandaloneStore, StartError> {
 /// changed; no node may use it meanwhile.
 pub fn copy_store(from: &Path, to: &PostgresConfig) -> Result<StoreCopySummary, StoreError> {
     let to = PostgresStore::open(to)?;
-    to.import(SqliteSnapshot::take(from)?)
+    let summary = to.import(SqliteSnapshot::take(from)?)?;
+    let marker = super::startup::moved_marker(from);
+    // The copy is complete, so a directory that is only readable is no reason to fail.
+    if let Err(error) = std::fs::write(&marker, "Tyr has moved this database to Postgres.\n") {
+        tracing::warn!(%error, path = %marker.display(), "cannot mark the SQLite database as moved");
+    }
+    Ok(summary)
 }
 
 impl StandaloneStore {

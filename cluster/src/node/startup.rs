@@ -250,9 +250,25 @@ impl StoreConfig {
     }
 }
 
+/// The file that shows that `tyr migrate` has copied a SQLite database to Postgres.
+pub(super) fn moved_marker(database: &Path) -> std::path::PathBuf {
+    database.with_added_extension("moved")
+}
+
 fn open_sqlite(path: &Path) -> Result<Arc<dyn Store>, StartError> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(file_error("create", folder))?;
+    }
+    let marker = moved_marker(path);
+    if marker.exists() {
+        let reason = format!(
+            "it was moved to Postgres, and lacks later spend and revocations: start with the new `store`, or delete {} to use it anyway",
+            marker.display()
+        );
+        return Err(StartError::Store(StoreError::failed(
+            "use the SQLite database",
+            reason,
+        )));
     }
     let store = SqliteStore::open(path).map_err(StartError::Store)?;
     Ok(Arc::new(store))

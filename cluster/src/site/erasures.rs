@@ -37,6 +37,18 @@ impl UserErasure {
         }
     }
 
+    /// Erases these users in a database that still has their names.
+    pub(crate) fn repeat(erasures: &[Self], content: &ContentStore) -> Result<(), StoreError> {
+        let is_erased = |name: &str| erasures.iter().any(|it| it.user_named(name).is_some());
+        for name in content.users(is_erased)? {
+            for user in erasures.iter().filter_map(|it| it.user_named(&name)) {
+                let records = content.erase_user(user, &new_pseudonym())?;
+                tracing::info!(records, "repeated the erasure of an end user");
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the user to erase, if it has this name.
     fn user_named<'a>(&'a self, name: &'a str) -> Option<ErasedUser<'a>> {
         let user = ErasedUser {
@@ -86,15 +98,7 @@ impl ReceivedErasures {
             return Ok(());
         }
         recorder.flush_paced();
-        let erasures = || self.0.values();
-        for name in
-            content.users(|name| erasures().any(|erasure| erasure.user_named(name).is_some()))?
-        {
-            for user in erasures().filter_map(|erasure| erasure.user_named(&name)) {
-                let records = content.erase_user(user, &new_pseudonym())?;
-                tracing::info!(records, "erased an end user at the request of the hub");
-            }
-        }
+        UserErasure::repeat(&Vec::from_iter(self.0.values().cloned()), content)?;
         let done = self
             .0
             .into_iter()

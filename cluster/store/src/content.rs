@@ -72,14 +72,18 @@ impl ContentStore {
 
     /// Deletes the content of a virtual key.
     pub fn erase_key(&self, key: &str) -> Result<(), StoreError> {
-        self.erase(|select| select.push("virtual_key = ").push_text(key))
+        let erase =
+            |store: &Self| store.erase(|select| select.push("virtual_key = ").push_text(key));
+        self.erase_in_copies(erase)?;
+        erase(self)
     }
 
     pub(super) fn erase(
         &self,
         condition: impl Fn(&mut Statement) -> &mut Statement,
     ) -> Result<(), StoreError> {
-        while delete_some(self.0.sql()?, &condition)? > 0 {}
+        let store = self.0.sql()?;
+        while store.has_table("content_blob")? && delete_some(store, &condition)? > 0 {}
         Ok(())
     }
 

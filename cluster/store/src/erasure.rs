@@ -52,14 +52,14 @@ impl ContentStore {
     pub fn users(&self, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, StoreError> {
         let mut found = BTreeSet::new();
         // Each has a retention of its own.
-        for table in [
+        for table in self.existing_tables(&[
             "cache_summary",
             "content_blob",
             "estimate_summary",
             "refused_request",
             "usage_record",
             "usage_summary",
-        ] {
+        ])? {
             let mut after = Some(String::new());
             while let Some(last) = after {
                 let mut select = Statement::new("SELECT DISTINCT user_name FROM ");
@@ -81,6 +81,20 @@ impl ContentStore {
     /// Returns the number of usage records that were changed. It takes many short transactions; after
     /// a failure, another call does the rest. The pseudonym must be new.
     pub fn erase_user(&self, user: ErasedUser<'_>, pseudonym: &str) -> Result<u64, StoreError> {
+        self.erase_in_copies(|copy| copy.rename_user(user, pseudonym).map(drop))?;
+        self.rename_user(user, pseudonym)
+    }
+
+    /// Returns those of these tables that the database has.
+    fn existing_tables(&self, tables: &[&'static str]) -> Result<Vec<&'static str>, StoreError> {
+        let mut found = Vec::new();
+        for table in tables {
+            found.extend(self.0.sql()?.has_table(table)?.then_some(*table));
+        }
+        Ok(found)
+    }
+
+    fn rename_user(&self, user: ErasedUser<'_>, pseudonym: &str) -> Result<u64, StoreError> {
         let store = self.0.sql()?;
         self.erase_content(user)?;
         store.execute(user.filter(&mut Statement::new("DELETE FROM refused_request")))?;
@@ -116,7 +130,7 @@ impl ContentStore {
             )?;
             records += ids.len() as u64;
         }
-        for table in SUMMARY_TABLES {
+        for table in self.existing_tables(&SUMMARY_TABLES)? {
             let mut update = rename(table, user.name, pseudonym);
             update.push(store.dialect().regroup);
             store.execute(user.filter(&mut update))?;
@@ -167,7 +181,7 @@ impl ContentStore {
     fn keys_of(&self, user: ErasedUser<'_>) -> Result<Vec<String>, StoreError> {
         let mut select = Statement::new("SELECT virtual_key FROM usage_record");
         user.filter(&mut select);
-        for table in SUMMARY_TABLES {
+        for table in self.existing_tables(&SUMMARY_TABLES)? {
             user.filter(select.push(" UNION SELECT virtual_key FROM ").push(table));
         }
         self.0.sql()?.texts(&select)

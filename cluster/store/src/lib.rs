@@ -17,6 +17,7 @@ mod archive;
 pub mod audit;
 mod audit_log;
 pub mod content;
+pub mod copies;
 mod counter_totals;
 mod coverage;
 pub mod damage;
@@ -255,8 +256,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         false
     }
 
-    /// Reads the owner's object with this id, or else that of any other virtual key.
-    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError>;
+    /// Reads at most one object for each id: the owner's, or else any other virtual key's.
+    fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError>;
 
     /// Reads one page of the listed objects of a virtual key.
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError>;

@@ -28,6 +28,16 @@ pub trait SqlStore {
     }
 
     fn execute(&self, statement: &Statement) -> Result<(), StoreError>;
+
+    /// Returns false if the schema is of an earlier release that lacks this table.
+    fn has_table(&self, _name: &str) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
+    /// The copies of the database that Tyr has left beside it, at a migration or a restore.
+    fn copies(&self) -> Vec<std::path::PathBuf> {
+        Vec::new()
+    }
 }
 
 /// Runs a statement that selects one column of JSON. `action` is for the error of an invalid row.

@@ -33,9 +33,9 @@ impl StoredObjects {
         self.store.is_shared()
     }
 
-    /// Reads the owner's object with this id, or else that of any other virtual key.
-    pub fn find(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
-        self.store.object(id, owner)
+    /// Reads at most one object for each id: the owner's, or else any other virtual key's.
+    pub fn find(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
+        self.store.objects(ids, owner)
     }
 
     /// Reads one page of the listed objects of a virtual key.

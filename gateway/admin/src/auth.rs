@@ -16,6 +16,7 @@ use gateway_config::live::AdminToken;
 use gateway_config::permissions::{AdminOperation, AdminResource, Permissions, ScopedPermissions};
 use gateway_config::sso::personal_key;
 use gateway_entities::Actor;
+use gateway_net::upstream::EgressRule;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use policy::{KeyHash, Timestamp};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
@@ -85,6 +86,26 @@ impl AdminCaller {
             is_lead: false,
         }
     }
+}
+
+/// Refuses plain HTTP from the internet, where others could read tokens and sessions.
+pub(crate) async fn require_tls(
+    State(shared): State<AdminContext>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let mut proxies = shared.state.services.iter().map(|it| &it.trusted_proxies);
+    if let Some(ConnectInfo(peer)) = request.extensions().get::<ClientIp>()
+        && !shared.state.has_tls
+        && EgressRule::PublicOnly.allows(*peer)
+        && !proxies.any(|it| it.contains(*peer))
+    {
+        return Err(ApiError::forbidden(
+            "the admin port has no TLS, so it serves only private addresses: set `server.admin_tls`, \
+             or list the load balancer that terminates TLS in `server.trusted_proxies`",
+        ));
+    }
+    Ok(next.run(request).await)
 }
 
 /// Admits calls with a known token, and logs each change.

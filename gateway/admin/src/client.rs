@@ -301,13 +301,14 @@ fn tls_config() -> Result<ClientConfig, String> {
     };
     // The name that curl and OpenSSL use for the same purpose.
     read_pem("SSL_CERT_FILE", |path| {
-        CertificateDer::pem_file_iter(path)?.try_for_each(|it| Ok(roots.add(it?)?))
+        CertificateDer::pem_slice_iter(&outbound::read_pem(path)?)
+            .try_for_each(|it| Ok(roots.add(it?)?))
     })?;
     let chain = read_pem("TYR_CLIENT_CERT", |path| {
-        Ok(CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?)
+        Ok(CertificateDer::pem_slice_iter(&outbound::read_pem(path)?).collect::<Result<_, _>>()?)
     })?;
     let key = read_pem("TYR_CLIENT_KEY", |path| {
-        Ok(PrivateKeyDer::from_pem_file(path)?)
+        Ok(PrivateKeyDer::from_pem_slice(&outbound::read_pem(path)?)?)
     })?;
     let builder = ClientConfig::builder().with_root_certificates(roots);
     match (chain, key) {

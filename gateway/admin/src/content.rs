@@ -129,12 +129,12 @@ pub(crate) async fn erase(
     let subject = pseudonym
         .as_ref()
         .map_or_else(|| format!("key/{name}"), |it| format!("user/{it}"));
-    let scope_at_sites = scope.clone();
+    let recorded_scope = scope.clone();
     let purged = shared.change(move |entities| {
         entities.note_content("erase", &subject, &caller.actor())?;
         if let Some(name) = &user {
-            let scope = scope_at_sites.as_ref();
-            entities.erase_at_sites(ErasedUser { name, scope }, &caller.actor())?;
+            let scope = recorded_scope.as_ref();
+            entities.record_erasure(ErasedUser { name, scope }, &caller.actor())?;
         }
         entities.purge_cache(key.as_deref(), &caller.actor())
     });

@@ -91,7 +91,12 @@ pub(crate) async fn metrics(State(shared): State<AdminContext>) -> Response {
     let parts = Degraded::ALL.map(|part| (part.as_str(), readiness.is_degraded(part)));
     let metrics = &shared.state.metrics;
     let (live, now) = (shared.state.live.load_full(), shared.state.clock.now());
-    metrics.observe_budgets(&live.policy, &live.counters, now);
+    metrics.observe_budgets(
+        &live.policy,
+        &live.counters,
+        now,
+        live.max_teams_in_metrics.is_some(),
+    );
     let had_requests = |provider: &str, model: &str| metrics.series(provider, model).has_requests();
     let retirements = live.retiring(had_requests).filter_map(|it| {
         let day = policy::Timestamp::from_date(it.day)?;

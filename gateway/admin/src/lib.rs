@@ -251,10 +251,16 @@ pub fn router(state: AdminState) -> Router {
         .route("/session/key", post(login::key)).route("/session/logout", post(login::logout))
         // These need no token.
         .layer(DefaultBodyLimit::max(16 * 1024));
+    let signed_in =
+        console
+            .merge(sessions)
+            .nest("/api", api)
+            .layer(middleware::from_fn_with_state(
+                shared.clone(),
+                auth::require_tls,
+            ));
     let routes = open_routes()
-        .merge(console)
-        .merge(sessions)
-        .nest("/api", api)
+        .merge(signed_in)
         .fallback(async || {
             ApiError::not_found("no such path on the admin port; models are at `server.listen`")
         })

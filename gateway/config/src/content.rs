@@ -181,6 +181,27 @@ impl ContentConfig {
 }
 
 impl LiveConfig {
+    /// Returns true if a guardrail is global, or if any entity names it.
+    pub fn uses_guardrail(&self, name: &str) -> bool {
+        let names_it =
+            |settings: &ContentSettings| settings.guardrails.iter().any(|it| **it == *name);
+        let ContentConfig {
+            global,
+            customers,
+            teams,
+            profiles,
+            ..
+        } = &*self.content;
+        let owners = [customers, teams, profiles]
+            .into_iter()
+            .flat_map(HashMap::values);
+        global.iter().chain(owners).any(names_it)
+            || self
+                .policy
+                .keys()
+                .any(|key| key.options.iter().any(|it| names_it(&it.content)))
+    }
+
     /// The global settings, and those of a key's customer and team.
     pub fn content_settings_of_owners(
         &self,

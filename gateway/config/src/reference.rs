@@ -136,9 +136,9 @@ pub fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValu
 
 fn file_value(path: &Path) -> Result<String, String> {
     let content = bytes(path).map_err(|error| format!("cannot be read: {error}"))?;
-    let text = String::from_utf8(content).map_err(|_| "is not UTF-8")?;
-    // Editors and `echo` end files with a line break that is no part of a secret.
-    match text.trim_end_matches(['\r', '\n']) {
+    let text = crate::encoding::decode(&content).map_err(|_| "is not UTF-8")?;
+    // Editors and `echo` end files with white space that is no part of a secret.
+    match text.trim_ascii_end() {
         "" => Err("is empty".to_owned()),
         text => Ok(text.to_owned()),
     }

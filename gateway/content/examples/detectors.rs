@@ -95,9 +95,9 @@ fn time(name: &str, detector: &Detector, text: &str) -> Result<(), Box<dyn Error
         let mut body = Body::new(Format::Document);
         body.push(request, true)?;
         for text in body.texts() {
-            text.scan(detector)
-                .iter()
-                .for_each(|finding| text.mask(finding, &key));
+            text.scan(detector).iter().for_each(|finding| {
+                text.mask_range(finding.range.clone(), &finding.placeholder(&key))
+            });
         }
         std::hint::black_box(body.release(true));
         times.push(started.elapsed());

@@ -139,6 +139,25 @@ impl EntityService {
         self.running.news.notify_one();
     }
 
+    /// Revokes a deleted key or admin token whose value is in the files of its source, because the next
+    /// apply creates it again. `live` is the configuration before the deletion.
+    pub(super) fn revoke_deleted(
+        &self,
+        live: &LiveConfig,
+        kind: EntityKind,
+        name: &str,
+        actor: &Actor,
+    ) {
+        let ownership = live.entries.ownership(kind, name);
+        let hashes = match kind {
+            _ if ownership.is_none_or(|it| it.supplies_value == Some(false)) => return,
+            EntityKind::VirtualKey => values(live, name),
+            EntityKind::AdminToken => Vec::from_iter(live.admin.token(name).map(|it| it.hash)),
+            _ => return,
+        };
+        self.revoke_without_store(&hashes, &self.audit_row(actor, "revoke", kind.into(), name));
+    }
+
     /// Asks all nodes to refuse these hashes. Repeating it has no effect.
     fn spread(&self, hashes: &[KeyHash], change: &Change) {
         if let Some(notifier) = self.running.notifier.get() {

@@ -8,7 +8,10 @@ use crate::body::invalid;
 use crate::{EntityKind, EntityService, EntityWriteError};
 
 /// The fields that version 0.5 does not know.
-pub(crate) const NEW_FIELDS: [(EntityKind, &str); 1] = [(EntityKind::Provider, "/forward_headers")];
+pub(crate) const NEW_FIELDS: [(EntityKind, &str); 2] = [
+    (EntityKind::Provider, "/forward_headers"),
+    (EntityKind::Provider, "/shared_vector_stores"),
+];
 
 impl EntityService {
     pub(crate) fn refuse_new_fields(

@@ -44,6 +44,7 @@ pub fn kept_after_restore(
             | RecordKind::Holders
             | RecordKind::KeyGenerations
             | RecordKind::McpGrant
+            | RecordKind::UserErasure
             | RecordKind::LimitReset,
             Some(later),
         ) => Some(later.to_owned()),

@@ -136,7 +136,10 @@ impl EntityService {
                 .into_iter()
                 .collect(),
         })?;
-        self.commit(&mut state, &live, next, step, None)
+        let revision = self.commit(&mut state, &live, next, step, None)?;
+        drop(state);
+        self.revoke_deleted(&live, kind, name, actor);
+        Ok(revision)
     }
 
     pub(super) fn draft(

@@ -4,8 +4,8 @@
 //! virtual key. This module identifies the user of a request, in addition to its virtual key.
 //!
 //! A user name is accepted only from a trusted address or in a verified token.
-//! Headers and bodies from any other address name no user. A request with an
-//! invalid token is refused, never served without a user.
+//! Headers and bodies from any other address name no user. If users have limits, such a header is
+//! refused, because its sender expects them to apply. So is a request with an invalid token.
 
 mod body;
 mod claims;
@@ -46,6 +46,7 @@ pub struct UserResolver {
     trusted_from: Vec<IpNet>,
     token: Option<TokenVerifier>,
     required: bool,
+    has_limits: bool,
 }
 
 /// Why a user name is invalid.
@@ -71,6 +72,11 @@ pub enum UserError {
     /// Users are required, and the request names none.
     #[error("no user: this gateway requires a verified user for every request")]
     Missing,
+    /// Users have limits, and a sender that is not trusted has named one.
+    #[error(
+        "this address may not name a user; an operator can add it to `governance.users.trusted_from`"
+    )]
+    Untrusted,
     /// The header of a trusted sender has an invalid name.
     #[error("invalid user header: {0}")]
     BadHeader(UserNameError),
@@ -94,6 +100,7 @@ impl Default for UserResolver {
             trusted_from: Vec::new(),
             token: None,
             required: false,
+            has_limits: false,
         }
     }
 }
@@ -114,6 +121,7 @@ impl UserResolver {
             trusted_from,
             token,
             required,
+            has_limits: false,
         }
     }
 
@@ -123,6 +131,12 @@ impl UserResolver {
         self.headers.extend_from_slice(headers);
         self.from_body = from_body;
         self
+    }
+
+    /// States whether users have limits, which an untrusted header would avoid.
+    #[must_use]
+    pub fn with_limits(self, has_limits: bool) -> Self {
+        Self { has_limits, ..self }
     }
 
     /// Returns true if any client can name a user.
@@ -175,6 +189,9 @@ impl UserResolver {
         let user = match self.of_token(headers, own_key, now)? {
             Some(user) => Some(user),
             None if self.trusts(peer) => self.of_header(headers)?,
+            None if self.has_limits && self.headers.iter().any(|it| headers.contains_key(it)) => {
+                return Err(UserError::Untrusted);
+            }
             None => None,
         };
         match user {

@@ -161,6 +161,7 @@ pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, Impo
         }
     };
     plan.find_prices(&mut notes);
+    plan.grant_providers_of_guardrails(&plan.guardrail_providers.clone());
     let mut problems = judge(&plan);
     if leave_out_rules(&mut plan, &problems, &mut notes) {
         problems = judge(&plan);

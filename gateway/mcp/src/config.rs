@@ -91,8 +91,8 @@ pub struct OauthClient {
     pub client_secret: Option<Secret>,
     /// A refresh token; `None`: client credentials.
     pub refresh_token: Option<Secret>,
-    /// Where tokens are requested.
-    pub issuer: OauthIssuer,
+    /// Where tokens are requested. Without it, none is.
+    pub issuer: Option<OauthIssuer>,
     /// The scopes to request.
     pub scopes: Vec<String>,
 }
@@ -100,8 +100,6 @@ pub struct OauthClient {
 /// Where tokens are requested.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OauthIssuer {
-    /// At the authorization server that the MCP server names.
-    OfServer,
     /// At the authorization server with this issuer identifier.
     Issuer(Uri),
     /// At this URL.

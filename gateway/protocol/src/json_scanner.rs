@@ -10,9 +10,10 @@ use crate::anthropic::Refusals;
 use crate::gemini::{self, SearchCounter};
 use crate::json_index::scan_string;
 use crate::openai::svg::{SVG_CALLS_MAX, SVG_USAGE, SVG_USAGE_MAX};
+use crate::usage_accumulator::ITEMS_MAX;
 
 /// Top-level fields whose values are kept, and the longest value of each.
-const KEPT: [(&[u8], usize); 19] = [
+const KEPT: [(&[u8], usize); 20] = [
     (b"id", 258),
     (b"usage", 64 * 1024),
     (b"model", 256),
@@ -32,6 +33,7 @@ const KEPT: [(&[u8], usize); 19] = [
     (b"stop_details", 16 * 1024),
     (SVG_USAGE, SVG_USAGE_MAX),
     (b"error", 16 * 1024),
+    (b"container", 16 * 1024),
 ];
 /// The place of `id` in `KEPT`. It is kept only on request, because few responses can be read again.
 const ID: usize = 0;
@@ -43,8 +45,8 @@ const GROUNDING_CHUNK_DEPTH: usize = 6;
 const BLOCK_DEPTH: usize = 3;
 /// Longer names match none of the known ones.
 const MAX_NAME: usize = 32;
-/// The rest of a container's id is ignored.
-const MAX_CONTAINER: usize = 128;
+/// The rest of the id of a container or an item is ignored.
+const MAX_OBJECT_ID: usize = 128;
 
 /// Scans one JSON response.
 #[derive(Debug)]
@@ -69,6 +71,8 @@ pub(crate) struct JsonScanner {
     file_searches: u64,
     /// The first `container_id` of an item in the output.
     container: Vec<u8>,
+    /// With `keeps_id`: the ids of the items in the output, or in a list of items.
+    item_ids: Vec<Vec<u8>>,
     gemini_searches: SearchCounter,
     has_billed_results: bool,
     /// Within the `trigger` of one of Anthropic's fallbacks.
@@ -140,6 +144,8 @@ enum Role {
     Category,
     /// The id of the container in which a tool has run.
     Container,
+    /// The id of an item that the provider may keep.
+    ItemId,
     /// It describes the output.
     Description,
     Text,
@@ -202,6 +208,7 @@ impl JsonScanner {
             page_reads: 0,
             file_searches: 0,
             container: Vec::new(),
+            item_ids: Vec::new(),
             gemini_searches: SearchCounter::default(),
             has_billed_results: false,
             in_trigger: false,
@@ -215,7 +222,7 @@ impl JsonScanner {
         }
     }
 
-    /// Keeps the `id` of the response too.
+    /// Keeps the `id` of the response and of its items too.
     pub(crate) fn keeping_id() -> Self {
         Self {
             keeps_id: true,
@@ -248,6 +255,13 @@ impl JsonScanner {
     /// The id of the container in which the provider has run code.
     pub(crate) fn container(&self) -> Option<String> {
         (!self.container.is_empty()).then(|| String::from_utf8_lossy(&self.container).into_owned())
+    }
+
+    /// The ids of the items in a response or in a list of items.
+    pub(crate) fn item_ids(&self) -> impl Iterator<Item = &str> {
+        self.item_ids
+            .iter()
+            .filter_map(|id| std::str::from_utf8(id).ok())
     }
 
     /// Returns true if Gemini has run a tool whose results are billed as input.
@@ -408,8 +422,13 @@ impl JsonScanner {
                 }
                 Role::FinishReason => self.finish_reason.extend(content),
                 Role::Container => {
-                    let room = MAX_CONTAINER - self.container.len();
+                    let room = MAX_OBJECT_ID - self.container.len();
                     self.container.extend(content.iter().take(room));
+                }
+                Role::ItemId => {
+                    if let Some(id) = self.item_ids.last_mut() {
+                        id.extend(content.iter().take(MAX_OBJECT_ID - id.len()));
+                    }
                 }
                 Role::Query => self.gemini_searches.push_query(content, ended),
                 // Any other string below the output is generated text.
@@ -436,6 +455,11 @@ impl JsonScanner {
             // A shell has it in its `environment`. Citations, which are deeper, may name an earlier one.
             (BLOCK_DEPTH | 4, b"container_id") if self.container.is_empty() => {
                 self.role = Role::Container;
+            }
+            (BLOCK_DEPTH, b"id") if self.keeps_id && self.item_ids.len() < ITEMS_MAX => {
+                (self.in_trigger, self.in_svg_usage) = (false, false);
+                self.item_ids.push(Vec::new());
+                self.role = Role::ItemId;
             }
             (..=BLOCK_DEPTH, _) => {
                 self.in_trigger = name == b"trigger";
@@ -528,6 +552,7 @@ impl JsonScanner {
             None if matches!(name, b"choices" | b"content" | b"output" | b"candidates") => {
                 Field::Output
             }
+            None if self.keeps_id && name == b"data" => Field::Output,
             None if matches!(name, b"data" | b"embedding" | b"embeddings") => Field::Vectors,
             None => Field::Other,
         };

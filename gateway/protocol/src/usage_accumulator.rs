@@ -12,6 +12,7 @@ use crate::call_arguments::Arguments;
 use crate::json_scanner::JsonScanner;
 use crate::openai::svg::SvgCalls;
 use crate::reported_cost::ReportedCost;
+use crate::request::{Reference, ReferenceKind};
 use crate::vendor::FinishClass;
 use crate::{ApiOperation, PriceTerms, json_view as view, openai};
 
@@ -20,6 +21,9 @@ const MAX_MODEL: usize = 256;
 
 /// The longest id of a response that is kept, in bytes.
 const MAX_ID: usize = 256;
+
+/// The most items of one response whose ids are kept.
+pub(crate) const ITEMS_MAX: usize = 1_000;
 
 /// The longest finish reason that is kept, in bytes.
 const MAX_REASON: usize = 64;
@@ -59,6 +63,8 @@ pub(crate) struct UsageAccumulator {
     /// What decides the price besides tokens, as the provider reports it.
     pub(crate) terms: PriceTerms,
     pub(crate) hosted: Hosted,
+    /// The items and the container that the response shows, which a later request can name.
+    pub(crate) created: Vec<Reference>,
     pub(crate) cost: Option<ReportedCost>,
     pub(crate) message: AnthropicUsage,
     pub(crate) refusals: Refusals,
@@ -152,8 +158,29 @@ impl UsageAccumulator {
 
     /// Notes the container in which a tool has run. A response has at most one.
     pub(crate) fn use_container(&mut self, id: Option<String>) {
+        self.note_created(ReferenceKind::Container, id.as_deref());
         if id.is_some() && self.hosted.container_sessions == 0 {
             (self.hosted.container, self.hosted.container_sessions) = (id, 1);
+        }
+    }
+
+    /// Notes the id of an object that the response shows.
+    pub(crate) fn note_created(&mut self, kind: ReferenceKind, id: Option<&str>) {
+        if let Some(id) = id.filter(|id| (1..=MAX_ID).contains(&id.len()))
+            && self.created.len() <= ITEMS_MAX
+            && self.created.iter().all(|known| *known.id != *id)
+        {
+            self.created.push(Reference {
+                kind,
+                id: id.into(),
+            });
+        }
+    }
+
+    /// Notes the `id` of a JSON object.
+    pub(crate) fn note_created_object(&mut self, kind: ReferenceKind, object: Option<&[u8]>) {
+        if let Some(id) = object.and_then(|object| view::field(object, b"id")) {
+            self.note_created(kind, view::owned_text(id).as_deref());
         }
     }
 
@@ -230,6 +257,9 @@ impl UsageAccumulator {
             ApiOperation::Messages => {
                 self.message_usage(usage);
                 self.refusals = json.refusals();
+                self.note_created_object(ReferenceKind::Container, json.field(b"container"));
+                let id = json.field(b"id").and_then(view::owned_text);
+                self.note_created(ReferenceKind::Item, id.as_deref());
             }
             _ => {
                 let groq = json.field(b"x_groq").and_then(|x| view::field(x, b"usage"));
@@ -255,6 +285,9 @@ impl UsageAccumulator {
             ApiOperation::Responses => {
                 self.stop_for(field(b"status"));
                 self.identify(field(b"id"));
+                for id in json.item_ids() {
+                    self.note_created(ReferenceKind::Item, Some(id));
+                }
             }
             ApiOperation::Converse => {}
             _ => self.set_finish_reason(json.finish_reason()),

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use policy::{CounterTable, Limit, Scope, Snapshot, Timestamp, Unit};
+use policy::{CounterId, CounterTable, Limit, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 use prometheus::GaugeVec;
 
 use crate::factory::MetricFactory;
@@ -26,22 +26,46 @@ pub(crate) struct BudgetMetrics {
 impl BudgetMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let help = "Used and reserved fraction of each of the 1,000 fullest budgets; 1 when \
-                    nothing is left. `limit` is the id in `GET /api/limits`.";
+                    nothing is left. `limit` is the id in `GET /api/limits`. Without `telemetry.team_metrics`, a rank such as `(1)` stands for the name of a key, team or customer.";
         BudgetMetrics {
             used: make.real_gauges("tyr_budget_used_ratio", help, &["limit"]),
         }
     }
 
     /// Updates the gauge with the budgets of `snapshot` at `now`.
-    pub(crate) fn refresh(&self, snapshot: &Snapshot, counters: &CounterTable, now: Timestamp) {
+    pub(crate) fn refresh(
+        &self,
+        snapshot: &Snapshot,
+        counters: &CounterTable,
+        now: Timestamp,
+        shows_names: bool,
+    ) {
         self.used.reset();
         let scopes = scopes(snapshot, counters, MAX_SHOWN);
-        for (parts, limit) in fullest(of(&scopes), now, MAX_SHOWN) {
-            let label = limit.standing(now).id_text();
+        let mut fullest = fullest(of(&scopes), now, MAX_SHOWN);
+        fullest.sort_by_key(|(parts, _)| Reverse(*parts));
+        for (rank, (parts, limit)) in (1..).zip(fullest) {
+            let label = limit_label(&limit.id, (!shows_names).then_some(rank));
             let gauge = self.used.with_label_values(&[&label]);
             gauge.set(parts as f64 / WHOLE as f64);
         }
     }
+}
+
+/// Returns the id of a limit. `/metrics` needs no token, so a rank can replace the name of a tenant.
+pub(crate) fn limit_label(id: &CounterId, rank: Option<usize>) -> String {
+    let mut id = id.without_generation();
+    let is_tenant = matches!(
+        id.scope,
+        ScopeKind::VirtualKey
+            | ScopeKind::VirtualKeyProvider
+            | ScopeKind::Team
+            | ScopeKind::Customer
+    );
+    if let Some(rank) = rank.filter(|_| is_tenant) {
+        (id.entity, id.name) = (format!("({rank})").into(), None);
+    }
+    id.to_string()
 }
 
 /// Returns the budgets of these entities.

@@ -430,10 +430,16 @@ impl Metrics {
     }
 
     /// Updates the metrics of budgets and fair shares. Call it before [`Metrics::render`].
-    pub fn observe_budgets(&self, snapshot: &Snapshot, counters: &CounterTable, now: Timestamp) {
+    pub fn observe_budgets(
+        &self,
+        snapshot: &Snapshot,
+        counters: &CounterTable,
+        now: Timestamp,
+        shows_names: bool,
+    ) {
         let _one_at_a_time = self.scrape.lock();
-        self.budgets.refresh(snapshot, counters, now);
-        self.shares.refresh(snapshot);
+        self.budgets.refresh(snapshot, counters, now, shows_names);
+        self.shares.refresh(snapshot, shows_names);
     }
 
     /// Updates the metrics of the health of providers. `avoided` has provider, credential

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use policy::{Snapshot, TenantShare};
 use prometheus::GaugeVec;
 
+use crate::budgets::limit_label;
 use crate::factory::MetricFactory;
 
 const MAX_SHOWN: usize = 1_000;
@@ -23,13 +24,13 @@ impl ShareMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let labels = ["limit", "scope", "name"];
         Self {
-            demand: make.real_gauges("tyr_fair_demand", "What a team or key asks of a fair limit on all nodes, in the limit's unit per window. Only the 1,000 largest demands, relative to their limits, are shown.", &labels),
+            demand: make.real_gauges("tyr_fair_demand", "What a team or key asks of a fair limit on all nodes, in the limit's unit per window. Only the 1,000 largest demands, relative to their limits, are shown. Without `telemetry.team_metrics`, `name` is a rank.", &labels),
             share: make.real_gauges("tyr_fair_share", "What each team or key in `tyr_fair_demand` can get.", &labels),
             used: make.real_gauges("tyr_fair_used", "The part of `tyr_fair_demand` that was admitted.", &labels),
         }
     }
 
-    pub(crate) fn refresh(&self, snapshot: &Snapshot) {
+    pub(crate) fn refresh(&self, snapshot: &Snapshot, shows_names: bool) {
         let mut shares = Vec::new();
         for limit in snapshot.base_scopes().flat_map(|scope| &scope.limits) {
             shares.extend(limit.shares().into_iter().map(|share| (limit, share)));
@@ -40,13 +41,16 @@ impl ShareMetrics {
         for gauges in [&self.demand, &self.share, &self.used] {
             gauges.reset();
         }
-        for (limit, share) in shares.iter().take(MAX_SHOWN) {
-            self.set(&limit.id.without_generation().to_string(), share);
+        for (rank, (limit, share)) in (1..).zip(shares.iter().take(MAX_SHOWN)) {
+            let rank = (!shows_names).then_some(rank);
+            self.set(&limit_label(&limit.id, rank), share, rank);
         }
     }
 
-    pub(crate) fn set(&self, limit: &str, share: &TenantShare) {
-        let labels = [limit, share.tenant.kind.as_str(), &*share.tenant.name];
+    /// A rank replaces the name of the team or key.
+    pub(crate) fn set(&self, limit: &str, share: &TenantShare, rank: Option<usize>) {
+        let name = rank.map_or_else(|| share.tenant.name.to_string(), |rank| format!("({rank})"));
+        let labels = [limit, share.tenant.kind.as_str(), &name];
         self.demand
             .with_label_values(&labels)
             .set(share.demand as f64);

@@ -68,7 +68,12 @@ fn exercised() -> Metrics {
     let loads = [(["openai", "", "main"], 0.5)];
     metrics.observe_upstreams(avoided.into_iter(), loads.into_iter());
     let counters = CounterTable::new();
-    metrics.observe_budgets(&super::budgets::tests::snapshot(0), &counters, Timestamp(0));
+    metrics.observe_budgets(
+        &super::budgets::tests::snapshot(0),
+        &counters,
+        Timestamp(0),
+        true,
+    );
     let share = policy::TenantShare {
         tenant: policy::Tenant {
             kind: policy::ScopeKind::Team,
@@ -83,7 +88,7 @@ fn exercised() -> Metrics {
     };
     metrics
         .shares
-        .set("provider/openai/requests/1m/sliding", &share);
+        .set("provider/openai/requests/1m/sliding", &share, None);
     let retirements = [(["openai", "gpt-4o-mini"], Timestamp(1_800_000_000_000))];
     metrics.prices().set_retirements(retirements.into_iter());
     metrics.connection_refused("per_address");

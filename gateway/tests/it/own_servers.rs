@@ -208,3 +208,34 @@ fn models_and_their_context_are_discovered_and_outlast_an_outage() {
     });
     assert_eq!(listed(), models);
 }
+
+#[test]
+fn a_prompt_that_the_only_server_would_cut_is_refused() {
+    let is_loaded = Arc::new(AtomicBool::new(false));
+    let server = Upstream::start(move |exchange| {
+        let loaded = json!([{"name": "small:latest", "context_length": 8_192}]);
+        match exchange.seen.path.as_str() {
+            "/v1/models" => exchange.json(200, &json!({"data": [{"id": "small:latest"}]})),
+            "/api/generate" => {
+                is_loaded.store(exchange.seen.json()["model"] == "small", Ordering::Relaxed);
+                exchange.json(200, &json!({"done": true}));
+            }
+            "/api/ps" if is_loaded.load(Ordering::Relaxed) => {
+                exchange.json(200, &json!({"models": loaded}))
+            }
+            "/api/ps" => exchange.json(200, &json!({"models": []})),
+            _ => exchange.json(200, &chat_completion("pong", 0, 1)),
+        }
+    });
+    let node = start(&[&server], "profile: ollama", &Upstream::chat());
+    // The first is longer than the default context, which this server has raised.
+    for (tokens, status) in [(6_000, 200), (9_000, 400), (100, 200)] {
+        let answer = node.ask(&say(OTHER_KEY, &[&"abc ".repeat(tokens)]));
+        assert_eq!(answer.status(), status, "{}", answer.text());
+    }
+    let prompts = server
+        .seen()
+        .into_iter()
+        .filter(|it| it.path.ends_with("/completions"));
+    assert_eq!(prompts.count(), 2);
+}

@@ -173,6 +173,31 @@ fn transcripts_cannot_bypass_a_limit_on_their_model() {
 }
 
 #[test]
+fn a_session_cannot_name_a_model_that_its_key_may_not_use() {
+    let mock = Mock::start();
+    let mut conf = Conf::for_upstream(mock.address);
+    conf.keys = conf
+        .keys
+        .replace("{name: openai", "{name: openai, models: [gpt-4o-mini]");
+    let node = Node::start(&conf);
+    for session in [
+        json!({"input_audio_transcription": {"model": "whisper-1"}}),
+        json!({"model": "gpt-realtime"}),
+    ] {
+        let mut client = Client::open_with(&node, &handshake());
+        send(
+            &mut client,
+            &json!({"type": "session.update", "session": session}),
+        );
+        let error = await_event(&mut client, "error");
+        assert_eq!(
+            error["error"]["code"], "permission_denied",
+            "{session}: {error}"
+        );
+    }
+}
+
+#[test]
 fn a_transcript_without_usage_is_estimated_when_the_session_ends() {
     let (_mock, node) = node("");
     let mut client = Client::open_with(&node, &handshake());

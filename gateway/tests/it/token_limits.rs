@@ -79,6 +79,13 @@ fn each_count_has_its_own_counter_and_formula() {
         assert_eq!(number(&limit["used"]), used, "{limit}");
     }
 
+    let mut four = chat("gpt-4o-mini", 4_000);
+    four["n"] = 4.into();
+    assert_eq!(node.post(CHAT, &four).status(), 200);
+    node.limits_at_rest();
+    let limit = node.limit("provider/openai/tokens/1h/sliding/count:provider");
+    assert_eq!(number(&limit["used"]), 5_000.0 + 1_000.0 + 4.0 * 4_000.0);
+
     let by_provider = json!([{"tokens": 1, "every": "1m", "count": "provider"}]);
     let of_requests = json!([{"requests": 1, "every": "1m", "count": "all"}]);
     let unknown = json!({"name": "own", "kind": "openai", "base_url": "https://llm.example.com/v1",

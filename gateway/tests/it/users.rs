@@ -59,12 +59,22 @@ fn each_user_of_a_trusted_sender_has_a_limit_of_its_own() {
 }
 
 #[test]
-fn a_header_from_elsewhere_means_nothing() {
+fn a_name_in_an_untrusted_header_or_only_in_the_body_avoids_no_limit() {
     let upstream = Upstream::chat();
-    let node = node(
-        &upstream,
-        "header: x-who, trusted_from: [10.0.0.0/8], rate_limits: [{requests: 1, every: 1h}]",
-    );
+    let limits = "rate_limits: [{requests: 1, every: 1h}]";
+    let wary = node(&upstream, &format!("trusted_from: [10.0.0.0/8], {limits}"));
+    let refused = wary.ask(&chat().header("x-tyr-user", "ann"));
+    assert!(refused.status() == 401 && refused.text().contains("trusted_from"));
+    assert_eq!(wary.ask(&chat()).status(), 200);
+    let trusting = node(&upstream, &format!("trusted_from: [127.0.0.1], {limits}"));
+    let statuses = [(); 2].map(|()| trusting.ask(&with_field("user", json!("ann"))).status());
+    assert_eq!(statuses, [200, 429]);
+}
+
+#[test]
+fn without_limits_a_header_from_elsewhere_means_nothing() {
+    let upstream = Upstream::chat();
+    let node = node(&upstream, "header: x-who, trusted_from: [10.0.0.0/8]");
     for _ in 0..3 {
         let answer = node.ask(&chat().header("x-who", "ann"));
         assert_eq!(answer.status(), 200, "{}", answer.text());

@@ -379,3 +379,33 @@ fn mistakes_in_identities_are_reported() {
         &["would lose its issuer 'east'"],
     );
 }
+
+#[test]
+fn a_later_key_without_a_value_inherits_objects_only_within_its_team() {
+    let (provider, issuer) = (crate::key_names::provider(), FileIssuer::create());
+    let mut conf = Conf::for_upstream(provider.address);
+    conf.teams = "  - {name: web}\n  - {name: shop}\n".to_owned();
+    conf.more = format!(
+        "governance: {}\n",
+        json!({"issuers": [issuer.entry("east")]})
+    );
+    let node = Node::start(&conf);
+    let (token, others) = (token_with(&issuer, &json!({})), conf.keys.clone());
+    let mut replace = |team: &str| {
+        let mut key = nightly();
+        key["team"] = team.into();
+        for keys in [others.clone(), format!("{others}  - {key}\n")] {
+            conf.keys = keys;
+            node.write_conf(&conf);
+            assert_eq!(node.admin("POST", "/api/reload").status(), 200);
+        }
+    };
+    replace("web");
+    let object = crate::key_names::create(&node, &token);
+    replace("web");
+    assert_eq!(crate::key_names::read(&node, &object, &token), 200);
+    replace("shop");
+    crate::harness::eventually("it is another key", || {
+        (crate::key_names::read(&node, &object, &token) == 404).then_some(())
+    });
+}

@@ -318,6 +318,13 @@ impl Snapshot {
                 .all(|it| it.allows(provider, &test))
     }
 
+    /// Returns true if the key, its team and its customer all name the provider, with any models.
+    #[must_use]
+    pub fn may_use_provider(&self, key: &VirtualKey, provider: &str) -> bool {
+        key.grants.iter().any(|grant| *grant.provider == *provider)
+            && self.owners_allow(key, provider, |_| true)
+    }
+
     /// The restrictions for a key of this team or customer.
     pub fn restrictions<'a>(
         &'a self,

@@ -284,11 +284,14 @@ impl Store for MemoryStore {
         Ok(UsageSummary { total, ..summary })
     }
 
-    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+    fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
         let tables = self.tables();
-        let found = tables.objects.iter().filter(|(key, _)| key.0 == id);
-        let best = found.min_by_key(|(key, _)| key.1 != owner);
-        Ok(best.map(|(_, kept)| kept.state.clone()))
+        let find = |id: &&str| {
+            let found = tables.objects.iter().filter(|(key, _)| key.0 == *id);
+            let (_, kept) = found.min_by_key(|(key, _)| key.1 != owner)?;
+            Some(kept.state.clone())
+        };
+        Ok(ids.iter().filter_map(find).collect())
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

@@ -312,9 +312,9 @@ impl Store for PostgresStore {
         true
     }
 
-    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
+    fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
         self.call("read an object", async |client| {
-            objects::find(client, id, owner).await
+            objects::find(client, ids, owner).await
         })
     }
 

@@ -40,7 +40,10 @@ macro_rules! select {
     };
 }
 
-const SELECT: &str = select!("WHERE id = $1 ORDER BY owner <> $2 LIMIT 1");
+const SELECT: &str = select!(
+    "WHERE (id, owner) IN (
+        SELECT DISTINCT ON (id) id, owner FROM stored_object WHERE id = ANY($1) ORDER BY id, owner <> $2)"
+);
 
 const SELECT_NEWEST: &str = select!(
     "WHERE owner = $1 AND kind = $2 AND body IS NOT NULL AND ($3::text IS NULL
@@ -136,14 +139,13 @@ impl<'a> States<'a> {
 
 pub(super) async fn find(
     client: &mut Client,
-    id: &str,
+    ids: &[&str],
     owner: &str,
-) -> QueryResult<Option<StoredObject>> {
+) -> QueryResult<Vec<StoredObject>> {
     let select = client.prepare_cached(SELECT).await?;
-    let row = client
-        .query_opt(&select, &[&clean(id), &clean(owner)])
-        .await?;
-    row.as_ref().map(read).transpose()
+    let ids = Vec::from_iter(ids.iter().map(|id| clean(id)));
+    let rows = client.query(&select, &[&ids, &clean(owner)]).await?;
+    rows.iter().map(read).collect()
 }
 
 pub(super) async fn list(

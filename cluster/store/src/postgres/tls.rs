@@ -56,7 +56,7 @@ pub(super) fn client_config(config: &PostgresConfig) -> Result<Option<ClientConf
     let chain = CertificateDer::pem_slice_iter(read(&files.chain)?.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|source| StoreError::failed("read sslcert", source))?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
+    let key = PrivateKeyDer::from_pem_slice(read(&files.key)?.as_bytes())
         .map_err(|source| StoreError::failed("read sslkey", source))?;
     builder
         .with_client_auth_cert(chain, key)
@@ -65,10 +65,12 @@ pub(super) fn client_config(config: &PostgresConfig) -> Result<Option<ClientConf
 }
 
 fn read(path: &Path) -> Result<String, StoreError> {
-    std::fs::read_to_string(path).map_err(|error| {
-        let reason = format!("{}: {error}", path.display());
-        StoreError::failed("read a certificate of `store.url`", reason)
-    })
+    outbound::read_pem(path)
+        .map(|pem| String::from_utf8_lossy(&pem).into_owned())
+        .map_err(|error| {
+            let reason = format!("{}: {error}", path.display());
+            StoreError::failed("read a certificate of `store.url`", reason)
+        })
 }
 
 fn roots(ca_pem: Option<&str>) -> Result<RootCertStore, StoreError> {

@@ -38,6 +38,30 @@ pub(super) fn before_migration(database: &Path, version: i64) -> Result<(), Stor
     Ok(())
 }
 
+/// Returns the snapshots from before migrations, and the databases that restores have replaced.
+pub(super) fn copies_of(database: &Path) -> Vec<PathBuf> {
+    let database = std::path::absolute(database).unwrap_or_default();
+    let is_copy = |path: &PathBuf| {
+        let label = path.with_extension("");
+        let label = label
+            .extension()
+            .and_then(|it| it.to_str())
+            .unwrap_or_default();
+        (label.starts_with("schema-") || label.starts_with("replaced-"))
+            && *path == database.with_extension(format!("{label}.db"))
+    };
+    let entries = database
+        .parent()
+        .and_then(|directory| directory.read_dir().ok());
+    entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path())
+        .filter(is_copy)
+        .collect()
+}
+
 impl TemporaryDatabase {
     /// Creates an empty file beside `target`, in place of one that a crash has left.
     pub(super) fn beside(target: &Path) -> io::Result<Self> {

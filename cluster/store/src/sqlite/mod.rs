@@ -136,6 +136,7 @@ pub struct SqliteStore {
     writer: Mutex<Connection>,
     reader: Mutex<Connection>,
     integrity: Mutex<IntegrityMonitor>,
+    path: PathBuf,
 }
 
 /// Creates the file so that only its owner can read it; SQLite gives the files beside it the same
@@ -172,6 +173,19 @@ impl SqliteStore {
         migrate(&mut writer, |version| {
             backup::before_migration(path, version)
         })?;
+        Self::with_writer(path, writer)
+    }
+
+    /// Opens a snapshot or a restored backup as it is, so that the release that wrote it can still read it.
+    pub fn open_unmigrated(path: &Path) -> Result<Self, StoreError> {
+        let writer = open_existing(path)?;
+        writer
+            .pragma_update(None, "secure_delete", true)
+            .map_err(failed("configure the SQLite file"))?;
+        Self::with_writer(path, writer)
+    }
+
+    fn with_writer(path: &Path, writer: Connection) -> Result<Self, StoreError> {
         writer
             .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)
             .map_err(failed("configure the SQLite file"))?;
@@ -184,6 +198,7 @@ impl SqliteStore {
             writer: Mutex::new(writer),
             reader: Mutex::new(reader),
             integrity: Mutex::new(integrity),
+            path: path.to_owned(),
         })
     }
 
@@ -319,8 +334,8 @@ impl Store for SqliteStore {
             .map_err(failed("remove old sums of usage"))
     }
 
-    fn object(&self, id: &str, owner: &str) -> Result<Option<StoredObject>, StoreError> {
-        objects::find(&self.reader.lock(), id, owner).map_err(failed("read an object"))
+    fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
+        objects::find(&self.reader.lock(), ids, owner).map_err(failed("read an object"))
     }
 
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {

@@ -98,11 +98,15 @@ pub(super) fn write<'a>(
 
 pub(super) fn find(
     reader: &Connection,
-    id: &str,
+    ids: &[&str],
     owner: &str,
-) -> rusqlite::Result<Option<StoredObject>> {
+) -> rusqlite::Result<Vec<StoredObject>> {
     let mut select = reader.prepare_cached(SELECT)?;
-    select.query_map([id, owner], read)?.next().transpose()
+    let mut found = Vec::new();
+    for id in ids {
+        found.extend(select.query_map([id, owner], read)?.next().transpose()?);
+    }
+    Ok(found)
 }
 
 pub(super) fn list(

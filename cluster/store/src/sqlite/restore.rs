@@ -22,7 +22,7 @@ use crate::audit::AuditKey;
 use crate::error::{BackupError, StoreError};
 
 const SELECT_LAST_CHANGE: &str = "SELECT coalesce(max(at_ms), 0) FROM audit_log";
-const COUNT_ERASURES: &str = "SELECT count(*) FROM audit_log WHERE action = 'erase' AND at_ms > ?1";
+const SELECT_ERASURES: &str = "SELECT name FROM audit_log WHERE action = 'erase' AND at_ms > ?1";
 
 /// What a restore has done.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ pub struct RestoreSummary {
     pub kept_records: u64,
     /// True if the replaced database was intact, and reached back to the backup.
     pub is_complete: bool,
-    /// The number of later erasures of content or end users, which the restore has undone.
-    pub undone_erasures: u32,
+    /// The subjects of the later erasures that the restore has undone: `key/NAME` or `user/PSEUDONYM`.
+    pub undone_erasures: Vec<String>,
 }
 
 /// A restore that has not replaced the database yet.
@@ -112,7 +112,7 @@ impl SqliteRestore {
         if let Some(replaced) = &self.replaced {
             summary.is_complete =
                 intact.is_some() && continues(replaced, &transaction).unwrap_or(false);
-            summary.undone_erasures = later_erasures(replaced, &transaction).unwrap_or(0);
+            summary.undone_erasures = later_erasures(replaced, &transaction).unwrap_or_default();
             // Stored objects include the batches whose cost is still to come.
             let copied =
                 later_usage::copy_records(replaced, &transaction, &mut summary.kept_records)
@@ -210,9 +210,10 @@ fn continues(replaced: &Connection, restored: &Connection) -> rusqlite::Result<b
     Ok(true)
 }
 
-fn later_erasures(replaced: &Connection, restored: &Connection) -> rusqlite::Result<u32> {
+fn later_erasures(replaced: &Connection, restored: &Connection) -> rusqlite::Result<Vec<String>> {
     let last_change: i64 = restored.query_row(SELECT_LAST_CHANGE, [], |row| row.get(0))?;
-    replaced.query_row(COUNT_ERASURES, [last_change], |row| row.get(0))
+    let mut select = replaced.prepare(SELECT_ERASURES)?;
+    select.query_map([last_change], |row| row.get(0))?.collect()
 }
 
 /// Returns false if the table is empty, missing or unreadable.

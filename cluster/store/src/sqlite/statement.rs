@@ -44,6 +44,15 @@ impl SqlStore for SqliteStore {
             .execute(&statement.text, params_from_iter(&statement.values));
         result.map(drop).map_err(failed("write the request log"))
     }
+
+    fn has_table(&self, name: &str) -> Result<bool, StoreError> {
+        let exists = self.reader.lock().table_exists(None, name);
+        exists.map_err(failed("read the schema"))
+    }
+
+    fn copies(&self) -> Vec<std::path::PathBuf> {
+        super::backup::copies_of(&self.path)
+    }
 }
 
 impl SqliteStore {

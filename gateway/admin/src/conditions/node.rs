@@ -99,7 +99,7 @@ impl AdminContext {
             ),
             (
                 Degraded::Entities,
-                "a stored entity does not fit this node's file; the log names it",
+                "a stored entity is unsafe or does not fit this node's file; the log names it",
             ),
             (
                 Degraded::Hub,

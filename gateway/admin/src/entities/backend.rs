@@ -113,7 +113,7 @@ pub trait EntityBackend: Send + Sync {
     /// Drops the cached responses of a key, or of all. Returns the revision of the change.
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Makes each edge site erase an end user at its next contact.
-    fn erase_at_sites(
+    fn record_erasure(
         &self,
         user: cluster_store::ErasedUser<'_>,
         actor: &Actor,
@@ -140,12 +140,12 @@ impl EntityBackend for EntityService {
         EntityService::warnings(self, kind, name, sent, before)
     }
 
-    fn erase_at_sites(
+    fn record_erasure(
         &self,
         user: cluster_store::ErasedUser<'_>,
         actor: &Actor,
     ) -> Result<(), EntityWriteError> {
-        EntityService::erase_at_sites(self, user, actor)
+        EntityService::record_erasure(self, user, actor)
     }
 
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError> {

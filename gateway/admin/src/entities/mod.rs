@@ -232,7 +232,7 @@ pub(crate) async fn delete(
     let live = shared.state.live.load_full();
     let mut effects = shared.site_warnings_of(&caller, &live, (kind, &name));
     effects.extend(live.source_of(kind, &name).map(|source| {
-        let advice = if kind == EntityKind::VirtualKey { "; to end a key for good, revoke it" } else { "" };
+        let advice = if matches!(kind, EntityKind::VirtualKey | EntityKind::AdminToken) { "; its present value stays invalid" } else { "" };
         format!("the next apply of source '{source}' creates it again, unless its files lose it too{advice}")
     }));
     let before = scope.is_all.then_some(live);
@@ -389,11 +389,12 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
     Value::Object(entity)
 }
 
-/// Returns whether a credential or provider works, or why it does not.
+/// Returns whether a credential, provider or guardrail works, or why it does not.
 fn state(live: &LiveConfig, shown: &EntityView, now: Timestamp) -> Option<String> {
     let state = match shown.kind {
         EntityKind::VirtualKey => return Some(gateway_proxy::key_state(live, &shown.name, now)),
         EntityKind::Provider => crate::provider_health::state_of(live, &shown.name, now)?.0,
+        EntityKind::Guardrail if !live.uses_guardrail(&shown.name) => "unused",
         EntityKind::AdminToken => match live.admin.token(&shown.name)? {
             token
                 if live.policy.is_revoked(&token.hash)

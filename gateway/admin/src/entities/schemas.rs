@@ -122,7 +122,7 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
     let says = "The source of `tyr apply` that it belongs to, if any.";
     schema["properties"]["applied_from"] =
         json!({"type": "string", "description": says, "readOnly": true});
-    let says = "For keys, tokens and providers: such as `active`, `revoked` or `failed`.";
+    let says = "For keys, tokens and providers: such as `active`, `revoked` or `failed`. `unused` for a guardrail that checks nothing.";
     schema["properties"]["state"] =
         json!({"type": "string", "description": says, "readOnly": true});
     if suffix == "Created" {

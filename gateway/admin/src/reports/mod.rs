@@ -8,6 +8,7 @@ use axum::{Extension, Json};
 use cluster_store::{SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
+use crate::conditions::{Condition, NODE_DOWN};
 use crate::input::ApiQuery;
 use crate::response::ApiError;
 use crate::scope::AccessScope;
@@ -59,6 +60,20 @@ fn add_pending_usage(shared: &AdminContext, query: &SummaryQuery, coverage: &mut
         );
     }
     let end = query.periods.last().map_or(query.now, |period| period.end);
+    let health = shared.health();
+    let keeps_records = |condition: &Condition| {
+        let since = condition
+            .since
+            .as_deref()
+            .and_then(policy::Timestamp::from_rfc3339);
+        [NODE_DOWN, "store"].contains(&condition.reason.as_str())
+            && condition.nodes.iter().any(|node| *node != health.node)
+            && since.is_none_or(|since| since < end)
+    };
+    if shared.conditions(&health).iter().any(keeps_records) {
+        let message = "another node is down or cannot reach the store, and may have usage records on its disk";
+        coverage.add_gap("not_stored", message);
+    }
     let mut sites = shared.state.hub.iter().flat_map(|hub| hub.overview());
     let has_offline_site = sites.any(|site| {
         site.installations

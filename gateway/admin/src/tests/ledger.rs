@@ -124,7 +124,7 @@ impl EntityBackend for Ledger {
         Vec::new()
     }
 
-    fn erase_at_sites(
+    fn record_erasure(
         &self,
         _: cluster_store::ErasedUser<'_>,
         _: &Actor,

@@ -113,10 +113,10 @@ fn warn_of_losses(summary: &RestoreSummary) {
              later usage, erasures and deletions of keys may be lost",
         );
     }
-    if summary.undone_erasures > 0 {
+    if !summary.undone_erasures.is_empty() {
         print_error(&format!(
             "warning: the backup contains data that was erased later; erasures to repeat: {}",
-            summary.undone_erasures
+            summary.undone_erasures.len()
         ));
     }
 }

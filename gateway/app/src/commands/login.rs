@@ -60,9 +60,13 @@ pub(crate) fn token() -> Result<String, CommandError> {
     }
 }
 
-/// The session of `tyr login`, for commands that use the admin API.
-pub(super) fn session() -> Option<String> {
-    read().map(|login| login.session)
+/// The session of `tyr login`, if it is for this address. Any other server could use it there.
+pub(super) fn session(address: &str) -> Option<String> {
+    let login = read()?;
+    let is_own = login
+        .admin?
+        .eq_ignore_ascii_case(address.trim_end_matches('/'));
+    is_own.then_some(login.session)
 }
 
 pub(super) fn admin_url() -> Option<String> {

@@ -25,6 +25,7 @@ pub(crate) mod prompts;
 mod providers;
 mod rotate;
 mod sites;
+mod spreadsheet;
 mod starter;
 mod status;
 mod usage;

@@ -33,7 +33,7 @@ pub(super) fn default_url() -> String {
 /// Returns a client with the token in `TYR_ADMIN_TOKEN`, or else with the session of `tyr login`.
 pub(super) fn admin_client(address: &str) -> Result<AdminClient<'_>, AdminClientError> {
     let token = std::env::var("TYR_ADMIN_TOKEN").ok();
-    AdminClient::new(address, token.or_else(super::login::session))
+    AdminClient::new(address, token.or_else(|| super::login::session(address)))
 }
 
 impl NodeArgs {

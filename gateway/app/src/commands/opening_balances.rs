@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use gateway_admin::client::{AdminClient, AdminClientError};
+use gateway_config::encoding;
 use gateway_import::OpeningBalance;
 use gateway_net::clock::SystemClock;
 use http::Method;
@@ -76,6 +77,10 @@ pub(super) fn book_file(path: &Path, node: &NodeClient<'_>) -> Result<String, Co
 enum BalanceFileError {
     #[error(transparent)]
     Csv(#[from] csv::Error),
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Encoding(#[from] encoding::EncodingError),
     #[error("the first line must name the columns `limit` and `amount_usd`")]
     Header,
     #[error("`until` must be a day or a time in RFC 3339, not {0:?}")]
@@ -84,16 +89,13 @@ enum BalanceFileError {
 
 /// Returns each balance with the end of its period.
 fn read_file(path: &Path) -> Result<Vec<(OpeningBalance, Option<Timestamp>)>, BalanceFileError> {
-    let mut reader = csv::ReaderBuilder::new()
-        .trim(csv::Trim::All)
-        .from_path(path)?;
-    let header = reader.headers()?;
+    let (header, records) = super::spreadsheet::read(&encoding::decode(&std::fs::read(path)?)?)?;
     if !header.is_empty() && !header.iter().any(|column| column == "limit") {
         return Err(BalanceFileError::Header);
     }
     let mut rows = Vec::new();
-    for balance in reader.deserialize::<OpeningBalance>() {
-        let balance = balance?;
+    for record in records {
+        let balance: OpeningBalance = record.deserialize(Some(&header))?;
         let until = balance
             .until
             .as_deref()

@@ -11,6 +11,8 @@ use gateway_config::StartupConfig;
 use gateway_entities::EntityService;
 use gateway_entities::SiteExporter;
 use gateway_net::clock::NodeClock;
+use gateway_net::edge::TrustedProxies;
+use gateway_net::upstream::EgressRule;
 use policy::CounterTable;
 
 use super::certificates::Certificates;
@@ -56,7 +58,14 @@ pub(super) fn start(
         .map(|it| it.server_config())
         .transpose()
         .context("hub.tls")?;
-    let port = listener.map(|listener| HubPort { listener, tls });
+    let proxies = TrustedProxies::new(&startup.trusted_proxies);
+    let is_private =
+        Box::new(move |peer| !EgressRule::PublicOnly.allows(peer) || proxies.contains(peer));
+    let port = listener.map(|listener| HubPort {
+        listener,
+        tls,
+        is_private,
+    });
     let (hub, worker) =
         Hub::start(node, cluster, Box::new(SiteExporter::new(entities)), port).context("hub")?;
     Ok(SiteRole {

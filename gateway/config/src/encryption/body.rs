@@ -296,6 +296,15 @@ pub fn mask_body(kind: &str, body: &mut Value) {
             }
         }
     }
+    if let Some(url) = masked_url(kind, body) {
+        body["url"] = url.into();
+    }
+}
+
+/// Returns the URL of an MCP server with `***` for its query, in which some servers take their key.
+fn masked_url(kind: &str, body: &Value) -> Option<String> {
+    let (address, _) = body.get("url")?.as_str()?.split_once('?')?;
+    (kind == "mcp_server").then(|| format!("{address}?{MASK}"))
 }
 
 /// Like [`mask_body`], for a copy.
@@ -337,6 +346,16 @@ pub fn restore_masked(
 ) -> Result<(), Vec<MissingSecret>> {
     let mut stored = stored.clone();
     let mut unkept = Vec::new();
+    if let Some(url) = masked_url(kind, body).filter(|url| body["url"] == *url) {
+        // Another address must not get the stored query.
+        if masked_url(kind, &stored) == Some(url) {
+            body["url"] = stored["url"].clone();
+        } else {
+            unkept.push(MissingSecret {
+                pointer: "/url".to_owned(),
+            });
+        }
+    }
     for steps in masked(kind) {
         let old = secrets(&mut stored, steps);
         for found in secrets(body, steps) {

@@ -236,6 +236,10 @@ pub struct Discovery {
     pub dial_timeout: Option<DurationText>,
     /// Networks that nodes may be in, in CIDR form; `[]`: any.
     pub allowed_address_space: Vec<String>,
+    /// Consul and etcd: if true, their credentials may be sent without TLS, because their name is in your
+    /// own network. A private address, a name without dots and names such as `*.svc` do not need it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_private_addresses: bool,
     /// Kubernetes: the namespace; default: `default`.
     pub k8s_namespace: Option<String>,
     /// Kubernetes: the label selector of the pods. Without it, the EndpointSlices of

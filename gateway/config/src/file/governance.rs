@@ -132,9 +132,10 @@ pub struct Users {
     /// If true, the body of a request to a model may name the user: in `user`,
     /// `litellm_metadata.user`, `metadata.user_id` or `safety_identifier`, in this order. The field
     /// stays in the body. A name of more than 128 characters is shortened and ends in a hash.
-    /// Batches, realtime sessions and `/mcp` still need a header or token.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub from_body: bool,
+    /// Batches, realtime sessions and `/mcp` still need a header or token. Default: true if users
+    /// have limits and are not `required`, so that no request avoids them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_body: Option<bool>,
     /// Networks in CIDR form whose clients may name the user: `["*"]` is all, `[]`
     /// none.
     pub trusted_from: Vec<String>,
@@ -171,7 +172,7 @@ impl Default for Users {
         Users {
             header: "x-tyr-user".to_owned(),
             additional_headers: Vec::new(),
-            from_body: false,
+            from_body: None,
             trusted_from: Vec::new(),
             required: false,
             max_tracked: 100_000,

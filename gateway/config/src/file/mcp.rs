@@ -35,8 +35,8 @@ pub struct McpServer {
     /// How Tyr connects to it; default: `http`.
     #[serde(default, skip_serializing_if = "McpTransport::is_default")]
     pub transport: McpTransport,
-    /// The URL of its endpoint: `https://mcp.example.com/mcp`. The admin API shows it to viewers
-    /// and in the audit log, and masks its query only if it is in the file. Put secrets in `headers`.
+    /// The URL of its endpoint: `https://mcp.example.com/mcp`. The admin API and the
+    /// audit log mask its query. The store does not encrypt that, so prefer `headers` for secrets.
     #[serde(default, skip_serializing_if = "AddressText::is_empty")]
     pub url: AddressText,
     /// The program that is started for `transport: stdio`. It must be in

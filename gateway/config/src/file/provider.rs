@@ -112,6 +112,11 @@ pub struct Provider {
     /// its protocol, of coding agents and of tracing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forward_headers: Vec<String>,
+    /// The ids of the vector stores that every key may search, or `["*"]` for all. Any other belongs
+    /// to the first team that uses it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1_000))]
+    pub shared_vector_stores: Vec<String>,
     /// Additional CAs, and a client certificate.
     pub tls: Option<ProviderTls>,
     /// The HTTP proxy for this provider, `http://[USER:PASSWORD@]HOST:PORT`; default:

@@ -14,8 +14,8 @@ pub struct Store {
     /// The kind of store.
     #[serde(rename = "type")]
     pub kind: StoreType,
-    /// SQLite: the database file, relative to the working directory. It does not move with
-    /// `server.data_dir`. Default: `data/tyr.db`.
+    /// SQLite: the database file, relative to the working directory. Default: `tyr.db` in
+    /// `server.data_dir`.
     pub path: Option<AddressText>,
     /// Postgres: `postgres://user:password@host:5432/database`. Of several hosts, as in
     /// `@a:5432,b:5432/`, Tyr uses the one that accepts writes. Percent-encode `/`, `?` and `%` in

@@ -33,7 +33,8 @@ impl Telemetry {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TeamMetrics {
-    /// If true, `/metrics` shows the names and spend of teams. It needs no token.
+    /// If true, `/metrics` shows the spend of teams, and the names of keys, teams and customers in
+    /// the metrics of budgets and fair shares. It needs no token.
     pub enabled: bool,
     /// The number of teams with their own series. Further teams are counted as `(other)`.
     #[serde(default = "default_max_teams")]
@@ -70,6 +71,10 @@ pub struct Otlp {
     /// Regular expressions for what is removed from prompts and responses.
     #[serde(default)]
     pub redact: Vec<String>,
+    /// If true, `headers` and `content` may go to `endpoint` without TLS, because its name is in your own
+    /// network. A private address, a name without dots and names such as `*.svc` do not need it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_private_addresses: bool,
 }
 
 /// The transport of OTLP.

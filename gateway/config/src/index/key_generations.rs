@@ -96,6 +96,12 @@ impl Generations {
         self.of_removed(value).unwrap_or(self.current)
     }
 
+    /// Moves a key that has returned with the value of a removed one to the latest generation.
+    pub fn part_from_predecessor(&mut self, value: Fingerprint) {
+        self.removed.retain(|(removed, _)| *removed != value);
+        self.current = self.highest;
+    }
+
     pub fn after(mut self, events: &[KeyEvent]) -> Self {
         for event in events {
             match *event {

@@ -7,7 +7,6 @@ use policy::KeyHash;
 
 use super::key::{from_hex, moment};
 use super::names::EntityNames;
-use super::server::LEAST_TOKEN;
 use super::url::parse_url;
 use super::{Checks, unknown};
 use crate::file::{AdminTokenEntry, ConfigFile, OidcIssuer, RoleEntry};
@@ -247,10 +246,7 @@ fn hash(
     entry: &AdminTokenEntry,
 ) -> Option<(KeyHash, &'static str)> {
     match (&entry.value, &entry.sha256) {
-        (Some(value), None) => {
-            let secret = checks.secret(&at.key("value"), &value.0, LEAST_TOKEN);
-            Some((KeyHash::new(secret.expose().as_bytes()), "value"))
-        }
+        (Some(value), None) => Some((checks.token(&at.key("value"), &value.0), "value")),
         (None, Some(text)) => {
             let hash = from_hex(checks, &at.key("sha256"), text)?;
             Some((hash, "sha256"))

@@ -37,9 +37,7 @@ fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<
     // Chats put their secret into the query, which URLs of providers cannot have.
     let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
     checks.ok_or_report(at, parse_url(base, entry.allow_private_addresses))?;
-    let uri = text.trim().parse::<Uri>().ok();
-    if uri.is_none() {
-        checks.problem(at, "is not a URL");
-    }
-    uri
+    let uri = text.trim().parse::<Uri>().map_err(|_| "is not a URL");
+    let uri = checks.ok_or_report(at, uri)?;
+    Some(checks.require_tls(at, uri, entry.allow_private_addresses))
 }

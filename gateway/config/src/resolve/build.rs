@@ -184,7 +184,8 @@ fn user_rule(plan: Option<&UsersPlan>, into: &ResolveContext<'_>) -> Result<User
         token,
         plan.required,
     )
-    .with_fallbacks(&plan.additional_headers, plan.from_body))
+    .with_fallbacks(&plan.additional_headers, plan.from_body)
+    .with_limits(plan.has_limits))
 }
 
 fn token_rule(

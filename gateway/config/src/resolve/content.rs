@@ -95,9 +95,6 @@ pub(super) fn content(
             .guardrails
             .extend(guardrail.map(|it| (it.name.clone(), it.into())));
     }
-    for (warning, position) in names.exposures.of_owners() {
-        checks.warning(&super::exposure::provider_field(position), warning);
-    }
     config
 }
 

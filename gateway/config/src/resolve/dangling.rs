@@ -4,6 +4,8 @@
 //! between nodes. The entity then stays in use, and the name matches nothing, so it grants nothing. Only an
 //! entity that would escape its parent is left out: a model without its provider, a team without its
 //! customer, and a virtual key without its team or customer.
+//!
+//! An unsafe setting that an earlier release has stored is tolerated and reported in the same way.
 
 use std::sync::Arc;
 
@@ -93,7 +95,7 @@ impl DanglingReferences {
 
 fn log_new(found: &[Dangling], known: &[Dangling]) {
     for Dangling { problem, .. } in found.iter().filter(|it| !it.is_among(known)) {
-        tracing::warn!(%problem, "a stored entity refers to something that does not exist");
+        tracing::warn!(%problem, "a stored entity cannot be used as it is written");
     }
 }
 
@@ -105,6 +107,26 @@ impl Checks<'_> {
             name: name.to_owned(),
             problem,
         });
+    }
+
+    /// Reports a setting that is certain to be wrong or unsafe. An entity that was stored with it still
+    /// loads and raises a condition, so the caller must plan it in a way that does no harm.
+    pub(super) fn unsafe_setting(&mut self, path: &FieldPath, message: impl Into<String>) {
+        let message = message.into();
+        let found = Dangling {
+            name: message.clone(),
+            problem: self.found(path, message),
+        };
+        let is_stored = self.is_of_api(path)
+            && match self.tolerate {
+                Tolerate::Known(known) => self.is_site || found.is_among(known),
+                Tolerate::All | Tolerate::Any => true,
+            };
+        if is_stored {
+            self.dangling.push(found);
+        } else {
+            self.problems.push(found.problem);
+        }
     }
 
     /// Like [`Self::missing`], with a message that suggests the most similar known name.

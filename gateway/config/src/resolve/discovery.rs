@@ -12,6 +12,7 @@ use ipnet::IpNet;
 
 use super::Checks;
 use super::cluster::{NAME_EXPECTED, is_plain_name};
+use super::url::is_private_host;
 use crate::file::{Discovery, DiscoveryType};
 use crate::load::Document;
 use crate::problem::FieldPath;
@@ -274,6 +275,12 @@ fn url(
             at,
             "is used without TLS although `ca` is set: write `https://HOST:PORT`",
         );
+    }
+    if let Ok(uri) = url.parse::<Uri>()
+        && (discovery.consul_token.is_some() || discovery.etcd_password.is_some())
+    {
+        let is_private = discovery.allow_private_addresses || is_private_host(&uri);
+        checks.require_tls(at, uri, is_private);
     }
     valid.then_some(url)
 }

@@ -1,148 +1,169 @@
-//! Finds the guardrails that send text to a provider which its owner may not use.
+//! Finds the guardrails that would send a key's prompts to a provider which the key may not use.
 //!
-//! A team's `providers` keep its prompts on the premises, but a guardrail calls its own provider
-//! regardless. Skipping the check would weaken the guardrail, and a refusal would stop a configuration
-//! that works, so Tyr warns.
+//! A list of `providers` can keep prompts on the premises, so no guardrail may bypass it. Skipping
+//! the check would weaken the guardrail, so such requests are refused. These checks tell the operator
+//! before that happens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use policy::VirtualKey;
+use policy::KeyOptions;
 
 use crate::file::{AllowedProvider, ConfigFile};
 use crate::live::LiveConfig;
 use crate::problem::FieldPath;
 
+/// The most warnings about the keys of a running configuration.
+const WARNINGS_MAX: usize = 100;
+
 /// The text of each warning, and the position of its guardrail.
 pub(crate) type ExposureWarnings = BTreeMap<String, usize>;
 
-/// The guardrails that would expose each team or customer, by its kind and name.
+/// The guardrails that call a provider, and who uses them. It is empty if there are none.
 #[derive(Debug, Default)]
-pub(crate) struct Exposures(BTreeMap<(&'static str, String), Vec<Exposure>>);
-
-#[derive(Debug)]
-struct Exposure {
-    guardrail: String,
-    position: usize,
-    /// False if it takes a key or an access profile that names the guardrail.
-    is_inherited: bool,
-    /// The access profiles that name the guardrail.
-    profiles: Vec<String>,
-    warning: String,
+pub(crate) struct Exposures {
+    guardrails: Vec<ProviderGuardrail>,
+    /// By kind and name: teams, customers and access profiles.
+    levels: BTreeMap<(&'static str, String), Level>,
 }
 
-/// The `providers` and `guardrails` of a team or customer.
-type OwnerLists<'a> = (&'a Option<Vec<AllowedProvider>>, &'a Vec<String>);
+#[derive(Debug)]
+struct ProviderGuardrail {
+    name: String,
+    position: usize,
+    provider: String,
+    is_global: bool,
+    except_providers: Vec<String>,
+}
+
+/// What a key inherits from one entity.
+#[derive(Debug)]
+struct Level {
+    guardrails: Vec<String>,
+    /// `None` if it allows every provider.
+    providers: Option<BTreeSet<String>>,
+    customer: Option<String>,
+}
+
+/// The fields of a virtual key that decide where its prompts may go.
+pub(super) struct KeyAccess<'a> {
+    pub(super) name: &'a str,
+    pub(super) team: Option<&'a str>,
+    pub(super) customer: Option<&'a str>,
+    pub(super) options: Option<&'a KeyOptions>,
+    pub(super) providers: Vec<&'a str>,
+}
 
 impl Exposures {
     pub(super) fn new(file: &ConfigFile) -> Self {
-        let mut exposures = Self::default();
-        let mut customers = BTreeMap::new();
-        for customer in &file.customers {
-            let lists = (&customer.providers, &customer.guardrails);
-            exposures.add(file, "customer", &customer.name, &[lists]);
-            customers.insert(&customer.name, lists);
+        let guardrails = file.guardrails.iter().enumerate();
+        let guardrails = Vec::from_iter(guardrails.filter_map(|(position, it)| {
+            Some(ProviderGuardrail {
+                name: it.name.clone(),
+                position,
+                provider: it.provider.clone()?,
+                is_global: it.global,
+                except_providers: it.except_providers.clone(),
+            })
+        }));
+        if guardrails.is_empty() {
+            return Self::default();
         }
-        for team in &file.teams {
-            let mut levels = vec![(&team.providers, &team.guardrails)];
-            levels.extend(team.customer.as_ref().and_then(|name| customers.get(name)));
-            exposures.add(file, "team", &team.name, &levels);
+        let level =
+            |guardrails: &[String], providers: &Option<Vec<AllowedProvider>>, customer| Level {
+                guardrails: guardrails.to_vec(),
+                providers: providers
+                    .as_ref()
+                    .map(|all| all.iter().map(|it| it.name.clone()).collect()),
+                customer,
+            };
+        let mut levels = BTreeMap::new();
+        for it in &file.customers {
+            levels.insert(
+                ("customer", it.name.clone()),
+                level(&it.guardrails, &it.providers, None),
+            );
         }
-        exposures
+        for it in &file.teams {
+            levels.insert(
+                ("team", it.name.clone()),
+                level(&it.guardrails, &it.providers, it.customer.clone()),
+            );
+        }
+        for it in &file.access_profiles {
+            levels.insert(
+                ("profile", it.name.clone()),
+                level(&it.guardrails, &None, None),
+            );
+        }
+        Self { guardrails, levels }
     }
 
-    fn add(
-        &mut self,
-        file: &ConfigFile,
-        kind: &'static str,
-        owner: &str,
-        levels: &[OwnerLists<'_>],
-    ) {
-        let allowed = levels
-            .iter()
-            .filter_map(|(providers, _)| providers.as_ref())
-            .map(|list| BTreeSet::from_iter(list.iter().map(|provider| &provider.name)))
-            .reduce(|of_team, of_customer| &of_team & &of_customer);
-        let Some(allowed) = allowed else { return };
-        for (position, guardrail) in file.guardrails.iter().enumerate() {
-            let name = &guardrail.name;
-            if let Some(provider) = &guardrail.provider
-                && !allowed.contains(provider)
-                && !allowed
-                    .iter()
-                    .all(|used| guardrail.except_providers.contains(used))
+    pub(super) fn is_empty(&self) -> bool {
+        self.guardrails.is_empty()
+    }
+
+    /// Returns a warning for each guardrail that cannot check the requests of a key.
+    pub(super) fn of_key(&self, key: &KeyAccess<'_>) -> ExposureWarnings {
+        let level = |kind, name: Option<&str>| self.levels.get_key_value(&(kind, name?.to_owned()));
+        let team = level("team", key.team);
+        let customer = key
+            .customer
+            .or(team.and_then(|(_, it)| it.customer.as_deref()));
+        let profile = key.options.and_then(|it| it.access_profile.as_deref());
+        let levels = [team, level("customer", customer), level("profile", profile)];
+        let levels = || levels.iter().flatten();
+        let restricted_by = |provider: &str| {
+            let bars = |it: &Level| {
+                it.providers
+                    .as_ref()
+                    .is_some_and(|all| !all.contains(provider))
+            };
+            let owner = levels().find(|(_, it)| bars(it));
+            let owner = owner.map(|((kind, name), _)| (*kind, name.as_str()));
+            owner.or((!key.providers.contains(&provider)).then_some(("virtual key", key.name)))
+        };
+        let mut warnings = ExposureWarnings::new();
+        for guardrail in &self.guardrails {
+            let ProviderGuardrail { name, provider, .. } = guardrail;
+            let mut own = key.options.iter().flat_map(|it| &it.content.guardrails);
+            let applies = guardrail.is_global
+                || own.any(|it| **it == **name)
+                || levels().any(|(_, it)| it.guardrails.contains(name));
+            let is_checked = |used: &&str| {
+                restricted_by(used).is_none()
+                    && !guardrail.except_providers.iter().any(|it| it == used)
+            };
+            if let Some((kind, owner)) = restricted_by(provider)
+                && applies
+                && key.providers.iter().any(is_checked)
             {
-                self.0.entry((kind, owner.to_owned())).or_default().push(Exposure {
-                    guardrail: name.clone(),
-                    position,
-                    is_inherited: guardrail.global || levels.iter().any(|(_, names)| names.contains(name)),
-profiles: file.access_profiles.iter().filter(|profile| profile.guardrails.contains(name)).map(|profile| profile.name.clone()).collect(),
- warning: format!(
-                        "guardrail '{name}' sends the text of {kind} '{owner}' to provider '{provider}', which the {kind} \
-                         may not use; list the {kind}'s providers in the guardrail's `except_providers`"
-                    ),
-                });
+                let warning = format!(
+                    "guardrail '{name}' would send prompts to provider '{provider}', which {kind} '{owner}' may not use, so \
+                     its requests are refused: add `{{name: {provider}, models: []}}` to its `providers`, or list these in \
+                     the guardrail's `except_providers`"
+                );
+                warnings.insert(warning, guardrail.position);
             }
         }
-    }
-
-    /// The warnings that hold for all keys of an owner.
-    pub(super) fn of_owners(&self) -> ExposureWarnings {
-        warnings(
-            self.0
-                .values()
-                .flatten()
-                .filter(|exposure| exposure.is_inherited),
-        )
-    }
-
-    /// The warnings about the guardrails that a key or its access profile adds.
-    pub(super) fn of_key(
-        &self,
-        team: Option<&str>,
-        customer: Option<&str>,
-        options: Option<&policy::KeyOptions>,
-    ) -> ExposureWarnings {
-        let owner = team
-            .map(|name| ("team", name))
-            .or(customer.map(|name| ("customer", name)));
-        let Some(((kind, name), options)) = owner.zip(options) else {
-            return ExposureWarnings::new();
-        };
-        let exposures = self.0.get(&(kind, name.to_owned())).into_iter().flatten();
-        warnings(exposures.filter(|exposure| {
-            let is_own = options
-                .content
-                .guardrails
-                .iter()
-                .any(|name| **name == exposure.guardrail);
-            let is_of_profile = exposure
-                .profiles
-                .iter()
-                .any(|name| Some(&**name) == options.access_profile.as_deref());
-            !exposure.is_inherited && (is_own || is_of_profile)
-        }))
+        warnings
     }
 }
 
-/// All warnings about a running configuration, whose entities come from the file and from the API.
+/// The warnings about a running configuration, whose entities come from the file and from the API.
 pub fn exposure_warnings(live: &LiveConfig) -> ExposureWarnings {
     let exposures = &live.entries.names().exposures;
-    let mut all = exposures.of_owners();
+    let mut all = ExposureWarnings::new();
     // There may be a million keys.
-    if exposures
-        .0
-        .values()
-        .flatten()
-        .any(|exposure| !exposure.is_inherited)
-    {
-        for key in live.policy.keys() {
-            let VirtualKey {
-                team,
-                customer,
-                options,
-                ..
-            } = &*key;
-            all.extend(exposures.of_key(team.as_deref(), customer.as_deref(), options.as_deref()));
+    for key in live.policy.keys().take_while(|_| !exposures.is_empty()) {
+        all.extend(exposures.of_key(&KeyAccess {
+            name: &key.name,
+            team: key.team.as_deref(),
+            customer: key.customer.as_deref(),
+            options: key.options.as_deref(),
+            providers: key.grants.iter().map(|grant| &*grant.provider).collect(),
+        }));
+        if all.len() >= WARNINGS_MAX {
+            break;
         }
     }
     all
@@ -153,10 +174,4 @@ pub(super) fn provider_field(position: usize) -> FieldPath {
         .key("guardrails")
         .index(position)
         .key("provider")
-}
-
-fn warnings<'a>(exposures: impl Iterator<Item = &'a Exposure>) -> ExposureWarnings {
-    exposures
-        .map(|exposure| (exposure.warning.clone(), exposure.position))
-        .collect()
 }

@@ -34,6 +34,7 @@ pub(super) struct UsersPlan {
     pub(super) header: HeaderName,
     pub(super) additional_headers: Vec<HeaderName>,
     pub(super) from_body: bool,
+    pub(super) has_limits: bool,
     pub(super) trusted_from: Vec<IpNet>,
     pub(super) required: bool,
     pub(super) max_tracked: usize,
@@ -124,13 +125,15 @@ fn models(
 }
 
 fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
+    let has_limits = !users.rate_limits.is_empty() || !users.budgets.is_empty();
     if users.trusted_from.is_empty() && users.jwt.is_none() {
         let message = "no client can identify a user: set `trusted_from` or `jwt`";
-        match users.required && !checks.is_site {
-            true => checks.problem(at, message),
-            false => checks.warning(at, message),
+        if (users.required || has_limits) && !checks.is_site {
+            checks.problem(at, message);
+        } else {
+            checks.warning(at, message);
         }
-    } else if users.from_body && users.trusted_from.is_empty() {
+    } else if users.from_body == Some(true) && users.trusted_from.is_empty() {
         checks.warning(&at.key("from_body"), "has no effect without `trusted_from`");
     }
     let limits = LimitFields(&users.rate_limits, &users.budgets);
@@ -143,7 +146,8 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
             .enumerate()
             .map(|(index, name)| header(checks, &additional.index(index), name))
             .collect(),
-        from_body: users.from_body,
+        from_body: users.from_body.unwrap_or(has_limits && !users.required),
+        has_limits,
         trusted_from: networks(checks, &at.key("trusted_from"), &users.trusted_from),
         required: users.required,
         max_tracked: users.max_tracked as usize,
@@ -254,7 +258,10 @@ pub(super) fn signing_keys(
         };
     }
     match checks.ok_or_report(at, parse_url(&text, allow_private)) {
-        Some(uri) => KeysPlan::At { uri, allow_private },
+        Some(uri) => KeysPlan::At {
+            uri: checks.require_tls(at, uri, allow_private),
+            allow_private,
+        },
         None => KeysPlan::Unread,
     }
 }

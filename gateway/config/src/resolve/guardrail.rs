@@ -201,6 +201,7 @@ fn url(
     let at = at.key("url");
     let text = checks.read(&at, &written.url.as_ref()?.0)?;
     let url = checks.ok_or_report(&at, parse_url(&text, written.allow_private_addresses))?;
+    let url = checks.require_tls(&at, url, written.allow_private_addresses);
     private.check(checks, &at, &url);
     let endpoint = ClientPool::new().server(
         &url,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use policy::{Claim, Identity, Snapshot};
 
 use super::Checks;
-use super::governance::{KeysPlan, TokenPlan, signing_keys};
+use super::governance::{TokenPlan, signing_keys};
 use super::key::KeyPlan;
 use super::names::EntityNames;
 use crate::file::{self, TokenIssuer};
@@ -40,13 +40,6 @@ pub(super) fn issuers(
             &issuer.jwks,
             issuer.allow_private_addresses,
         );
-        if matches!(&keys, KeysPlan::At { uri, allow_private: false } if uri.scheme_str() == Some("http"))
-        {
-            checks.warning(
-                &at.key("jwks"),
-                "use `https`: whoever can replace these keys can forge tokens",
-            );
-        }
         plans.push(IssuerPlan {
             name: issuer.name.as_str().into(),
             token: TokenPlan {

@@ -7,12 +7,12 @@ use gateway_telemetry::tags::{TagError, Tags};
 use policy::{AllowList, KeyHash, KeyOptions, ScopeKind, Timestamp, ToolList};
 
 use super::content::{ContentFields, settings};
+use super::exposure::KeyAccess;
 use super::identity::{check_duplicates, identities};
 use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
 use super::provider::allow_list;
-use super::server::LEAST_TOKEN;
 use super::{Checks, Dangling, unknown};
 use crate::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
 use crate::problem::FieldPath;
@@ -156,23 +156,29 @@ pub(crate) fn plan(
     if let Some(profile) = &key.access_profile {
         super::access_profile::inherit(checks, names, at, profile, &mut plan);
     }
-    let exposures = names.exposures.of_key(
-        key.team.as_deref(),
-        key.customer.as_deref(),
-        plan.options.as_deref(),
-    );
-    for warning in exposures.into_keys() {
-        checks.warning(at, warning);
+    if plan.active && !names.exposures.is_empty() {
+        let exposures = names.exposures.of_key(&KeyAccess {
+            name: &key.name,
+            team: key.team.as_deref(),
+            customer: key.customer.as_deref(),
+            options: plan.options.as_deref(),
+            providers: plan.grants.iter().map(|grant| &*grant.provider).collect(),
+        });
+        // An error would keep a key from being changed after a guardrail was added.
+        for message in exposures.into_keys() {
+            if checks.is_of_api(at) || checks.is_site {
+                checks.warning(at, message);
+            } else {
+                checks.problem(at, message);
+            }
+        }
     }
     plan
 }
 
 fn hash(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Option<KeyHash> {
     match key.material() {
-        Some(KeyMaterial::Value(value)) => {
-            let secret = checks.secret(&at.key("value"), &value.0, LEAST_TOKEN);
-            Some(KeyHash::new(secret.expose().as_bytes()))
-        }
+        Some(KeyMaterial::Value(value)) => Some(checks.token(&at.key("value"), &value.0)),
         Some(KeyMaterial::Sha256(text)) => from_hex(checks, &at.key("sha256"), text),
         None if key.value.is_none() && !key.identities.is_empty() => {
             Some(KeyHash::without_value(&key.name))

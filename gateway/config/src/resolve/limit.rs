@@ -314,6 +314,21 @@ fn budget_period(
     budget: &Budget,
 ) -> Option<(Period, WindowKind)> {
     let every = &budget.every;
+    let meant = [
+        (1, "`1M` for a month"),
+        (3, "`1Q` for three months"),
+        (12, "`1Y` for twelve months"),
+    ];
+    if let Some((minutes, meant)) = meant
+        .iter()
+        .find(|(count, _)| every.unit == PeriodUnit::Minute && every.count == *count)
+    {
+        let seconds = minutes * 60;
+        let message = format!(
+            "`m` means minutes: write {meant}, or `{seconds}s` if the budget should reset that often"
+        );
+        checks.unsafe_setting(&at.key("every"), message);
+    }
     let fiscal_start = budget.fiscal_start.unwrap_or(1);
     let calendar = match every.unit {
         PeriodUnit::Second | PeriodUnit::Minute | PeriodUnit::Hour | PeriodUnit::Never => None,

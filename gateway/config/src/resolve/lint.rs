@@ -1,27 +1,33 @@
-//! Warns of a valid configuration that probably does not do what its author meant.
+//! Finds what has a valid form, but does not do what its author meant.
 
-use std::collections::BTreeSet;
-use std::path::{Component, Path, PathBuf};
+use std::fs;
 
-use super::{Checks, StartupConfig, StoreSettings};
+use policy::KeyHash;
+
+use super::{Checks, StartupConfig};
 use crate::encryption::MASK;
-use crate::load::Document;
+use crate::index::EntityKind;
+use crate::live::AdminAccess;
+use crate::load::{Document, is_yaml};
 use crate::placeholder;
 use crate::problem::{FieldPath, PathSegment, Problem};
 use crate::reference::{TextSource, text_source};
 use crate::schema::takes_references;
 use crate::tree::ConfigNode;
 
-pub(super) fn lint(checks: &mut Checks<'_>, document: &Document, startup: &StartupConfig) {
+pub(super) fn lint(
+    checks: &mut Checks<'_>,
+    document: &Document,
+    startup: &StartupConfig,
+    admin: &AdminAccess,
+) {
     document.tree.for_each_text(&mut |at, text| {
-        if let Some(message) =
-            unresolved_reference(at, text).or_else(|| budget_in_minutes(at, text))
-        {
+        if let Some(message) = unresolved_reference(at, text) {
             checks.warning(at, message);
         }
     });
     ignored_files(checks, document);
-    database_outside_data_dir(checks, startup);
+    public_token(checks, startup, admin);
 }
 
 /// Checks the texts of a body that the API has received. `section` is where a file would have it.
@@ -46,7 +52,7 @@ pub fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
                 format!("looks like {found}, but is used literally: give the value itself")
             })
         } else {
-            unresolved_reference(at, text).or_else(|| budget_in_minutes(at, text))
+            unresolved_reference(at, text)
         };
         warnings.extend(message.filter(|_| text != MASK).map(|message| Problem {
             path: at.within_item().pointer(),
@@ -88,68 +94,37 @@ fn unresolved_reference(at: &FieldPath, text: &str) -> Option<String> {
     ))
 }
 
-fn budget_in_minutes(at: &FieldPath, text: &str) -> Option<String> {
-    let [.., list, _, field] = at.segments() else {
-        return None;
-    };
-    let (meant, seconds) = match text {
-        "1m" => ("`1M` for a month", 60),
-        "3m" => ("`1Q` for three months", 180),
-        "12m" => ("`1Y` for twelve months", 720),
-        _ => return None,
-    };
-    (is_key(list, "budgets") && is_key(field, "every")).then(|| {
-        format!("`m` means minutes: write {meant}, or `{seconds}s` if the budget should reset that often")
-    })
-}
-
 fn ignored_files(checks: &mut Checks<'_>, document: &Document) {
-    if document.ignored.is_empty() {
-        return;
-    }
-    // Secrets and price lists often lie beside the files that name them.
-    let mut named = BTreeSet::new();
-    document.tree.for_each_text(&mut |_, text| {
-        let path = Path::new(text.strip_prefix("file.").unwrap_or(text));
-        named.extend(path.file_name().map(ToOwned::to_owned));
-    });
-    for file in &document.ignored {
-        if !file.file_name().is_some_and(|name| named.contains(name)) {
-            let message =
-                "is ignored: only `*.yaml` files directly in the configuration directory are read";
+    let sections = Vec::from_iter(
+        EntityKind::ALL
+            .iter()
+            .filter_map(|kind| kind.section()?.first()),
+    );
+    let is_section = |line: &str| {
+        line.split_once(':')
+            .is_some_and(|(name, _)| sections.contains(&&name))
+    };
+    // Such a directory often has other files too, also in YAML.
+    for file in document.ignored.iter().filter(|file| is_yaml(file)) {
+        let text = fs::read(file).unwrap_or_default();
+        if encoding_rs::UTF_8.decode(&text).0.lines().any(is_section) {
+            let message = "has entities, but only `*.yaml` files directly in the configuration directory are read: \
+                           make it one, or move it out of the directory";
             checks
-                .warnings
+                .problems
                 .push(Problem::of_file(file, message.to_owned()));
         }
     }
 }
 
-fn database_outside_data_dir(checks: &mut Checks<'_>, startup: &StartupConfig) {
-    let StoreSettings::Sqlite { path } = &startup.store else {
-        return;
-    };
-    if let (Some(database), Some(data_dir)) = (normalized(path), normalized(&startup.data_dir))
-        && !database.starts_with(data_dir)
-    {
-        let message = format!(
-            "the database {} is outside `server.data_dir` ({}), so a volume or backup of that directory \
-             lacks keys and spend: stop Tyr, move the database there and set `store.path`",
-            path.display(),
-            startup.data_dir.display()
+/// The token of the quick start is in the manual.
+fn public_token(checks: &mut Checks<'_>, startup: &StartupConfig, admin: &AdminAccess) {
+    let public = KeyHash::new(b"tyr-quickstart-admin");
+    if !startup.admin_listen.ip().is_loopback() && admin.tokens.iter().any(|it| it.hash == public) {
+        let message = "opens the admin API to a network while it accepts the public token of the quick start: replace that token";
+        checks.problem(
+            &FieldPath::root().key("server").key("admin_listen"),
+            message,
         );
-        checks.warning(&FieldPath::root().key("store").key("path"), message);
     }
-}
-
-/// The absolute path without `..`. `None` for the empty path of a reference that was not read.
-fn normalized(path: &Path) -> Option<PathBuf> {
-    let mut normalized = PathBuf::new();
-    for component in std::path::absolute(path).ok()?.components() {
-        if component == Component::ParentDir {
-            normalized.pop();
-        } else {
-            normalized.push(component);
-        }
-    }
-    Some(normalized)
 }

@@ -158,10 +158,11 @@ fn url(
         .allow_private_addresses
         .unwrap_or_else(|| !checks.is_of_api(at) && text.parse().is_ok_and(names_loopback));
     let (uri, query) = checks.ok_or_report(at, parse_url_with_query(&text, allow_private))?;
-    if uri.scheme_str() == Some("http") && !allow_private {
-        checks.warning(at, "requests and credentials are sent unencrypted");
-    }
-    Some((uri, query, allow_private))
+    Some((
+        checks.require_tls(at, uri, allow_private),
+        query,
+        allow_private,
+    ))
 }
 
 fn headers(
@@ -240,13 +241,18 @@ fn oauth(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> M
     if auth.issuer.is_some() && auth.token_url.is_some() {
         checks.problem(at, "has both `issuer` and `token_url`");
     }
+    if auth.issuer.is_none() && auth.token_url.is_none() {
+        let message = "needs `issuer` or `token_url`, so that the MCP server cannot choose who gets the secret";
+        checks.unsafe_setting(at, message);
+    }
     let client_id = auth.client_id.as_ref();
     let client_id = client_id.and_then(|id| checks.read(&at.key("client_id"), &id.0));
     let mut url = |field: &str, text: &Option<AddressText>| {
         let at = at.key(field);
         let text = checks.read(&at, &text.as_ref()?.0)?;
         let is_private = server.allow_private_addresses.unwrap_or_default();
-        checks.ok_or_report(&at, parse_url(&text, is_private))
+        let url = checks.ok_or_report(&at, parse_url(&text, is_private))?;
+        Some(checks.require_tls(&at, url, is_private))
     };
     let issuer = url("issuer", &auth.issuer).map(OauthIssuer::Issuer);
     let token_url = url("token_url", &auth.token_url).map(OauthIssuer::TokenUrl);
@@ -254,7 +260,7 @@ fn oauth(checks: &mut Checks<'_>, at: &FieldPath, server: &file::McpServer) -> M
         client_id: client_id.unwrap_or_default(),
         client_secret,
         refresh_token,
-        issuer: token_url.or(issuer).unwrap_or(OauthIssuer::OfServer),
+        issuer: token_url.or(issuer),
         scopes: auth.scopes.clone(),
     })
 }

@@ -79,7 +79,7 @@ pub(crate) use key::KeyPlan;
 pub use lint::lint_entity;
 pub use memory::MemoryBudget;
 pub(crate) use names::EntityNames;
-use policy::{CounterTable, Timestamp};
+use policy::{CounterTable, KeyHash, Timestamp};
 pub use removed_names::keys_losing_a_reference;
 use served::ListInUse;
 pub use served::price_vendors;
@@ -327,7 +327,7 @@ pub fn store_and_keys(
     let references = References::Resolve(environment);
     let mut checks = Checks::new(CheckSubject::Document(document), references, &nothing);
     checks.problems.clone_from(&document.pending);
-    let store = store::store(&mut checks, &document.file);
+    let store = store::store(&mut checks, &document.file, false);
     let ring = store::encryption(&mut checks, &document.file);
     checks.finish().map(|_| (store, ring))
 }
@@ -383,7 +383,7 @@ fn plan(
     base.content.ring = ring.clone();
     let keys = key::keys(&mut checks, &base.names, file);
     startup.cluster = cluster::cluster(&mut checks, document, &startup.node_id);
-    lint::lint(&mut checks, document, &startup);
+    lint::lint(&mut checks, document, &startup, &base.admin);
     let plan = ConfigPlan {
         startup,
         ring,
@@ -441,6 +441,7 @@ fn base_plan(
     model_warnings::mixed_embeddings(checks, file, &plan);
     model_warnings::captured_names(checks, file, &plan);
     model_warnings::lost_vendor_defaults(checks, file, &plan);
+    plan.dangling.append(&mut checks.dangling);
     plan
 }
 
@@ -605,6 +606,22 @@ impl<'a> Checks<'a> {
             self.problem(path, message);
         }
         Secret::new(secret)
+    }
+
+    /// Reads the value with which a caller signs in, and returns its hash.
+    fn token(&mut self, path: &FieldPath, text: &str) -> KeyHash {
+        let secret = self.secret(path, text, server::LEAST_TOKEN);
+        let value = secret.expose();
+        // Every reader of the file or of the deployment would know such a value.
+        if let Some(found) =
+            placeholder::find_in_secret(value).filter(|_| value != text || !is_reference(text))
+        {
+            let message = format!(
+                "looks like {found}, which others can guess: write `env.NAME` or `file.PATH`, or give its `sha256` if this is the value"
+            );
+            self.problem(path, message);
+        }
+        KeyHash::new(value.as_bytes())
     }
 
     /// Reads a duration that must not be zero.

@@ -11,7 +11,7 @@ use crate::file::ConfigFile;
 use crate::prices::ModelMode;
 use crate::problem::FieldPath;
 
-/// A failover between embedding models succeeds, and silently spoils the client's index.
+/// Requests never fail over between embedding models, so such an alias does not do what it says.
 pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan: &BasePlan) {
     let listed_mode = |model: &Model| {
         let provider = file.providers.get(usize::from(model.provider.0))?;
@@ -48,7 +48,7 @@ pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan:
                 Vec::from_iter(names).join(", ")
             );
             let at = FieldPath::root().key("models").index(index).key("choices");
-            checks.warning(&at, message);
+            checks.unsafe_setting(&at, message);
         }
     }
 }

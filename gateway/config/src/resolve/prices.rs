@@ -193,5 +193,12 @@ fn entry_in_aws_region<'a>(
     let of_mantle =
         || entry(&format!("bedrock_mantle/{region}")).or_else(|| entry("bedrock_mantle"));
     let listed = vendor.is_mantle.then(of_mantle).flatten();
-    listed.or_else(|| entry(&format!("bedrock/{region}")))
+    // Only a name with `global.` gets the global price of a model that has one.
+    let outside_global = || {
+        list.entry(&format!("global.{}", wanted.upstream_name))?;
+        list.entry(&format!("us.{}", wanted.upstream_name))
+    };
+    listed
+        .or_else(|| entry(&format!("bedrock/{region}")))
+        .or_else(outside_global)
 }

@@ -273,6 +273,7 @@ fn plan(
         pass_client_credential: provider.client_credential == ClientCredential::Pass,
         forward_identity_headers: provider.forward_identity_headers,
         forward_headers: forward_headers(checks, &at.key("forward_headers"), provider),
+        shared_vector_stores: provider.shared_vector_stores.clone(),
         headers: super::content::headers(checks, at, "provider", &name, &provider.headers),
         tls: client_tls(
             checks,
@@ -580,10 +581,7 @@ fn base_url(
     let Some(uri) = checks.ok_or_report(at, parsed) else {
         return stand_in;
     };
-    let clear = uri.scheme_str() == Some("http") && !provider.allow_private_addresses;
-    if clear {
-        checks.warning(at, "requests and credentials are sent unencrypted");
-    }
+    let uri = checks.require_tls(at, uri, provider.allow_private_addresses);
     azure_api(&uri, dialect(provider)).unwrap_or(uri)
 }
 

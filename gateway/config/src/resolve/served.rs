@@ -341,6 +341,7 @@ pub(super) fn limit_prompts(models: &mut [ModelPlan], file: &ConfigFile, in_use:
                 .and_then(|all| *all.get(&*model.upstream_name)?);
             (model.max_input_tokens, model.checks_prompt_length) =
                 (known.or(Some(truncation.default_tokens)), true);
+            model.is_context_assumed = known.is_none();
         }
     }
 }

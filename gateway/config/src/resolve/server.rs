@@ -70,7 +70,7 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
             .upgrade_socket
             .as_ref()
             .map(|socket| path(checks, &at.key("upgrade_socket"), socket)),
-        store: store::store(checks, file),
+        store: store::store(checks, file, true),
         retention: store::retention(checks, file, &node_id(file)),
         has_alerts: !file.alerts.is_empty(),
         has_catalogue: file.catalogue.is_some(),

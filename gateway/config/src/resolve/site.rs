@@ -34,12 +34,6 @@ pub(super) fn hub(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<HubSetti
         checks.problem(&at, "needs `cluster.enabled: true`, even for one node");
     }
     let listen = address(checks, &at.key("listen"), &hub.listen);
-    if hub.tls.is_none() && !listen.ip().is_loopback() {
-        checks.warning(
-            &at,
-            "sends credentials unencrypted: set `tls`, unless a load balancer terminates it",
-        );
-    }
     let at = at.key("tls");
     let tls = hub.tls.as_ref().map(|tls| TlsFiles {
         cert: named_file(checks, &at.key("cert"), &tls.cert),
@@ -88,7 +82,7 @@ pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigF
 
 fn token_hash(checks: &mut Checks<'_>, at: &FieldPath, site: &Site) -> Option<KeyHash> {
     match (&site.value, &site.sha256) {
-        (Some(value), None) => return Some(KeyHash::new(checks.secret(&at.key("value"), &value.0, LEAST_TOKEN).expose().as_bytes())),
+        (Some(value), None) => return Some(checks.token(&at.key("value"), &value.0)),
         (None, Some(text)) => return key::from_hex(checks, &at.key("sha256"), text),
         (Some(_), Some(_)) => checks.problem(at, "needs only one of `value`, `sha256`"),
         (None, None) => checks.warning(at, "cannot connect without a token: set `value` or `sha256`, or use `tyr sites create` instead"),

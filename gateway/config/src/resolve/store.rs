@@ -56,19 +56,28 @@ pub struct PostgresSettings {
     pub migrate: bool,
 }
 
-const DEFAULT_PATH: &str = "data/tyr.db";
+/// Where a database without `store.path` was before version 0.6, whatever `server.data_dir` was.
+const FORMER_PATH: &str = "data/tyr.db";
 const DEFAULT_POOL: u16 = 4;
 const DEFAULT_PORT: u16 = 5_432;
 const DEFAULT_NAME: &str = "tyr";
 
-pub(super) fn store(checks: &mut Checks<'_>, file: &ConfigFile) -> StoreSettings {
+/// `is_for_node` is false for commands, because one of them restores a database that is lost.
+pub(super) fn store(
+    checks: &mut Checks<'_>,
+    file: &ConfigFile,
+    is_for_node: bool,
+) -> StoreSettings {
     let store = &file.store;
     let at = FieldPath::root().key("store");
     match store.kind {
         StoreType::Sqlite => {
             refuse(checks, &at, of_postgres(store), "postgres");
             StoreSettings::Sqlite {
-                path: PathBuf::from(text(checks, &at.key("path"), &store.path, DEFAULT_PATH)),
+                path: match &store.path {
+                    Some(_) => text(checks, &at.key("path"), &store.path, "").into(),
+                    None => default_path(checks, file, is_for_node),
+                },
             }
         }
         StoreType::Postgres => {
@@ -76,6 +85,25 @@ pub(super) fn store(checks: &mut Checks<'_>, file: &ConfigFile) -> StoreSettings
             StoreSettings::Postgres(Box::new(postgres(checks, &at, store)))
         }
     }
+}
+
+/// The database lies in `server.data_dir`, so that one volume or backup has all data of a node.
+fn default_path(checks: &mut Checks<'_>, file: &ConfigFile, is_for_node: bool) -> PathBuf {
+    let at = FieldPath::root().key("server").key("data_dir");
+    let Some(data_dir) = checks.read(&at, &file.server.data_dir.0).map(PathBuf::from) else {
+        return PathBuf::new();
+    };
+    let path = data_dir.join("tyr.db");
+    let is_moved =
+        data_dir != Path::new("data") && (is_for_node || Path::new(FORMER_PATH).exists());
+    if is_moved && !path.exists() && ::cluster::has_had_node(&data_dir) {
+        let message = format!(
+            "has been used, but has no `tyr.db`: stop Tyr and move `{FORMER_PATH}*` from its working directory there, \
+             or set `store.path`. For a new database, create an empty file"
+        );
+        checks.problem(&at, message);
+    }
+    path
 }
 
 /// Minimum retention. Usage records that are written late are recognized as duplicates

@@ -4,6 +4,7 @@ use gateway_telemetry::otlp::{OtlpProtocol, OtlpSettings, Redaction};
 use http::{HeaderName, HeaderValue, Uri};
 
 use super::Checks;
+use super::url::is_private_host;
 use crate::file::{self, ConfigFile};
 use crate::problem::FieldPath;
 
@@ -27,8 +28,12 @@ pub(super) fn otlp(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<OtlpSet
         checks.warning(&at.key("redact"), "has no effect without `content: true`");
     }
     let redaction = checks.ok_or_report(&at.key("redact"), Redaction::new(&otlp.redact));
+    let at = at.key("endpoint");
+    let url = endpoint(checks, &at, &otlp.endpoint)?;
+    let has_secrets = otlp.content || !headers.is_empty();
+    let may_be_plain = !has_secrets || otlp.allow_private_addresses || is_private_host(&url);
     Some(OtlpSettings {
-        endpoint: endpoint(checks, &at.key("endpoint"), &otlp.endpoint)?,
+        endpoint: checks.require_tls(&at, url, may_be_plain),
         protocol: match otlp.protocol {
             file::OtlpProtocol::Grpc => OtlpProtocol::Grpc,
             file::OtlpProtocol::Http => OtlpProtocol::Http,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gateway_net::upstream::{EgressRule, Secret, is_loopback_host};
 use http::Uri;
+use http::uri::Scheme;
 use ipnet::IpNet;
 
 use super::Checks;
@@ -31,6 +32,43 @@ impl PrivateNetworks {
             );
             checks.warning(at, message);
         }
+    }
+}
+
+const UNENCRYPTED: &str = "would be used without encryption: write `https://`, or set `allow_private_addresses: true` if the server is in your own network";
+
+impl Checks<'_> {
+    /// Reports `http://` for a server on the internet, and returns the URL with `https://` instead.
+    pub(super) fn require_tls(&mut self, at: &FieldPath, uri: Uri, allow_private: bool) -> Uri {
+        if allow_private || uri.scheme() != Some(&Scheme::HTTP) {
+            return uri;
+        }
+        self.unsafe_setting(at, UNENCRYPTED);
+        let mut parts = uri.into_parts();
+        parts.scheme = Some(Scheme::HTTPS);
+        Uri::from_parts(parts).unwrap_or_default()
+    }
+}
+
+/// Returns true if a host is evidently not on the internet: by its address, or because no public name
+/// has its form.
+pub(super) fn is_private_host(uri: &Uri) -> bool {
+    const DOMAINS: [&str; 6] = [
+        ".consul",
+        ".home.arpa",
+        ".internal",
+        ".local",
+        ".localhost",
+        ".svc",
+    ];
+    let host = uri
+        .host()
+        .unwrap_or_default()
+        .trim_end_matches('.')
+        .to_ascii_lowercase();
+    match literal_address(&host) {
+        Some(address) => !EgressRule::PublicOnly.allows(address),
+        None => !host.contains('.') || DOMAINS.iter().any(|domain| host.ends_with(domain)),
     }
 }
 

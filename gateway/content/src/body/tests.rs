@@ -34,7 +34,10 @@ fn mask_with(detector: &Detector, body: &mut Body, bytes: &str, is_last: bool) -
     body.push(bytes.to_owned().into(), is_last).unwrap();
     for text in body.texts() {
         for finding in text.scan(detector) {
-            text.mask(&finding, &hmac::Key::new(hmac::HMAC_SHA256, b""));
+            text.mask_range(
+                finding.range.clone(),
+                &finding.placeholder(&hmac::Key::new(hmac::HMAC_SHA256, b"")),
+            );
         }
     }
     PLACEHOLDER

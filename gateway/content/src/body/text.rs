@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use gateway_protocol::{json_text, text_file};
-use ring::hmac;
 
 use super::json_lexer::{JsonLexer, Role, Token};
 use super::{Encoding, Purpose};
@@ -137,11 +136,6 @@ impl Text {
             finding.range = range.start + finding.range.start..range.start + finding.range.end;
         }
         findings
-    }
-
-    /// Replaces a value by its placeholder. Findings must be masked in their order.
-    pub fn mask(&mut self, finding: &Finding, key: &hmac::Key) {
-        self.mask_range(finding.range.clone(), &finding.placeholder(key));
     }
 
     /// Replaces a span by plain text. If it covers several leaves of JSON, the first one gets the

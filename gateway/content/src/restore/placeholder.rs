@@ -17,6 +17,9 @@ pub(super) const LENGTH_MAX: usize = 72;
 const SECRET_WORDS: [&str; 5] = ["CREDENTIAL", "KEY", "PASSWORD", "SECRET", "TOKEN"];
 
 static EXACT: LazyLock<Regex> = LazyLock::new(|| compiled(r"\[[A-Z0-9_-]{1,40}_[0-9a-f]{16}\]"));
+/// Also the forms of external services, such as `<EMAIL_ADDRESS>`, `{NAME}` and `[REDACTED]`.
+static ANY_FORM: LazyLock<Regex> =
+    LazyLock::new(|| compiled(r"[<\[{][A-Z0-9_][A-Za-z0-9_ :-]{1,68}[>\]}]"));
 /// A tag, even if a model has shortened it or changed its case.
 static TAG: LazyLock<Regex> = LazyLock::new(|| compiled("_[0-9a-fA-F]{6,}"));
 
@@ -40,6 +43,11 @@ pub(super) fn is_secret(kind: &str) -> bool {
 /// Returns true if a text has a placeholder of this form.
 pub fn has_placeholder(text: &str) -> bool {
     EXACT.is_match(text)
+}
+
+/// Returns everything in a text that any guardrail may have written as a placeholder.
+pub(super) fn of_any_form(text: &str) -> impl Iterator<Item = &str> {
+    ANY_FORM.find_iter(text).map(|found| found.as_str())
 }
 
 /// Returns the tags in a text, each with its underscore.

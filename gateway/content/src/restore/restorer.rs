@@ -46,6 +46,10 @@ pub enum RestoreError {
         "a call of the tool '{0}' has a placeholder that cannot be restored: the model has altered it, or its value is not in this request, as after a summary; have the agent read the value again"
     )]
     UnknownPlaceholder(String),
+    #[error(
+        "a call of the tool '{0}' has the placeholder of a masked value; an operator can set `restore: true`, so that the tool gets the value"
+    )]
+    NotRestored(String),
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
 }
@@ -146,6 +150,18 @@ impl<S: ValueSource> Editor<S> {
             Purpose::ToolCall(tool) => Some(&**tool),
             Purpose::Prose | Purpose::Cited(_) => None,
         };
+        if tool.is_some() {
+            // The beginning of such a placeholder may have passed, but the call never ends.
+            let start = text
+                .value
+                .floor_char_boundary(part.start.saturating_sub(placeholder::LENGTH_MAX));
+            let mut tables = self.sources.iter().map(S::table);
+            if let Some(source) =
+                tables.position(|it| it.finds_irreversible(&text.value[start..part.end]))
+            {
+                return self.keep(source, tool, RestoreError::NotRestored);
+            }
+        }
         let mut copied = part.start;
         for tag in Vec::from_iter(placeholder::tags(&text.value, part.clone())) {
             // No tool runs with arguments that break off, and the client should learn why they do.
@@ -206,7 +222,9 @@ impl<S: ValueSource> Editor<S> {
         tool: Option<&str>,
     ) -> Result<(), RestoreError> {
         let mut tables = self.sources.iter().map(S::table);
-        let source = tables.position(|table| is_exact || table.is_altered(text, tag.clone()));
+        let source = tables.position(|table| {
+            !table.has_irreversible() && (is_exact || table.is_altered(text, tag.clone()))
+        });
         source.map_or(Ok(()), |source| {
             self.keep(source, tool, RestoreError::UnknownPlaceholder)
         })

@@ -21,6 +21,8 @@ pub struct ValueTable {
     client_tags: HashSet<u64>,
     /// Hashes of each tool that the history calls with a value, together with its placeholder.
     earlier_calls: HashSet<u64>,
+    /// The placeholders of a guardrail without `restore`, whose values are not kept.
+    irreversible: HashSet<String>,
 }
 
 impl ValueTable {
@@ -32,7 +34,25 @@ impl ValueTable {
             .values()
             .map(|value| entry + value.plain.len() + value.quoted.len());
         values.sum::<usize>()
+            + self.irreversible.len() * 2 * placeholder::LENGTH_MAX
             + (self.client_tags.len() + self.earlier_calls.len()) * size_of::<u64>()
+    }
+
+    /// Notes the placeholders that a guardrail without `restore` has written in place of `original`.
+    pub fn note_irreversible(&mut self, original: &str, masked: &str) {
+        let had = HashSet::<&str>::from_iter(placeholder::of_any_form(original));
+        let written = placeholder::of_any_form(masked).filter(|it| !had.contains(it));
+        self.irreversible.extend(written.map(str::to_owned));
+    }
+
+    pub fn has_irreversible(&self) -> bool {
+        !self.irreversible.is_empty()
+    }
+
+    /// Returns true if a text has a placeholder whose value was not kept.
+    pub fn finds_irreversible(&self, text: &str) -> bool {
+        self.has_irreversible()
+            && placeholder::of_any_form(text).any(|it| self.irreversible.contains(it))
     }
 
     pub(super) fn insert(&mut self, placeholder: &str, value: MaskedValue, tool: Option<&str>) {

@@ -1,6 +1,6 @@
 //! Records when a name passes from one virtual key to the next.
 
-use policy::Timestamp;
+use policy::{KeyHash, Timestamp};
 
 use super::RecordWrite;
 use super::key_limits::{end_overrides, resets_for};
@@ -88,6 +88,12 @@ pub(super) fn after(
     if let Some(successor) = config.policy.seen_key(name)
         && let Some(predecessor) = next.predecessor.take()
     {
+        // Without a value, a key that returns cannot be told from another one with its name.
+        let has_other_owner =
+            (&predecessor.team, &predecessor.customer) != (&successor.team, &successor.customer);
+        if has_other_owner && successor.hash == KeyHash::without_value(name) {
+            next.part_from_predecessor(Fingerprint::of(&successor.hash));
+        }
         writes.extend(resets_for(&predecessor, &successor, entries, now));
     }
     if next != stored {

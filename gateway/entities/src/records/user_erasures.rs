@@ -1,4 +1,5 @@
-//! The latest erasures of end users. Edge sites repeat them, even if they connect days later.
+//! The latest erasures of end users. Edge sites repeat them, even if they connect days later, and so does
+//! the restore of a backup.
 
 use cluster::site::UserErasure;
 use cluster_store::ErasedUser;
@@ -12,18 +13,21 @@ use gateway_config::index::RecordKind;
 const SLOTS: usize = 1_000;
 
 impl EntityService {
-    /// Stores nothing if there are no sites.
-    pub fn erase_at_sites(
+    /// Records that an end user is erased, by a salted hash of the name.
+    pub fn record_erasure(
         &self,
         user: ErasedUser<'_>,
         actor: &Actor,
     ) -> Result<(), EntityWriteError> {
-        let change = self.audit_row(actor, "create", RecordKind::UserErasure, "sites");
+        let change = self.audit_row(actor, "create", RecordKind::UserErasure, "hash");
         let erasure = UserErasure::new(user, change.at);
         self.update_records(&change, |_, live| {
-            let write =
-                || RecordWrite::put(RecordKind::UserErasure, &next_slot(&live.entries), &erasure);
-            Ok(Vec::from_iter((!live.sites.0.is_empty()).then(write)))
+            let slot = next_slot(&live.entries);
+            Ok(vec![RecordWrite::put(
+                RecordKind::UserErasure,
+                &slot,
+                &erasure,
+            )])
         })
         .map(drop)
     }

@@ -1,6 +1,6 @@
 //! Guardrails, the cache and the content log, as both sources have them.
 
-use super::ImportPlan;
+use super::{Grant, ImportPlan};
 use crate::source::{Notes, SourceNode};
 use crate::yaml::{Block, YamlValue, plain, text};
 
@@ -16,8 +16,12 @@ impl ImportPlan {
     ) {
         let mut block = Block::default();
         block.put("name", text(name));
-        for (name, value) in fields {
-            block.put(name, value);
+        for (field, value) in fields {
+            if let ("provider", YamlValue::Text(provider)) = (field, &value) {
+                let named_as = (!is_global).then(|| name.to_owned());
+                self.guardrail_providers.push((provider.clone(), named_as));
+            }
+            block.put(field, value);
         }
         block.put_line("check", check).put("action", plain(action));
         block.put_some("global", is_global.then(|| plain(true)));
@@ -25,6 +29,47 @@ impl ImportPlan {
             .put_line("allow_unchecked", &["media", "tokens", "realtime"])
             .beside("remove this to refuse what cannot be checked");
         self.guardrails.push(YamlValue::Block(block));
+    }
+
+    /// Lets keys and their owners use the providers of their guardrails, as both sources do. They get
+    /// none of the models there.
+    pub(crate) fn grant_providers_of_guardrails(
+        &mut self,
+        guardrails: &[(String, Option<String>)],
+    ) {
+        for (provider, name) in guardrails {
+            let grant = |grants: &mut Vec<Grant>| {
+                if !grants.is_empty() && grants.iter().all(|it| it.provider != *provider) {
+                    grants.push(Grant {
+                        models: Some(Vec::new()),
+                        ..Grant::new(provider)
+                    });
+                }
+            };
+            let applies = |named: &[String]| name.as_ref().is_none_or(|name| named.contains(name));
+            for key in &mut self.keys {
+                let team = self
+                    .teams
+                    .iter_mut()
+                    .find(|it| key.team.as_ref() == Some(&it.name));
+                let customer = key
+                    .customer
+                    .clone()
+                    .or_else(|| team.as_ref()?.customer.clone());
+                let customer = self
+                    .customers
+                    .iter_mut()
+                    .find(|it| customer.as_ref() == Some(&it.name));
+                let owners = Vec::from_iter(team.into_iter().chain(customer));
+                if applies(&key.guardrails) || owners.iter().any(|it| applies(&it.guardrails)) {
+                    grant(&mut key.grants);
+                    owners
+                        .into_iter()
+                        .filter_map(|it| it.providers.as_mut())
+                        .for_each(grant);
+                }
+            }
+        }
     }
 
     /// The fields of a guardrail at Bedrock; `None` if no provider has the credentials for it.

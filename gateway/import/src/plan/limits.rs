@@ -60,6 +60,13 @@ impl Limits {
             let zone = budget.timezone.and_then(SourceNode::as_text);
             options.extend(zone.map(|zone| ("timezone", text(zone))));
         }
+        // Tyr refuses these for a budget, because people write them for months.
+        let every = match every.as_str() {
+            "1m" => "60s".to_owned(),
+            "3m" => "180s".to_owned(),
+            "12m" => "720s".to_owned(),
+            _ => every,
+        };
         self.budget_of(amount, every, options);
     }
 

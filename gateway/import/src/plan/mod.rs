@@ -44,6 +44,8 @@ pub(crate) struct ImportPlan {
     pub(crate) customers: Vec<Owner>,
     pub(crate) teams: Vec<Owner>,
     pub(crate) guardrails: Vec<YamlValue>,
+    /// The provider of each guardrail that has one, and its name unless it is global.
+    pub(crate) guardrail_providers: Vec<(String, Option<String>)>,
     pub(crate) access_profiles: Vec<YamlValue>,
     pub(crate) keys: Vec<VirtualKey>,
     pub(crate) rules: Vec<(SourcePosition, Rule)>,

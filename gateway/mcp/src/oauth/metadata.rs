@@ -1,5 +1,7 @@
-//! Finds the URL that issues tokens, by RFC 9728 (of the MCP server) and RFC 8414 (of its
-//! authorization server).
+//! Reads the metadata of an authorization server (RFC 8414) and of an MCP server (RFC 9728).
+//!
+//! The MCP server's own choice of an authorization server is ignored, because that one would get the
+//! client's secret.
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -27,8 +29,6 @@ pub(super) struct TokenEndpoint {
 #[derive(Deserialize)]
 struct ResourceMetadata {
     resource: Option<String>,
-    #[serde(default)]
-    authorization_servers: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -49,45 +49,17 @@ impl TokenEndpoint {
     }
 }
 
-/// Finds the authorization server that an MCP server names.
-pub(super) async fn of_server(
-    calls: &DocumentClient,
-    server: &Uri,
-) -> Result<TokenEndpoint, OauthError> {
+/// Returns the name that an MCP server gives itself, if it has one.
+pub(super) async fn resource_name(calls: &DocumentClient, server: &Uri) -> Option<String> {
     let path = server.path().trim_end_matches('/');
     let mut places = vec![format!("{RESOURCE}{path}"), RESOURCE.to_owned()];
     places.dedup();
-    let found: Option<ResourceMetadata> = first(calls, server, &places).await?;
-    match found {
-        Some(found) => {
-            // Metadata of another resource may name a server that collects secrets.
-            let is_of_it = |resource: &String| {
-                let resource = resource.parse::<Uri>().ok();
-                resource.is_some_and(|resource| is_same_origin(&resource, server))
-            };
-            if !found.resource.as_ref().is_none_or(is_of_it) {
-                let reason = "the metadata is of another server";
-                let host = host(server);
-                return Err(OauthError::Answer { host, reason });
-            }
-            let issuer = found.authorization_servers.first();
-            let endpoint = of_issuer(calls, issuer.ok_or(OauthError::NoIssuer)?).await?;
-            // As in the official SDKs, it may name a parent of the URL, but no neighbor.
-            let resource = found.resource.filter(|it| {
-                format!("{server}/").starts_with(&format!("{}/", it.trim_end_matches('/')))
-            });
-            Ok(TokenEndpoint {
-                resource,
-                ..endpoint
-            })
-        }
-        // Until 2025-03-26, the MCP server was its own authorization server.
-        None => {
-            let found = first(calls, server, &[OAUTH.to_owned()]).await?;
-            let found: ServerMetadata = found.ok_or(OauthError::NoIssuer)?;
-            endpoint(calls, found, server)
-        }
-    }
+    let found: ResourceMetadata = first(calls, server, &places).await.ok()??;
+    // As in the official SDKs, it may name a parent of the URL, but no neighbor.
+    let covers = |name: &String| {
+        format!("{server}/").starts_with(&format!("{}/", name.trim_end_matches('/')))
+    };
+    found.resource.filter(covers)
 }
 
 /// Reads the metadata of an authorization server.
@@ -159,8 +131,4 @@ async fn first<T: DeserializeOwned>(
         }
     }
     Ok(None)
-}
-
-fn is_same_origin(one: &Uri, other: &Uri) -> bool {
-    one.scheme() == other.scheme() && one.authority() == other.authority()
 }

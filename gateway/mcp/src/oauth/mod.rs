@@ -53,7 +53,7 @@ pub(crate) enum OauthError {
     Answer { host: String, reason: &'static str },
     #[error("{host} did not respond in time")]
     TimedOut { host: String },
-    #[error("the server does not name an authorization server: set `auth.issuer`")]
+    #[error("no token is requested until `auth.issuer` or `auth.token_url` is set")]
     NoIssuer,
     #[error("'{0}' is not a URL with https")]
     Url(String),
@@ -254,13 +254,12 @@ impl OauthCredential {
     ) -> Result<(HeaderValue, AccessToken), OauthError> {
         let endpoint = match (&known, &self.client.issuer) {
             (Some(known), _) => known.clone(),
-            (None, OauthIssuer::TokenUrl(url)) => TokenEndpoint::at(url.clone()),
-            (None, OauthIssuer::Issuer(issuer)) => {
-                metadata::of_issuer(&self.calls, &issuer.to_string()).await?
-            }
-            (None, OauthIssuer::OfServer) => {
-                metadata::of_server(&self.calls, &self.resource).await?
-            }
+            (None, Some(OauthIssuer::TokenUrl(url))) => TokenEndpoint::at(url.clone()),
+            (None, Some(OauthIssuer::Issuer(issuer))) => TokenEndpoint {
+                resource: metadata::resource_name(&self.calls, &self.resource).await,
+                ..metadata::of_issuer(&self.calls, &issuer.to_string()).await?
+            },
+            (None, None) => return Err(OauthError::NoIssuer),
         };
         let endpoint = known.insert(endpoint);
         let access = match &self.grant {

@@ -90,12 +90,16 @@ fn signing_in(address: SocketAddr, with: McpSignIn) -> McpServerConfig {
     server
 }
 
-fn client(secret: &str) -> McpSignIn {
+fn issuer(address: SocketAddr) -> OauthIssuer {
+    OauthIssuer::Issuer(format!("http://{address}").parse().expect("a URL"))
+}
+
+fn client(address: SocketAddr, secret: &str) -> McpSignIn {
     McpSignIn::Oauth(OauthClient {
         client_id: "tyr".to_owned(),
         client_secret: Some(Secret::new(secret.to_owned())),
         refresh_token: None,
-        issuer: OauthIssuer::OfServer,
+        issuer: Some(issuer(address)),
         scopes: Vec::new(),
     })
 }
@@ -103,7 +107,7 @@ fn client(secret: &str) -> McpSignIn {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_found_used_and_replaced() {
     let (address, issued) = guarded().await;
-    let pool = pool(signing_in(address, client("p@ss")));
+    let pool = pool(signing_in(address, client(address, "p@ss")));
     wait_for_tools(&pool, &["x"]).await;
     call(&pool, "demo", "x", json!({})).await.expect("a result");
     assert_eq!(
@@ -123,12 +127,12 @@ async fn a_token_is_found_used_and_replaced() {
 async fn a_secret_goes_in_the_body_and_a_scope_names_the_resource() {
     let (address, _) = guarded().await;
     let url = format!("http://{address}/token").parse().expect("a URL");
-    for issuer in [OauthIssuer::TokenUrl(url), OauthIssuer::OfServer] {
+    for issuer in [OauthIssuer::TokenUrl(url), issuer(address)] {
         let client = McpSignIn::Oauth(OauthClient {
             client_id: "tyr".to_owned(),
             client_secret: Some(Secret::new("in-body".to_owned())),
             refresh_token: None,
-            issuer,
+            issuer: Some(issuer),
             scopes: vec!["api://crm/.default".to_owned()],
         });
         wait_for_tools(&pool(signing_in(address, client)), &["x"]).await;
@@ -138,7 +142,7 @@ async fn a_secret_goes_in_the_body_and_a_scope_names_the_resource() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_client_is_reported_without_its_secret() {
     let (address, _) = guarded().await;
-    let pool = pool(signing_in(address, client("wrong-secret")));
+    let pool = pool(signing_in(address, client(address, "wrong-secret")));
     let status = wait_for_status(&pool, |it| it.last_error.is_some()).await;
     let error = status.last_error.unwrap_or_default();
     assert!(

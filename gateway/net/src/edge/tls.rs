@@ -4,7 +4,6 @@
 //! Certificate and key are read together and must match. If a reload fails, the
 //! current pair stays in use.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -216,7 +215,7 @@ fn versions(certificate: &Path, key: &Path) -> [FileVersion; 2] {
 }
 
 fn bytes(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|source| TlsError::Read {
+    outbound::read_pem(path).map_err(|source| TlsError::Read {
         path: path.to_owned(),
         source,
     })

@@ -107,6 +107,8 @@ pub struct UpstreamConfig {
     pub forward_identity_headers: bool,
     /// Headers of the client that it gets besides the usual ones.
     pub forward_headers: Vec<HeaderName>,
+    /// The ids of the vector stores that all keys may search, or `*`.
+    pub shared_vector_stores: Vec<String>,
     /// Added to every request.
     pub headers: Vec<(HeaderName, Secret)>,
     /// Additional CAs, and a client certificate.

@@ -43,6 +43,32 @@ impl Upstream {
         }
     }
 
+    /// Posts JSON to a path at the root of a model server, with the credential of the last probe.
+    ///
+    /// # Errors
+    /// There is no response.
+    pub async fn post_to_server(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        json: Bytes,
+    ) -> Result<Response<ResponseBody>, SendError> {
+        let credentials = &self.config.credentials;
+        let place = endpoint.state.probe_credential.load(Ordering::Relaxed);
+        let credential = credentials.get(place % credentials.len().max(1));
+        let mut headers = own_headers();
+        headers.insert(
+            http::header::CONTENT_TYPE,
+            http::HeaderValue::from_static("application/json"),
+        );
+        let request = self
+            .request(Method::POST, headers, credential, json)
+            .map_err(|error| SendError::Credential(error.to_string()))?;
+        endpoint
+            .send_to(request, Some(""), path, None, &SendProgress::default())
+            .await
+    }
+
     /// Makes one attempt of a probe.
     pub(super) async fn probe_with(
         &self,

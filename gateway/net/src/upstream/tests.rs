@@ -75,6 +75,7 @@ fn config(base_url: &str) -> UpstreamConfig {
         pass_client_credential: false,
         forward_identity_headers: false,
         forward_headers: Vec::new(),
+        shared_vector_stores: Vec::new(),
         headers: Vec::new(),
         tls: ClientTls::default(),
         proxy: ProxyChoice::Direct,

@@ -4,6 +4,7 @@ use policy::Dialect;
 
 use crate::json_view as view;
 use crate::reported_cost::ReportedCost;
+use crate::request::ReferenceKind;
 use crate::usage_accumulator::{UsageAccumulator, word};
 
 impl UsageAccumulator {
@@ -35,12 +36,19 @@ impl UsageAccumulator {
                     match name {
                         b"usage" => self.message_usage(value),
                         b"model" => self.serve_model(value),
+                        b"id" => self
+                            .note_created(ReferenceKind::Item, view::owned_text(value).as_deref()),
+                        b"container" => {
+                            self.note_created_object(ReferenceKind::Container, Some(value))
+                        }
                         _ => {}
                     }
                 }
             }
             b"message_delta" => {
                 self.message_usage(usage.unwrap_or(b""));
+                let container = delta.and_then(|delta| view::field(delta, b"container"));
+                self.note_created_object(ReferenceKind::Container, container);
                 let stopped = delta.and_then(|delta| view::field(delta, b"stop_reason"));
                 if let Some(reason) = stopped.filter(|reason| view::is_set(reason)) {
                     self.finish = true;

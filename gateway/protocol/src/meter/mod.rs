@@ -11,6 +11,7 @@ use bytes::Bytes;
 use policy::{BillingUnit, Tokens, Usage};
 
 use crate::delta_pattern::DeltaPattern;
+use crate::request::Reference;
 use crate::{ApiOperation, JsonScanner, PriceTerms, ReportedCost, UsageAccumulator, json_view};
 
 mod digest;
@@ -113,7 +114,7 @@ impl Meter {
     /// For a response that is one JSON document.
     pub fn for_json(endpoint: ApiOperation) -> Self {
         let scanner = match endpoint {
-            ApiOperation::Responses => JsonScanner::keeping_id(),
+            ApiOperation::Responses | ApiOperation::Messages => JsonScanner::keeping_id(),
             _ => JsonScanner::new(),
         };
         Self {
@@ -491,6 +492,11 @@ impl Meter {
     /// The id of a response that can be read again.
     pub fn response_id(&self) -> Option<&str> {
         self.tally.position.as_ref()?.id.as_deref()
+    }
+
+    /// The items and the container that the response has shown so far.
+    pub fn created(&self) -> &[Reference] {
+        &self.tally.created
     }
 
     /// Why the model stopped, in the provider's word.

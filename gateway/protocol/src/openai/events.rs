@@ -5,6 +5,7 @@ use policy::{Dialect, Usage};
 use super::{image_tool, missing_counts, usage as read_usage};
 use crate::json_view as view;
 use crate::reported_cost::ReportedCost;
+use crate::request::ReferenceKind;
 use crate::usage_accumulator::UsageAccumulator;
 
 impl UsageAccumulator {
@@ -192,7 +193,11 @@ impl UsageAccumulator {
                 self.response_begins(response.unwrap_or(b""));
             }
             b"error" => self.fail(),
+            b"response.output_item.added" => {
+                self.note_created_object(ReferenceKind::Item, Some(item))
+            }
             b"response.output_item.done" => {
+                self.note_created_object(ReferenceKind::Item, Some(item));
                 self.hosted.svg.read_item(item);
                 self.read_tool_call(item);
             }
@@ -270,6 +275,11 @@ impl UsageAccumulator {
     /// The last event of a stream repeats all output items. A resumed stream has skipped the first ones.
     fn read_output(&mut self, output: &[u8]) {
         self.hosted.svg.read_output(output);
+        // Earlier events have shown the items, unless the stream was resumed after them.
+        if self.created.is_empty() {
+            view::items(output)
+                .for_each(|item| self.note_created_object(ReferenceKind::Item, Some(item)));
+        }
         let streamed = (
             std::mem::take(&mut self.hosted.searches_seen),
             std::mem::take(&mut self.hosted.file_searches),

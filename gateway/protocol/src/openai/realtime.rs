@@ -62,6 +62,11 @@ pub fn may_request_response(event: &[u8]) -> bool {
     kind.is_none_or(|kind| kind == b"response.create" || kind.contains(&b'\\'))
 }
 
+/// Returns the model that an event of the provider states for the session.
+pub fn session_model(event: &[u8]) -> Option<String> {
+    view::owned_text(view::field(view::field(event, b"session")?, b"model")?)
+}
+
 /// Reads an event of the provider; `None` if it is not about transcripts.
 pub fn transcript_event(event: &[u8]) -> Option<TranscriptEvent<'_>> {
     let field = |name: &[u8]| view::field(event, name).unwrap_or_default();

@@ -4,7 +4,7 @@
 //! its model is named and what it will need, so a batch takes far less memory than its body.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::event_stream::BYTE_ORDER_MARK;
 use crate::request::form::{Separator, of_field};
 use crate::request::letter_case::miscased_in;
+use crate::request::references::{REFERENCES_MAX, Reference};
 use crate::request::{
     Edit, ModelText, RequestBodyError, RequestFacts, fields, read_facts, stored, units,
 };
@@ -36,6 +37,8 @@ pub struct BatchRequests {
     mark: Range<usize>,
     /// The files that the requests refer to.
     pub files: Vec<Box<str>>,
+    /// The items, containers and vector stores that they name.
+    pub references: BTreeSet<Reference>,
     known_files: HashSet<Box<str>>,
 }
 
@@ -200,6 +203,19 @@ impl BatchRequests {
                 field: "thread",
                 why,
             });
+        }
+        if endpoint == ApiOperation::Messages && !facts.stored.references.is_empty() {
+            let (field, why) = ("container", "requests of a batch cannot reuse a container");
+            return Err(RequestBodyError::Unsupported { field, why });
+        }
+        self.references
+            .extend(facts.stored.references.iter().cloned());
+        if self.references.len() > REFERENCES_MAX {
+            let (field, why) = (
+                "input",
+                "a batch can name at most 10,000 stored items, containers and vector stores",
+            );
+            return Err(RequestBodyError::Unsupported { field, why });
         }
         if facts.model.len() > MODEL_MAX {
             let (field, expected) = ("model", "the name of a model");

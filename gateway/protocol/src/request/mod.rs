@@ -28,6 +28,7 @@ mod named;
 mod path_model;
 mod prompt_size;
 mod reader;
+mod references;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ pub use media::MediaSize;
 pub use named::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
 pub use path_model::PathModel;
 pub use reader::BodyReader;
+pub use references::{Reference, ReferenceKind};
 pub use stored::StoredState;
 
 /// What the gateway needs to know about one request body.
@@ -174,7 +176,7 @@ macro_rules! known_fields {
 known_fields! {
     model stream max_tokens max_completion_tokens max_output_tokens n best_of stream_options
     modalities service_tier speed inference_geo background background_options conversation prompt
-    previous_response_id prompt_cache_options store thread
+    previous_response_id prompt_cache_options store thread container
 }
 
 /// Checks a decoded request body and reads what the gateway needs from it.

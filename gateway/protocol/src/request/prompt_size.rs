@@ -38,6 +38,7 @@ pub(super) struct FieldNames {
     models: u32,
     /// One can name files.
     files: bool,
+    references: bool,
     /// One is spelled with escapes, so it can be any.
     escaped: bool,
 }
@@ -54,6 +55,11 @@ impl FieldNames {
         self.files || self.escaped
     }
 
+    /// Returns true if a field can name an item, a container or a vector store.
+    pub(super) fn may_name_references(self) -> bool {
+        self.references || self.escaped
+    }
+
     fn add(&mut self, name: &[u8], escaped: bool) {
         self.escaped |= escaped;
         match name {
@@ -61,6 +67,7 @@ impl FieldNames {
             // More than the model that every request has.
             b"fallbacks" | b"max_uses" | b"max_tool_calls" | b"memory_limit" => self.models += 2,
             b"file_id" | b"file_ids" => self.files = true,
+            b"id" | b"container" | b"container_id" | b"vector_store_ids" => self.references = true,
             _ => {}
         }
     }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use serde::Deserialize;
 
 use super::prompt_size::{self, FieldNames};
+use super::references::{self, Reference};
 use super::{KnownFields, RequestBodyError, fields, named};
 use crate::json_index::RawJson;
 use crate::{ApiOperation, anthropic};
@@ -20,6 +21,8 @@ pub struct StoredState {
     pub conversation: Option<Box<str>>,
     /// The files that it contains.
     pub files: Vec<Box<str>>,
+    /// The items, containers and vector stores that it names.
+    pub references: Vec<Reference>,
     /// The provider keeps the response, so that it can be read again.
     pub is_kept: bool,
     /// The provider answers at once and generates the response afterwards.
@@ -28,9 +31,20 @@ pub struct StoredState {
     pub completion_window: Option<Box<str>>,
     /// Anthropic has the earlier messages.
     pub continues_thread: bool,
+    /// Anthropic keeps the message, so that a later request can continue it.
+    pub has_thread: bool,
 }
 
 impl StoredState {
+    /// Returns true if the request names any object whose owner must be checked.
+    pub fn names_objects(&self) -> bool {
+        self.previous_response.is_some()
+            || self.compared_response.is_some()
+            || self.conversation.is_some()
+            || !self.files.is_empty()
+            || !self.references.is_empty()
+    }
+
     /// The files in the body of a request that creates or changes an object.
     ///
     /// # Errors
@@ -49,21 +63,21 @@ impl StoredState {
                 why: "a conversation cannot keep a tool that runs a model; send it in the `tools` of each request",
             });
         }
-        let files = files(root)?;
         Ok(Self {
-            files,
+            files: files(root)?,
+            references: references::find(root)?,
             ..Self::default()
         })
     }
 }
 
 #[derive(Deserialize)]
-struct Reference {
+struct ObjectWithId {
     id: Box<str>,
 }
 
 /// Ids are kept until the response ends. No object has one of this length, so the rest does not matter.
-fn cut(id: &str) -> &str {
+pub(super) fn cut(id: &str) -> &str {
     &id[..id.floor_char_boundary(4_096)]
 }
 
@@ -75,7 +89,7 @@ fn id(
 ) -> Result<Option<Box<str>>, RequestBodyError> {
     let read = match value.map(RawJson::get) {
         Some(text) if text.starts_with('{') => {
-            serde_json::from_str(text).map(|it: Reference| it.id)
+            serde_json::from_str(text).map(|it: ObjectWithId| it.id)
         }
         Some(text) if text.starts_with('"') => serde_json::from_str(text),
         // The provider refuses other types.
@@ -109,8 +123,16 @@ pub(super) fn read(
     };
     if !has_state {
         let thread = known.thread.filter(|_| endpoint == ApiOperation::Messages);
+        let has_references =
+            thread.is_some() || known.container.is_some() && endpoint == ApiOperation::Messages;
         return Ok(StoredState {
             files,
+            references: if has_references {
+                references::find(body)?
+            } else {
+                Vec::new()
+            },
+            has_thread: thread.is_some_and(|it| it.get() != "null"),
             continues_thread: anthropic::continues_thread(thread.map(RawJson::get)),
             ..StoredState::default()
         });
@@ -130,10 +152,16 @@ pub(super) fn read(
         compared_response: compared_response(known.prompt_cache_options)?,
         conversation: id("conversation", known.conversation)?,
         files,
+        references: if names.may_name_references() {
+            references::find(body)?
+        } else {
+            Vec::new()
+        },
         is_kept: has_response && (is_kept || is_background),
         is_background: has_response && is_background,
         completion_window: completion_window(known.background_options).filter(|_| is_background),
         continues_thread: false,
+        has_thread: false,
     })
 }
 

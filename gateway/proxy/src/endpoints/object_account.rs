@@ -29,10 +29,7 @@ impl ObjectAccount {
         key: &VirtualKey,
         object: &StoredObject,
     ) -> Result<Self, ErrorReply> {
-        let mut grants = key.grants.iter();
-        if !grants.any(|grant| *grant.provider == *object.provider)
-            || !live.policy.owners_allow(key, &object.provider, |_| true)
-        {
+        if !live.policy.may_use_provider(key, &object.provider) {
             let provider = &object.provider;
             let message = format!("this key may not use the provider '{provider}' any more");
             return Err(ErrorReply::new(ErrorReason::Forbidden, message));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
 use policy::{Choice, DemandEstimator, RouteDecision};
 
@@ -24,6 +25,9 @@ pub(super) async fn find_stored_objects(
 ) -> HookResult {
     let ctx = &request.ctx;
     let stored = &request.model.facts()?.stored;
+    if !stored.names_objects() {
+        return Ok(Flow::Continue);
+    }
     request.model.holder = objects::holder(ctx, ctx.caller()?.owner(), stored).await?;
     Ok(Flow::Continue)
 }
@@ -76,6 +80,20 @@ pub(super) fn route(
         call.origin
             .filter_choices(policy, &mut route.choices, why, |choices| {
                 holder.keep_account(&call.live, choices)
+            })?;
+    }
+    if matches!(
+        endpoint,
+        ApiOperation::Embeddings | ApiOperation::EmbedContent | ApiOperation::BatchEmbedContents
+    ) && let Some(first) = route.choices.first()
+    {
+        // A failover would succeed, and silently spoil the client's index.
+        let identity = &policy.model(first.model).identity;
+        let why = "its embeddings cannot be compared with the first choice's";
+        call.origin
+            .filter_choices(policy, &mut route.choices, why, |choices| {
+                choices.retain(|choice| policy.model(choice.model).identity == *identity);
+                Ok(())
             })?;
     }
     let named = NamedModels {

@@ -278,7 +278,7 @@ pub(crate) fn user_error_reply(problem: UserError) -> ErrorReply {
         UserError::BadHeader(_) | UserError::BadField(_) | UserError::Ambiguous => {
             ErrorReply::invalid(message)
         }
-        UserError::Missing => ErrorReply::new(ErrorReason::NoUser, message),
+        UserError::Missing | UserError::Untrusted => ErrorReply::new(ErrorReason::NoUser, message),
     }
 }
 

@@ -270,7 +270,12 @@ pub(crate) fn escapes_limit_by_model(
 /// Returns true if the key may use the named model. A configured model must be
 /// granted. For any other, all models of the provider must be granted and the
 /// price must be known.
-fn is_allowed(live: &LiveConfig, key: &VirtualKey, provider: ProviderId, name: &str) -> bool {
+pub(crate) fn is_allowed(
+    live: &LiveConfig,
+    key: &VirtualKey,
+    provider: ProviderId,
+    name: &str,
+) -> bool {
     let policy = &live.policy;
     let mut known = live
         .entries_of(provider)

@@ -165,3 +165,57 @@ fn the_limits_of_governance_move_to_the_store_with_their_counts() {
         &["is also stored as"],
     );
 }
+
+#[test]
+fn a_plan_shows_no_spend_to_a_token_that_may_not_read_usage() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let team = |dollars| {
+        format!("teams: [{{name: web, budgets: [{{limit_usd: {dollars}, every: never}}]}}]")
+    };
+    apply(&node, "", &team(30));
+    node.printed("limits opening-balance team/web/usd/never/fixed 12.34");
+    let permissions =
+        ["teams", "config"].map(|it| serde_json::json!({"resource": it, "operations": ["*"]}));
+    node.made(
+        "roles",
+        &serde_json::json!({"name": "planner", "permissions": permissions}),
+    );
+    let planner = super::token(&node, &serde_json::json!({"name": "ci", "role": "planner"}));
+    fs::write(node.folder().join("fleet.yaml"), team(10)).unwrap();
+    let shows_spend = [crate::harness::conf::ADMIN, &planner].map(|token| {
+        let plan = node.command_as(token, "plan --source default --conf fleet.yaml");
+        assert_contains(&plan.stdout, &["team/web/usd/never/fixed"]);
+        (plan.stdout + &plan.stderr).contains("12.34")
+    });
+    assert_eq!(shows_spend, [true, false]);
+}
+
+#[test]
+fn files_without_a_source_do_not_replace_each_other() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    apply(&node, "", "teams: [{name: web}, {name: old}]");
+    apply(&node, "", "teams: [{name: web}]");
+    let other = "teams: [{name: shop}]";
+    assert_contains(
+        &run(&node, "apply --yes", other).stderr,
+        &["their own `--source`"],
+    );
+    node.shown("/api/teams/web");
+    apply(&node, "--source default", other);
+    assert_eq!(node.admin("GET", "/api/teams/web").status(), 404);
+}
+
+#[test]
+fn values_that_cannot_be_saved_are_not_printed() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let failed = run(
+        &node,
+        "apply --yes --values-to /dev/full",
+        "virtual_keys: [{name: new}]",
+    );
+    assert_contains(&failed.stderr, &["rotate the new keys"]);
+    assert!(failed.code == 1 && !(failed.stdout + &failed.stderr).contains("sk-tyr"));
+}

@@ -1,11 +1,17 @@
 //! What the person on call has ended stays ended through applies.
 
+use std::cell::Cell;
 use std::fs;
 
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
-use super::{SECRET, SHOP, apply, conf, edit, entities, run, status};
+use super::{SECRET, SHOP, apply, apply_keys, conf, edit, entities, run, status};
 use crate::harness::command::assert_contains;
+use crate::harness::conf::ADMIN;
 use crate::harness::{Mock, Node};
 
 const OTHER: &str = "sk-tyr-of-the-shop-00000002";
@@ -108,7 +114,7 @@ fn a_deactivation_stays_until_the_file_has_had_it() {
     let deleted = node.admin("DELETE", "/api/virtual-keys/shop");
     assert_contains(
         deleted.header("x-tyr-warning").unwrap(),
-        &["creates it again", "revoke it"],
+        &["creates it again", "stays invalid"],
     );
 }
 
@@ -158,4 +164,115 @@ fn the_secrets_of_providers_tokens_and_sites_stay() {
     assert!(!apply(&node, "", &text.replace(SECRET, current)).contains("providers/own"));
     let stored = fs::read(node.folder().join("tyr.db-wal")).unwrap();
     assert!(!String::from_utf8_lossy(&stored).contains("upstream-secret-applied"));
+}
+
+#[test]
+fn a_deactivation_outlasts_another_edit() {
+    let (_mock, node, text) = start();
+    edit(&node, "virtual-keys/shop", "active", json!(false));
+    edit(
+        &node,
+        "virtual-keys/shop",
+        "tags",
+        json!({"incident": "42"}),
+    );
+    apply(&node, "", &text);
+    assert_eq!(status(&node, SHOP), 403);
+}
+
+#[test]
+fn a_deleted_admin_token_does_not_return() {
+    let (_mock, node, text) = start();
+    let text =
+        text + "admin: {tokens: [{name: board, role: viewer, value: token-of-the-board-0001}]}\n";
+    let status = || {
+        node.call_as("token-of-the-board-0001", "GET", "/api/teams", &Value::Null)
+            .status()
+    };
+    apply(&node, "", &text);
+    assert_eq!(status(), 200);
+    assert_eq!(
+        node.admin("DELETE", "/api/admin-tokens/board").status(),
+        204
+    );
+    apply(&node, "", &text);
+    assert_eq!(status(), 401);
+}
+
+/// What can happen to a key whose file keeps its value, and does not mention `active` or `expires_at`.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Deactivate,
+    Expire,
+    Rotate,
+    Revoke,
+    Delete,
+    EditTags,
+    ApplyBudget(u8),
+    Rollback,
+}
+
+impl Step {
+    /// Makes the change, unless the key is missing or nothing is left to roll back.
+    fn run(self, node: &Node, key: &str, file: &Value) {
+        let path = format!("/api/virtual-keys/{key}");
+        let edit = |field: &str, value: Value| {
+            let mut body = node.admin("GET", &path).json();
+            body[field] = value;
+            drop(node.call("PUT", &path, &body));
+        };
+        match self {
+            Self::Deactivate => edit("active", false.into()),
+            Self::Expire => edit("expires_at", "2020-01-01T00:00:00Z".into()),
+            Self::EditTags => edit("tags", json!({"edited": "yes"})),
+            Self::Rotate => drop(node.command(&format!("keys rotate {key} --grace 0s"))),
+            Self::Revoke => drop(node.admin("POST", &format!("{path}/revoke"))),
+            Self::Delete => drop(node.admin("DELETE", &path)),
+            Self::ApplyBudget(dollars) => {
+                let mut body = file.clone();
+                body["budgets"] = json!([{"limit_usd": dollars, "every": "1d"}]);
+                let applied = apply_keys(node, ADMIN, key, &[body]);
+                assert!(applied.status() < 300, "{}", applied.text());
+            }
+            Self::Rollback => drop(node.command(&format!("rollback --yes --source {key}"))),
+        }
+    }
+}
+
+#[test]
+fn no_edit_apply_or_rollback_undoes_an_emergency_action() {
+    use Step::{ApplyBudget, Deactivate, Delete, EditTags, Expire, Revoke, Rollback, Rotate};
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let ordinary = || {
+        prop_oneof![
+            Just(EditTags),
+            Just(Rollback),
+            (1..4_u8).prop_map(ApplyBudget),
+            Just(ApplyBudget(1))
+        ]
+    };
+    let emergency = || select(vec![Deactivate, Expire, Rotate, Revoke, Delete]);
+    let later = prop_oneof![5 => ordinary(), 1 => emergency()];
+    let config = ProptestConfig {
+        cases: 80,
+        max_shrink_iters: 100,
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    };
+    let count = Cell::new(0);
+    proptest!(config, |(before in vec(ordinary(), 0..3), action in emergency(), after in vec(later, 1..7))| {
+        let name = format!("key-{}", count.replace(count.get() + 1));
+        let value = format!("sk-tyr-the-value-of-{name}");
+        let file = json!({"name": name, "value": value, "providers": [{"name": "openai"}]});
+        for step in before.iter().chain(&[ApplyBudget(1)]) {
+            step.run(&node, &name, &file);
+        }
+        prop_assert_eq!(status(&node, &value), 200);
+        for step in [action].iter().chain(&after) {
+            step.run(&node, &name, &file);
+            prop_assert!([401, 403].contains(&status(&node, &value)), "after {:?}", step);
+        }
+    });
 }

@@ -287,3 +287,45 @@ fn what_an_exempt_provider_or_a_trusted_tool_gets_is_masked_in_the_log() {
     }
     assert_contains(&last_body(&tools), &[EMAIL]);
 }
+
+#[test]
+fn erasures_reach_snapshots_and_outlast_a_restore() {
+    let mock = Mock::start();
+    let mut node = Node::start(&logging(mock.address));
+    for user in ["greta", "hans"] {
+        logged(
+            &node,
+            &Ask::post(CHAT, &chat(user)).header("x-tyr-user", user),
+        );
+    }
+    node.records_exactly(2);
+    node.printed("backup saved.db");
+    node.printed("backup tyr.schema-1.db");
+    served(node.call("POST", "/api/content/erase", &json!({"user": "greta"})));
+    let users = |node: &Node, file: &str, table: &str| -> String {
+        let database = rusqlite::Connection::open(node.folder().join(file)).unwrap();
+        let select = format!(
+            "SELECT coalesce(group_concat(DISTINCT user_name), '') FROM {table} WHERE user_name NOT LIKE 'erased-%'"
+        );
+        database.query_one(&select, [], |row| row.get(0)).unwrap()
+    };
+    let tables = ["usage_record", "content_blob"];
+    assert_eq!(
+        tables.map(|table| users(&node, "tyr.schema-1.db", table)),
+        ["hans"; 2]
+    );
+    served(node.call("POST", "/api/content/erase", &json!({"key": "demo"})));
+    node.process.kill();
+    let restored = node.command(&format!(
+        "restore saved.db --conf {}",
+        node.conf_path().display()
+    ));
+    assert_eq!((restored.code, &*restored.stderr), (0, ""));
+    for file in ["tyr.db", "tyr.schema-1.db"] {
+        assert_eq!(
+            tables.map(|table| users(&node, file, table)),
+            ["hans", ""],
+            "{file}"
+        );
+    }
+}

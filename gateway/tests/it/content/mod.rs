@@ -9,6 +9,7 @@ mod guarded_bodies;
 mod guardrails;
 pub mod log;
 mod parameters;
+mod planted_everywhere;
 mod planted_values;
 mod restore;
 

@@ -18,8 +18,8 @@ const PROVIDERS: [(&str, &str, &str); 6] = [
 
 /// The spellings of one text.
 #[derive(Debug)]
-struct Planted {
-    text: String,
+pub(super) struct Planted {
+    pub(super) text: String,
     /// As a stream has cut it.
     pieces: [String; 2],
     media_type: &'static str,
@@ -32,7 +32,7 @@ impl Planted {
     }
 }
 
-fn planted() -> impl Strategy<Value = Planted> {
+pub(super) fn planted() -> impl Strategy<Value = Planted> {
     let types = ["text/csv", "application/json", "application/octet-stream"];
     let cut = 1..EMAIL.len();
     (
@@ -173,7 +173,7 @@ fn gemini_turns(it: &Planted) -> Vec<Value> {
     ]
 }
 
-fn requests(model: &str, it: &Planted) -> Vec<Ask> {
+pub(super) fn requests(model: &str, it: &Planted) -> Vec<Ask> {
     let within = |turns: Value, user: Value| {
         json!([&[user.clone()][..], turns.as_array().unwrap(), &[user]].concat())
     };
@@ -208,7 +208,7 @@ fn requests(model: &str, it: &Planted) -> Vec<Ask> {
 }
 
 /// All that a model could read: the strings in a row, and whatever they decode to. It shares no code with Tyr.
-fn readable(value: &Value, all: &mut String) {
+pub(super) fn readable(value: &Value, all: &mut String) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| readable(item, all)),
         Value::Object(fields) => {
@@ -232,7 +232,7 @@ fn readable(value: &Value, all: &mut String) {
 }
 
 /// Returns the requests with the value an upstream has received since `from`.
-fn leaks(upstream: &Upstream, from: usize) -> Vec<String> {
+pub(super) fn leaks(upstream: &Upstream, from: usize) -> Vec<String> {
     let bodies = upstream
         .seen()
         .into_iter()

@@ -23,7 +23,7 @@ pub(super) struct PemContents {
 
 pub(super) fn read(files: &TlsFiles) -> Result<PemContents, TlsError> {
     let read = |path: &PathBuf| {
-        std::fs::read(path).map_err(|source| TlsError::Read {
+        outbound::read_pem(path).map_err(|source| TlsError::Read {
             path: path.clone(),
             source,
         })

@@ -30,15 +30,28 @@ pub(crate) fn an_object_changes_with_new_records_only(stores: Factory<'_>) {
     };
     let same_id = stored_object("resp_1", "bob");
     write(&**store, 1, vec![first.clone(), same_id.clone()]);
-    assert_eq!(other.object("resp_1", "ada").unwrap(), Some(first.clone()));
-    assert_eq!(other.object("resp_1", "bob").unwrap(), Some(same_id));
-    assert_eq!(other.object("resp_2", "ada").unwrap(), None);
+    assert_eq!(
+        other.objects(&["resp_1"], "ada").unwrap().pop(),
+        Some(first.clone())
+    );
+    assert_eq!(
+        other.objects(&["resp_1"], "bob").unwrap().pop(),
+        Some(same_id)
+    );
+    assert_eq!(
+        other.objects(&["resp_2", "resp_1"], "ada").unwrap(),
+        std::slice::from_ref(&first)
+    );
+    assert_eq!(other.objects(&["resp_2"], "ada").unwrap().pop(), None);
     let changed = StoredObject {
         body: Some("2".to_owned()),
         ..first.clone()
     };
     write(&**store, 2, vec![first.clone(), changed.clone()]);
-    assert_eq!(other.object("resp_1", "ada").unwrap(), Some(changed));
+    assert_eq!(
+        other.objects(&["resp_1"], "ada").unwrap().pop(),
+        Some(changed)
+    );
     let gone = StoredObject {
         deleted: true,
         ..first.clone()
@@ -46,7 +59,7 @@ pub(crate) fn an_object_changes_with_new_records_only(stores: Factory<'_>) {
     write(&**store, 3, vec![gone]);
     // A record that comes again does not bring its object back.
     write(&**store, 1, vec![first]);
-    let left = other.object("resp_1", "ada").unwrap();
+    let left = other.objects(&["resp_1"], "ada").unwrap().pop();
     assert_eq!(left, Some(stored_object("resp_1", "bob")));
 }
 
@@ -58,7 +71,10 @@ pub(crate) fn each_of_many_owners_finds_its_object(stores: Factory<'_>) {
         write(&**store, number, vec![object.clone()]);
     }
     for object in objects {
-        assert_eq!(store.object("resp_1", &object.owner).unwrap(), Some(object));
+        assert_eq!(
+            store.objects(&["resp_1"], &object.owner).unwrap().pop(),
+            Some(object)
+        );
     }
 }
 
@@ -138,6 +154,6 @@ pub(crate) fn expired_objects_are_removed(stores: Factory<'_>) {
     write(&**store, 1, vec![old, stored_object("new", "ada")]);
     assert_eq!(store.expire_objects().unwrap(), 1);
     assert_eq!(store.expire_objects().unwrap(), 0);
-    assert_eq!(store.object("old", "ada").unwrap(), None);
-    assert!(store.object("new", "ada").unwrap().is_some());
+    assert_eq!(store.objects(&["old"], "ada").unwrap().pop(), None);
+    assert!(store.objects(&["new"], "ada").unwrap().pop().is_some());
 }

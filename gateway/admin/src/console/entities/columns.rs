@@ -184,12 +184,13 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
             ("Action", plain("/action")),
             (
                 "Applies to",
-                if entity["global"] == true {
-                    "all keys"
+                if entity["state"] == "unused" {
+                    html! { strong { "unused" } ": no key, access profile, team or customer names it" }
+                } else if entity["global"] == true {
+                    "all keys".render()
                 } else {
-                    "those that name it"
-                }
-                .render(),
+                    "those that name it".render()
+                },
             ),
         ],
         EntityKind::AccessProfile => vec![

@@ -18,7 +18,7 @@ use gateway_admin::apply::{ApplyDetails, ApplyHistory};
 use gateway_admin::client::{AdminClient, AdminClientError};
 use gateway_admin::plan::Replay;
 use gateway_admin::watch;
-use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord};
+use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord, ChangeAction};
 use http::Method;
 use serde_json::json;
 
@@ -34,9 +34,10 @@ pub(crate) struct ApplyArgs {
     /// A YAML file with entities, or a directory whose `*.yaml` files are merged.
     #[arg(long)]
     conf: PathBuf,
-    /// The owner of these entities. Its entities that the files lack are removed.
-    #[arg(long, default_value = "default")]
-    source: String,
+    /// The owner of these entities. Its entities that the files lack are removed. Default: `default`,
+    /// unless the apply would remove most of that source.
+    #[arg(long)]
+    source: Option<String>,
     #[command(flatten)]
     options: SourceOptions,
     /// Do not ask.
@@ -75,9 +76,13 @@ pub(crate) struct RollbackArgs {
 }
 
 pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<String, CommandError> {
-    let source = Source::read(&arguments.conf, &arguments.source, arguments.options, false)?;
+    let name = arguments.source.as_deref().unwrap_or("default");
+    let source = Source::read(&arguments.conf, name, arguments.options, false)?;
     let (plan, replay) = source.plan_and_replay(&node.api, arguments.replay.as_deref())?;
     show(&plan, replay.as_ref(), node);
+    if arguments.source.is_none() && !arguments.options.allow_empty {
+        refuse_replacement(&plan)?;
+    }
     if !arguments.yes && !plan.changes.is_empty() {
         confirm("Apply these changes?")?;
     }
@@ -97,14 +102,31 @@ pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<Stri
         .send(&node.api, "/api/applies", &body)
         .inspect_err(warn_if_unconfirmed)?;
     if let Some(mut file) = values_file {
-        match file.write_all(value_lines(&outcome).as_bytes()) {
-            Ok(()) => outcome.values.clear(),
-            Err(error) => print_error(&format!(
-                "warning: cannot write to --values-to, so the values are printed: {error}"
-            )),
+        let written = file.write_all(value_lines(&outcome).as_bytes());
+        // The output of a pipeline is often public, so the values are not printed instead.
+        outcome.values.clear();
+        if let Err(error) = written {
+            finish(&outcome, arguments.watch, node).map(|text| print(&text))?;
+            return Err(CommandError::CheckFailed(format!(
+                "the changes are applied, but --values-to cannot be written: {error}; rotate the new keys and tokens to get values"
+            )));
         }
     }
     finish(&outcome, arguments.watch, node)
+}
+
+/// Fails if a plan removes more entities of its source than it keeps. The files then probably belong to
+/// another repository, whose pipeline has also left out `--source`.
+fn refuse_replacement(plan: &ApplyPlan) -> Result<(), CommandError> {
+    let count = |action| plan.changes.iter().filter(|it| it.action == action).count();
+    let removed = count(ChangeAction::Remove);
+    if removed <= plan.unchanged + count(ChangeAction::Update) {
+        return Ok(());
+    }
+    Err(CommandError::CheckFailed(
+        "nothing was changed, because these files would remove most of the source `default`: give them \
+         their own `--source`, or pass `--source default` if they replace it".to_owned(),
+    ))
 }
 
 pub(super) fn rollback(

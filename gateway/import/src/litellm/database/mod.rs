@@ -154,6 +154,9 @@ impl DatabaseImport<'_> {
     /// Writes the entities, and checks them together with those of the file.
     fn finish(mut self, mut file_plan: ImportPlan) -> (Imported, Vec<OpeningBalance>) {
         self.plan.head = vec!["Imported from LiteLLM's database, for `tyr apply`.".to_owned()];
+        let guardrails = file_plan.guardrail_providers.clone();
+        self.plan.grant_providers_of_guardrails(&guardrails);
+        file_plan.grant_providers_of_guardrails(&guardrails);
         let yaml = self.plan.to_yaml();
         // Keys do not depend on rules, and the import of the file leaves out the invalid ones.
         file_plan.rules.clear();

@@ -32,7 +32,7 @@ pub struct ClientIdentity {
 /// Returns false if no certificate could be read.
 pub fn trust_cas_in(file: &Path) -> bool {
     let roots = PRIVATE_ROOTS.get_or_init(|| {
-        let pem = std::fs::read(file).unwrap_or_default();
+        let pem = outbound::read_pem(file).unwrap_or_default();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
         roots

@@ -1,4 +1,5 @@
-//! The values that the guardrails with `restore` have masked in a request. They end with the request.
+//! What the guardrails have masked in a request: with `restore` the values, and otherwise only their
+//! placeholders, which no tool may get. Both end with the request.
 
 use std::sync::Arc;
 
@@ -56,17 +57,42 @@ pub(crate) fn refuse_placeholders(
             "it cannot be restored, so have the agent read the value again",
         ),
     };
+    Err(placeholder_refusal(guardrail, tool, remedy))
+}
+
+fn placeholder_refusal(guardrail: &Guardrail, tool: &str, remedy: &str) -> ErrorReply {
     let message = format!(
         "guardrail '{}' has blocked the request: the tool '{tool}' would get a placeholder in place of a value; {remedy}",
         guardrail.name
     );
-    Err(ErrorReply::new(ErrorReason::GuardrailBlocked, message))
+    ErrorReply::new(ErrorReason::GuardrailBlocked, message)
 }
 
 impl Guardrails {
     /// Returns true if the current destination gets placeholders that can be restored.
     pub(crate) fn restores(&self) -> bool {
         self.restoring().next().is_some()
+    }
+
+    /// Returns true if responses must be searched for placeholders.
+    pub(crate) fn has_placeholders(&self) -> bool {
+        self.restores() || !self.irreversible().is_empty()
+    }
+
+    /// Returns the tables of the guardrails without `restore` that have masked something.
+    fn irreversible(&self) -> Vec<MaskedValues> {
+        let mut kept = Vec::from_iter(self.masked_values.lock().iter().map(|(it, _)| it.clone()));
+        kept.retain(|values| !values.guardrail.restore && self.applies(&values.guardrail));
+        kept
+    }
+
+    /// Fails if a guardrail without `restore` has masked an argument of an MCP tool.
+    pub(crate) fn refuse_masked_arguments(&self, tool: &str) -> Result<(), ErrorReply> {
+        let Some(values) = self.irreversible().pop() else {
+            return Ok(());
+        };
+        let remedy = "an operator can set `restore: true` and add the tool to `trusted_tools`";
+        Err(placeholder_refusal(&values.guardrail, tool, remedy))
     }
 
     fn restoring(&self) -> impl Iterator<Item = &Arc<Guardrail>> {
@@ -93,7 +119,7 @@ impl Guardrails {
     /// Returns the values for a response of the current destination. A guardrail has several tables
     /// after a failover, and an empty one if the request has no body.
     pub(crate) fn masked_values(&self) -> Vec<MaskedValues> {
-        let mut all = Vec::new();
+        let mut all = self.irreversible();
         for guardrail in self.restoring() {
             let before = all.len();
             let kept = self.masked_values.lock();

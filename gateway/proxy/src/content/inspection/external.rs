@@ -18,6 +18,7 @@ use gateway_content::body::{Body, Format, Text, TooLarge};
 use gateway_content::checker::{
     Change, CheckerApi, Direction, Structure, Subject, Submission, Verdict, WithheldValues,
 };
+use gateway_content::restore::ValueTable;
 use moka::sync::Cache;
 
 use super::Guardrails;
@@ -72,7 +73,21 @@ pub(super) enum Intervention {
 }
 
 impl ExternalCheck<'_> {
-    pub(super) async fn run(&self, body: &mut Body) -> Result<Option<Intervention>, CheckError> {
+    /// Notes the placeholders that the service writes in `irreversible`.
+    pub(super) async fn run(
+        &self,
+        body: &mut Body,
+        irreversible: &mut ValueTable,
+    ) -> Result<Option<Intervention>, CheckError> {
+        let call = &self.owner.call;
+        if let Some(provider) = self.guardrail.provider()
+            && !call
+                .live
+                .policy
+                .may_use_provider(&call.caller.key, provider)
+        {
+            return Err(CheckError::Forbidden(provider.to_owned()));
+        }
         let (format, source) = body.unreleased();
         let size = source.len();
         let texts = content_of(body)
@@ -104,6 +119,9 @@ impl ExternalCheck<'_> {
             };
             if text.is_definition && keeps_definitions {
                 continue;
+            }
+            if self.guardrail.action == GuardrailAction::Mask {
+                irreversible.note_irreversible(&text.value, &replacement);
             }
             text.replace(&replacement);
             is_changed = true;

@@ -31,7 +31,7 @@ pub(crate) struct Restoration {
 
 impl Guardrails {
     pub(crate) fn restoration(self: &Arc<Self>, format: &Format) -> Option<Box<Restoration>> {
-        self.restores()
+        self.has_placeholders()
             .then(|| Box::new(Restoration::new(self, format.clone())))
     }
 

@@ -34,6 +34,8 @@ pub(super) enum CheckError {
     Truncated,
     #[error("the response is no valid verdict for these texts")]
     Invalid,
+    #[error("it calls the provider '{0}', which this key may not use")]
+    Forbidden(String),
     #[error("{0}")]
     Provider(String),
     #[error(transparent)]
@@ -54,7 +56,11 @@ impl CheckError {
                 .then(|| backoff.max(retry_after.unwrap_or_default())),
             Self::Send(error) => error.is_retryable().then_some(backoff),
             Self::Truncated => Some(backoff),
-            Self::Timeout | Self::Invalid | Self::Provider(_) | Self::Request(_) => None,
+            Self::Timeout
+            | Self::Invalid
+            | Self::Forbidden(_)
+            | Self::Provider(_)
+            | Self::Request(_) => None,
         }
     }
 }

@@ -8,12 +8,13 @@ use gateway_config::content::{Checker, ExternalChecker, Guardrail};
 use gateway_config::file::GuardrailAction;
 use gateway_content::body::{Body, CleanHistory, Format, TooLarge, Unchecked};
 use gateway_content::checker::Direction;
-use gateway_content::restore::Masker;
+use gateway_content::restore::{Masker, ValueTable};
 use gateway_protocol::json_index::JsonIndex;
 use ring::hmac;
 
 use super::Guardrails;
 use super::external::{ExternalCheck, Intervention};
+use super::service_call::CheckError;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::held_bytes::{self, HeldBytes};
 use crate::state::offload::Offload;
@@ -98,23 +99,25 @@ impl Stage {
         let read = move || {
             body.push(bytes, is_last)?;
             let mut masker = guardrail.restore.then(|| Box::new(Masker::new(&key)));
+            let mut irreversible = ValueTable::default();
             let found = scan(
                 &guardrail,
                 &mut body,
                 &key,
                 masker.as_deref_mut(),
                 has_placeholders,
+                &mut irreversible,
             );
             let blocks = guardrail.action == GuardrailAction::Block;
             let cause = blocks.then(|| body.describe_first_finding()).flatten();
-            Ok::<_, TooLarge>((found, cause, masker, body))
+            Ok::<_, TooLarge>((found, cause, masker, irreversible, body))
         };
         let read = if is_large {
             SCANNERS.run(read).await
         } else {
             read()
         };
-        let (found, cause, masker, mut body) =
+        let (found, cause, masker, mut irreversible, mut body) =
             read.map_err(|error| self.refusal(&error.to_string()))?;
         body.unchecked
             .iter()
@@ -130,7 +133,11 @@ impl Stage {
             self.on_finding(kind, is_masked)?;
         }
         if let (Checker::External(checker), true) = (&self.guardrail.clone().checker, is_last) {
-            Box::pin(self.ask(checker, &mut body)).await?;
+            Box::pin(self.ask(checker, &mut body, &mut irreversible)).await?;
+        }
+        if is_request && masker.is_none() && irreversible.has_irreversible() {
+            self.owner
+                .keep_values(self.guardrail.clone(), irreversible)?;
         }
         // A service changes nothing before it has all of a stream.
         if let Some(masker) = masker
@@ -184,7 +191,12 @@ impl Stage {
         Ok(body)
     }
 
-    async fn ask(&mut self, checker: &ExternalChecker, body: &mut Body) -> Result<(), ErrorReply> {
+    async fn ask(
+        &mut self,
+        checker: &ExternalChecker,
+        body: &mut Body,
+        irreversible: &mut ValueTable,
+    ) -> Result<(), ErrorReply> {
         let check = ExternalCheck {
             owner: &self.owner,
             guardrail: &self.guardrail,
@@ -192,7 +204,7 @@ impl Stage {
             direction: self.direction,
         };
         let (name, action) = (&self.guardrail.name, self.guardrail.action);
-        match check.run(body).await {
+        match check.run(body, irreversible).await {
             Ok(None) => Ok(()),
             // The reason may quote the text, so only the sender of that text gets it.
             Ok(Some(Intervention::Block(reason))) if action != GuardrailAction::Log => {
@@ -212,9 +224,13 @@ impl Stage {
                 if action != GuardrailAction::Log {
                     self.owner.note_unchecked();
                 }
-                match checker.fail_open {
-                    true => Ok(()),
-                    false => Err(ErrorReply::new(
+                match error {
+                    _ if checker.fail_open => Ok(()),
+                    CheckError::Forbidden(_) => Err(ErrorReply::new(
+                        ErrorReason::Forbidden,
+                        format!("guardrail '{name}' cannot check the request: {error}"),
+                    )),
+                    _ => Err(ErrorReply::new(
                         ErrorReason::GuardrailUnavailable,
                         format!("guardrail '{name}' is unavailable; retry later"),
                     )),
@@ -264,6 +280,7 @@ fn scan(
     secret: &[u8],
     mut masker: Option<&mut Masker>,
     has_placeholders: bool,
+    irreversible: &mut ValueTable,
 ) -> BTreeSet<(Arc<str>, bool)> {
     let mut found = BTreeSet::new();
     let Checker::Builtin(detector) = &guardrail.checker else {
@@ -277,7 +294,9 @@ fn scan(
             if let Some(masker) = &mut masker {
                 masker.add_finding(text, finding.range, &finding.kind);
             } else if masks {
-                text.mask(&finding, &key);
+                let placeholder = finding.placeholder(&key);
+                irreversible.note_irreversible("", &placeholder);
+                text.mask_range(finding.range, &placeholder);
             }
             found.insert((finding.kind, masks && !text.is_signed));
         }

@@ -82,6 +82,7 @@ async fn plan(
 ) -> Result<PlannedBatch, ErrorReply> {
     let stored = StoredState {
         files: requests.files.clone(),
+        references: requests.references.iter().cloned().collect(),
         ..StoredState::default()
     };
     planner.holder = objects::holder(ctx, planner.owner(), &stored).await?;

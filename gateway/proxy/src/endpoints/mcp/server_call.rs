@@ -145,7 +145,11 @@ impl ServerCall {
     ) -> Result<T, ErrorData> {
         let params = self.check_params(params).await?;
         let tool = names::exposed(&self.server, &self.name);
-        match refuse_placeholders(&self.guard.live, &self.guardrails, &tool, &params) {
+        let applied = self.guard.outcome.guardrails.as_ref();
+        let unmasked = applied.map_or(Ok(()), |it| it.refuse_masked_arguments(&tool));
+        match unmasked
+            .and_then(|()| refuse_placeholders(&self.guard.live, &self.guardrails, &tool, &params))
+        {
             Ok(()) => Ok(params),
             Err(reply) => Err(self.block(&reply, false)),
         }

@@ -7,6 +7,7 @@
 
 mod recent;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
@@ -99,52 +100,60 @@ impl ObjectDirectory {
     /// # Errors
     /// It is not in memory, and the store does not answer.
     pub async fn find(&self, owner: &str, id: &str) -> Result<FoundObject, LookupError> {
-        self.find_within(owner, id, LOOK_FOR).await
-    }
-
-    /// Finds an object by its id, without waiting for one that another node has just created.
-    ///
-    /// # Errors
-    /// It is not in memory, and the store does not answer.
-    pub(crate) async fn find_now(&self, owner: &str, id: &str) -> Result<FoundObject, LookupError> {
-        self.find_within(owner, id, Duration::ZERO).await
-    }
-
-    async fn find_within(
-        &self,
-        owner: &str,
-        id: &str,
-        look_for: Duration,
-    ) -> Result<FoundObject, LookupError> {
-        if let Some(object) = self.recent.get(owner, id) {
-            return Ok(match object.deleted {
-                true => FoundObject::Unknown,
-                false => FoundObject::Own(object),
-            });
-        }
-        let until = Instant::now() + look_for;
+        let until = Instant::now() + LOOK_FOR;
         let mut pause = FIRST_PAUSE;
         loop {
-            let name = id.to_owned();
-            let key = owner.to_owned();
-            let found = self.read(move |stored| stored.find(&name, &key)).await?;
-            // Takes as long as for an unknown one, so that nobody learns of objects of others.
-            // The store learns of a new object a little later than this node.
-            let is_foreign = found.is_some() || self.recent.is_foreign(owner, id);
-            if let Some(own) = found.filter(|object| object.owner == owner) {
-                let own = Arc::new(own);
-                self.recent.insert(Arc::clone(&own));
-                return Ok(FoundObject::Own(own));
-            }
-            if !self.is_shared || Instant::now() + pause > until {
-                return Ok(match is_foreign {
-                    true => FoundObject::Foreign,
-                    false => FoundObject::Unknown,
-                });
+            let found = self.find_now(owner, &[id]).await?.pop();
+            // Another key's object takes as long as an unknown one, so that nobody learns of it.
+            let is_known = matches!(found, Some(FoundObject::Own(_))) || self.is_recent(owner, id);
+            if is_known || !self.is_shared || Instant::now() + pause > until {
+                return Ok(found.unwrap_or(FoundObject::Unknown));
             }
             tokio::time::sleep(pause).await;
             pause *= 2;
         }
+    }
+
+    /// Finds objects with at most one read of the store, and returns them in the order of their ids.
+    /// It does not wait for objects that another node has just created.
+    ///
+    /// # Errors
+    /// One is not in memory, and the store does not answer.
+    pub(crate) async fn find_now(
+        &self,
+        owner: &str,
+        ids: &[&str],
+    ) -> Result<Vec<FoundObject>, LookupError> {
+        let recent = Vec::from_iter(ids.iter().map(|id| self.recent.get(owner, id)));
+        let missing = ids.iter().zip(&recent).filter(|(_, found)| found.is_none());
+        let missing = Vec::from_iter(missing.map(|(id, _)| (*id).to_owned()));
+        let mut stored = HashMap::new();
+        if !missing.is_empty() {
+            let owner = owner.to_owned();
+            let read = self.read(move |stored| {
+                stored.find(&Vec::from_iter(missing.iter().map(String::as_str)), &owner)
+            });
+            stored.extend(
+                read.await?
+                    .into_iter()
+                    .map(|it| (it.id.clone(), Arc::new(it))),
+            );
+        }
+        let judge =
+            |(id, recent): (&&str, Option<Arc<StoredObject>>)| match (recent, stored.get(*id)) {
+                (Some(own), _) if own.deleted => FoundObject::Unknown,
+                (Some(own), _) => FoundObject::Own(own),
+                (None, Some(own)) if own.owner == owner => {
+                    self.recent.insert(Arc::clone(own));
+                    FoundObject::Own(Arc::clone(own))
+                }
+                // The store learns of a new object a little later than this node.
+                (None, other) if other.is_some() || self.recent.is_foreign(owner, id) => {
+                    FoundObject::Foreign
+                }
+                (None, _) => FoundObject::Unknown,
+            };
+        Ok(ids.iter().zip(recent).map(judge).collect())
     }
 
     /// Reads the store on another thread.

@@ -15,6 +15,7 @@
 //! - *Delete:* `ObjectEffect::Delete`, or a record with the object and `deleted: true`.
 //! - *Settle later:* give it a `job` (`crate::settlement::jobs`).
 
+pub(crate) mod contained;
 pub(crate) mod guarded;
 mod reference;
 mod relay;
@@ -129,15 +130,32 @@ pub(crate) async fn serve(
     let checking = Box::pin(guarded::check_response(ctx, request, &account, response));
     let response = until_disconnect(session, checking).await??;
     let is_new = request.effect == ObjectEffect::Create;
-    let is_response = request.kind == ObjectKind::Response && pending.is_some();
-    let meter = (is_new || is_response).then(|| relay::meter(&response));
-    let on_whole = |meter: &Meter| match (&object, meter.response_id()) {
-        (Some(object), _) => jobs::on_response(&ctx.services, object, meter),
-        (None, Some(id)) => {
-            let new = account.object(request.kind, caller.owner(), id, ctx.started_at);
-            store(guard, vec![new]);
+    let has_items = matches!(
+        request.kind,
+        ObjectKind::Response | ObjectKind::Conversation
+    ) && request.effect != ObjectEffect::Delete;
+    let meter = (is_new || has_items).then(|| relay::meter(&response));
+    let on_whole = |meter: &Meter| {
+        let used = contained::ObjectUse {
+            live: &ctx.live,
+            caller,
+            provider: &account.targets.upstream().config.name,
+            at: ctx.started_at,
+            is_in_conversation: request.kind == ObjectKind::Conversation,
+        };
+        let mut shown = Vec::from_iter(meter.created().iter().filter_map(|it| used.claim(it)));
+        match (pending, meter.response_id()) {
+            (Some(object), _) if request.kind == ObjectKind::Response => {
+                jobs::on_response(&ctx.services, object, meter);
+            }
+            (_, Some(id)) if is_new => {
+                shown.push(account.object(request.kind, caller.owner(), id, ctx.started_at));
+            }
+            _ => {}
         }
-        (None, None) => {}
+        if !shown.is_empty() {
+            store(guard, shown);
+        }
     };
     relay::relay(session, ctx, response, &account, meter, on_whole).await
 }

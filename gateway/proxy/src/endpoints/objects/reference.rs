@@ -34,29 +34,40 @@ pub(crate) async fn holder(
     owner: &str,
     state: &StoredState,
 ) -> Result<Option<ObjectHolder>, ErrorReply> {
+    if !state.references.is_empty() {
+        Box::pin(super::contained::check(ctx, &state.references)).await?;
+    }
+    let objects = &ctx.services.objects;
+    let mut named = Vec::new();
+    for (field, id) in [
+        ("previous_response_id", &state.previous_response),
+        ("conversation", &state.conversation),
+    ] {
+        if let Some(id) = id {
+            let found = Box::pin(objects.find(owner, id)).await;
+            named.push((field, &**id, found.map_err(store_error)?));
+        }
+    }
+    if !state.files.is_empty() || state.compared_response.is_some() {
+        // Many of these ids are unknown to Tyr, and their requests should not wait.
+        let files = state.files.iter().map(|id| ("file_id", &**id));
+        let compared = state.compared_response.iter().map(|id| (COMPARED, &**id));
+        let (fields, ids): (Vec<_>, Vec<_>) = files.chain(compared).unzip();
+        let found = Box::pin(objects.find_now(owner, &ids)).await;
+        let all = fields.into_iter().zip(ids).zip(found.map_err(store_error)?);
+        named.extend(all.map(|((field, id), found)| (field, id, found)));
+    }
     let mut holder: Option<ObjectHolder> = None;
-    let previous = state.previous_response.iter();
-    let previous = previous.map(|id| ("previous_response_id", id));
-    let conversation = state.conversation.iter().map(|id| ("conversation", id));
-    let files = state.files.iter().map(|id| ("file_id", id));
-    let compared = state.compared_response.iter().map(|id| (COMPARED, id));
-    for (field, id) in previous.chain(conversation).chain(files).chain(compared) {
-        let objects = &ctx.services.objects;
-        let found = match field {
-            // Many of these ids are unknown to Tyr, and their requests should not wait.
-            "file_id" | COMPARED => Box::pin(objects.find_now(owner, id)).await,
-            _ => Box::pin(objects.find(owner, id)).await,
-        };
+    for (field, id, found) in named {
         let object = match found {
-            Ok(FoundObject::Own(_)) if field == COMPARED => continue,
-            Ok(FoundObject::Own(object)) => object,
-            Ok(FoundObject::Unknown) => continue,
-            Ok(FoundObject::Foreign) => {
+            FoundObject::Own(_) if field == COMPARED => continue,
+            FoundObject::Own(object) => object,
+            FoundObject::Unknown => continue,
+            FoundObject::Foreign => {
                 let shown = truncated_name(id);
                 let message = format!("'{shown}' in {field} was not found");
                 return Err(ErrorReply::new(ErrorReason::NotFound, message).param(Some(field)));
             }
-            Err(error) => return Err(store_error(error)),
         };
         let account = |object: &StoredObject| (object.provider.clone(), object.credential.clone());
         if holder.is_some_and(|other| account(&other.object) != account(&object)) {

@@ -21,6 +21,7 @@ pub(crate) mod target;
 pub(crate) mod target_query;
 mod time_limits;
 mod token_count;
+pub(crate) mod truncation;
 mod wait;
 
 use std::sync::Arc;
@@ -226,6 +227,19 @@ async fn try_choice(
     // The price list may be wrong, so the provider of the last choice decides itself.
     if has_alternative && let Err(error) = outgoing.check_model(destination).await {
         return Ok(Err(AttemptError::Untranslatable(error)));
+    }
+    if !has_alternative && let Some(cuts) = truncation::of(upstream) {
+        let (endpoint, bytes) = (outgoing.endpoint, outgoing.facts.prompt_bytes);
+        let checking = Box::pin(truncation::check(
+            upstream,
+            cuts,
+            destination.model,
+            endpoint,
+            bytes,
+        ));
+        if let Err(error) = until_disconnect(session, checking).await? {
+            return Ok(Err(AttemptError::Untranslatable(error)));
+        }
     }
     let mut written = match outgoing
         .write_for(ctx, account, destination, omitted.clone())

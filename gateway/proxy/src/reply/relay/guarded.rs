@@ -50,7 +50,7 @@ impl ResponseRelay<'_> {
         let has_text = parts.status.is_success()
             && !endpoint.is_input_only()
             && endpoint != ApiOperation::Speech;
-        if !has_text || !(guardrails.checks(Direction::Response) || guardrails.restores()) {
+        if !has_text || !(guardrails.checks(Direction::Response) || guardrails.has_placeholders()) {
             return Ok(translated);
         }
         let (coding, format) = (

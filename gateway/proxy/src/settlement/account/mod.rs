@@ -285,6 +285,7 @@ impl RequestAccount {
         if !self.reach.here {
             reservation.leave_choice(false, now);
         }
+        self.claim_contained();
         let stored = self.stored_response();
         if let Some(response) = stored.clone().filter(|_| self.is_pending()) {
             self.defer(response, reservation);

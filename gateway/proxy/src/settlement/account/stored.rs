@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use cluster_store::StoredObject;
 use gateway_protocol::meter::Meter;
+use gateway_protocol::request::ReferenceKind;
 use policy::Reservation;
 
 use super::RequestAccount;
+use crate::endpoints::objects::contained::ObjectUse;
 use crate::intake::route::ObjectKind;
 use crate::settlement::pending_jobs::{Job, JobDetails};
 
@@ -44,6 +46,38 @@ impl RequestAccount {
             job: None,
             deleted: false,
         })
+    }
+
+    /// Makes the caller the owner of the items, containers and vector stores of the request.
+    pub(super) fn claim_contained(&mut self) {
+        let (Some(meter), Some(served)) = (&self.meter, &self.served) else {
+            return;
+        };
+        let stored = &self.request.stored;
+        if meter.created().is_empty() && stored.references.is_empty() {
+            return;
+        }
+        let used = ObjectUse {
+            live: &self.guard.live,
+            caller: &self.request.caller,
+            provider: &served.provider,
+            at: self.guard.started_at,
+            is_in_conversation: stored.conversation.is_some(),
+        };
+        let keeps_items = stored.is_kept || stored.has_thread || used.is_in_conversation;
+        let created = meter.created().iter();
+        let created = created.filter(|it| keeps_items || it.kind != ReferenceKind::Item);
+        // The provider refuses the id of a vector store that does not exist.
+        let searched = stored
+            .references
+            .iter()
+            .filter(|it| it.kind == ReferenceKind::VectorStore && meter.response_id().is_some());
+        for object in created.chain(searched).filter(|_| !self.is_translated) {
+            if let Some(object) = used.claim(object) {
+                self.guard.services.objects.note(object.clone());
+                self.guard.outcome.objects.push(object);
+            }
+        }
     }
 
     /// Returns true if the provider still generates the response.

@@ -43,6 +43,8 @@ pub(super) enum ReportError {
     UnknownFormat,
     #[error("not valid JSON: {0}")]
     Json(#[from] serde_json::Error),
+    #[error("{0}; put quotes around values with a comma")]
+    Csv(#[from] ::csv::Error),
     #[error("the report is not grouped by model: request it with group_by=model")]
     NotByModel,
     #[error("{place}: {field} is missing or not valid")]
@@ -75,7 +77,7 @@ impl ReportSource {
 impl ProviderReport {
     /// Parses a report.
     pub(super) fn parse(text: &str) -> Result<Self, ReportError> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = text.trim_start_matches('\u{feff}').trim_start();
         let (source, rows) = match text.starts_with(['{', '[']) {
             true => json::read(text)?,
             false => csv::read(text)?,

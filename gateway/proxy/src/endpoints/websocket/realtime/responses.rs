@@ -9,10 +9,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_store::{Basis, EndReason};
+use gateway_config::prices::is_same_model;
 use gateway_net::upstream::Upstream;
 use gateway_protocol::meter::Meter;
 use gateway_protocol::openai::realtime::{
-    ResponseStage, cancel_event, may_request_response, response_of_event, transcript_event,
+    ResponseStage, cancel_event, may_request_response, response_of_event, session_model,
+    transcript_event,
 };
 use gateway_protocol::request::{NamedTerms, StoredState};
 use gateway_protocol::{ApiOperation, ClientProtocol};
@@ -24,7 +26,7 @@ use super::transcripts::{Transcript, Transcripts};
 use crate::limits::admission::{Reserved, conclude, with_cluster};
 use crate::limits::demand::{self, RequestProfile};
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
-use crate::routing::named_models::escapes_limit_by_model;
+use crate::routing::named_models::{escapes_limit_by_model, is_allowed};
 use crate::settlement::account::{AdmittedRequest, AttemptTarget, RequestAccount};
 use crate::state::context::CallContext;
 use crate::state::timeline::Timeline;
@@ -101,6 +103,8 @@ pub(super) struct Responses {
     /// What the next response probably needs.
     profile: RequestProfile,
     transcripts: Transcripts,
+    /// The provider's first name for the model of the session.
+    session_model: Option<String>,
     requested: RequestedResponses,
     running: Vec<RunningResponse>,
     /// Why the session ends before they are complete.
@@ -125,6 +129,7 @@ impl Responses {
             rule: account.request.rule.clone(),
             profile: account.request.profile.clone(),
             transcripts: Transcripts::default(),
+            session_model: None,
             requested: RequestedResponses::default(),
             running: Vec::new(),
             cut: None,
@@ -167,6 +172,16 @@ impl Responses {
     /// Reads an event of the provider. Returns the refusal if a response may not run.
     pub(super) fn on_event(&mut self, event: &[u8]) -> Option<Box<ErrorReply>> {
         let Some((stage, id)) = response_of_event(event) else {
+            // Access, limits and prices are those of the model with which the session began.
+            if let Some(model) = session_model(event)
+                && !is_same_model(
+                    self.session_model.get_or_insert_with(|| model.clone()),
+                    &model,
+                )
+            {
+                let message = "a session cannot change its model; open another session";
+                return Some(ErrorReply::new(ErrorReason::Forbidden, message).into());
+            }
             return match self.transcripts.on_event(transcript_event(event)?) {
                 Some(ended) => self.charge_transcript(&ended),
                 None => self.check_transcription_model(),
@@ -219,10 +234,18 @@ impl Responses {
         refusal
     }
 
-    /// Transcripts count as the session's model, so they would escape a limit on their own one.
+    /// The key must be allowed to use the model that writes transcripts. These count as the session's
+    /// model, so they would also escape a limit on their own one.
     fn check_transcription_model(&self) -> Option<Box<ErrorReply>> {
         let name = self.transcripts.active_model()?;
         let key = &self.call.caller.key;
+        if !is_allowed(&self.served.live, key, self.served.model().provider, name) {
+            let message = format!(
+                "this key may not use the transcription model '{}'",
+                truncated_name(name)
+            );
+            return Some(ErrorReply::new(ErrorReason::Forbidden, message).into());
+        }
         escapes_limit_by_model(&self.served.live, key, self.served.model, name).then(|| {
             let message = format!(
                 "a limit of this key names the transcription model '{}', and cannot count this \

@@ -1,10 +1,12 @@
 //! CSV files of the providers' consoles, also after a spreadsheet has saved them with another
 //! separator. Columns may have the names of the API, too.
 
+use csv::StringRecord;
 use gateway_admin::TokenTotals;
 use policy::Timestamp;
 
 use super::{DAY_MS, ReportError, ReportRow, ReportSource};
+use crate::commands::spreadsheet;
 
 /// The columns of one kind of file. The first name that the file has is used.
 struct Columns {
@@ -51,25 +53,16 @@ const ANTHROPIC: Columns = Columns {
 
 /// One line with the names of its columns.
 struct Line<'a> {
-    names: &'a [String],
-    values: &'a [String],
-    number: usize,
+    names: &'a StringRecord,
+    values: &'a StringRecord,
 }
 
 pub(super) fn read(text: &str) -> Result<(ReportSource, Vec<ReportRow>), ReportError> {
-    let first = text.lines().next().unwrap_or_default();
-    let count = |separator: &char| first.matches(*separator).count();
-    let separator = [',', ';', '\t'].into_iter().max_by_key(count);
-    let mut lines = records(text, separator.unwrap_or(',')).into_iter();
-    let names: Vec<String> = lines.next().unwrap_or_default();
-    let names: Vec<String> = names
-        .iter()
-        .map(|name| name.trim().to_lowercase())
-        .collect();
+    let (names, lines) = spreadsheet::read(text)?;
     let has = |columns: &[&str]| {
         columns
             .iter()
-            .any(|column| names.iter().any(|n| n == column))
+            .any(|column| names.iter().any(|n| n == *column))
     };
     let fits =
         |columns: &&Columns| has(columns.from) && has(columns.input[0]) && has(columns.output);
@@ -78,44 +71,14 @@ pub(super) fn read(text: &str) -> Result<(ReportSource, Vec<ReportRow>), ReportE
     if !has(columns.model) {
         return Err(ReportError::NotByModel);
     }
-    let mut rows = Vec::new();
-    for (index, values) in lines.enumerate() {
-        let line = Line {
+    let rows = lines.iter().map(|values| {
+        Line {
             names: &names,
-            values: &values,
-            number: index + 2,
-        };
-        if values.iter().any(|value| !value.trim().is_empty()) {
-            rows.push(line.row(columns)?);
+            values,
         }
-    }
-    Ok((columns.source, rows))
-}
-
-/// Splits the text as RFC 4180 says.
-fn records(text: &str, separator: char) -> Vec<Vec<String>> {
-    let (mut records, mut record, mut value) = (Vec::new(), Vec::new(), String::new());
-    let (mut is_quoted, mut chars) = (false, text.chars().peekable());
-    while let Some(char) = chars.next() {
-        match char {
-            '"' if is_quoted && chars.peek() == Some(&'"') => {
-                chars.next();
-                value.push('"');
-            }
-            '"' => is_quoted = !is_quoted,
-            _ if is_quoted => value.push(char),
-            '\r' => {}
-            '\n' => {
-                record.push(std::mem::take(&mut value));
-                records.push(std::mem::take(&mut record));
-            }
-            _ if char == separator => record.push(std::mem::take(&mut value)),
-            _ => value.push(char),
-        }
-    }
-    record.push(value);
-    records.push(record);
-    records
+        .row(columns)
+    });
+    Ok((columns.source, rows.collect::<Result<_, _>>()?))
 }
 
 impl Line<'_> {
@@ -147,15 +110,16 @@ impl Line<'_> {
     fn value(&self, columns: &[&str]) -> Option<&str> {
         let column = columns
             .iter()
-            .find_map(|column| self.names.iter().position(|name| name == column))?;
-        let value = self.values.get(column)?.trim();
+            .find_map(|column| self.names.iter().position(|name| name == *column))?;
+        let value = self.values.get(column)?;
         (!value.is_empty()).then_some(value)
     }
 
     /// Unix seconds, a time or a day.
     fn time(&self, columns: &'static [&'static str]) -> Result<Timestamp, ReportError> {
         let read = |text: &str| {
-            let seconds = text.parse::<u64>().ok();
+            // Other numbers are milliseconds, or the days that a spreadsheet counts from 1900.
+            let seconds = text.parse::<u64>().ok().filter(|_| text.len() == 10);
             let at = seconds.and_then(|seconds| seconds.checked_mul(1_000));
             at.map(Timestamp)
                 .or_else(|| Timestamp::from_time_or_date(text))
@@ -174,8 +138,10 @@ impl Line<'_> {
     }
 
     fn fault(&self, columns: &'static [&'static str]) -> ReportError {
+        let line = self.values.position().map_or(0, csv::Position::line);
+        let value = self.value(columns).unwrap_or_default();
         ReportError::Field {
-            place: format!("line {}", self.number),
+            place: format!("line {line}, at {value:?}"),
             field: columns.first().copied().unwrap_or_default(),
         }
     }

@@ -1,0 +1,96 @@
+//! Refuses a prompt that a model server would cut without an error, as Ollama does.
+//!
+//! Ollama reports the context of a model only while that is loaded. If a long prompt were refused by
+//! the default length, nothing would ever load the model. So Tyr has the server load it first, which
+//! the request would have waited for anyway.
+
+use std::time::Duration;
+
+use gateway_net::upstream::{SendProgress, Upstream};
+use gateway_protocol::ApiOperation;
+use gateway_protocol::conversation::TranslationError;
+use gateway_protocol::vendor::Truncation;
+use policy::Model;
+use serde_json::json;
+
+use crate::operator::model_list;
+use crate::provider::translate::is_prompt_too_long;
+
+/// The longest wait for a model to load.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Returns how the server of a model cuts prompts; `None` if it refuses long ones itself.
+pub(crate) fn of(upstream: &Upstream) -> Option<&'static Truncation> {
+    upstream.config.server?.truncation.as_ref()
+}
+
+/// Fails if the prompt is estimated to be longer than the model's context.
+pub(super) async fn check(
+    upstream: &Upstream,
+    truncation: &Truncation,
+    model: &Model,
+    endpoint: ApiOperation,
+    prompt_bytes: u64,
+) -> Result<(), TranslationError> {
+    if !is_prompt_too_long(model, endpoint, prompt_bytes) || endpoint.counts_tokens() {
+        return Ok(());
+    }
+    let mut context = model.max_input_tokens.unwrap_or_default();
+    if model.is_context_assumed {
+        let loading = load(upstream, truncation, &model.upstream_name);
+        match tokio::time::timeout(LOAD_TIMEOUT, loading).await {
+            Ok(Loaded::Context(tokens)) => context = tokens,
+            // The attempt fails in the same way, and reports the real cause.
+            Ok(Loaded::Unreachable) => return Ok(()),
+            Ok(Loaded::Unreported) | Err(_) => {}
+        }
+    }
+    let tokens = model.estimate.estimate_strict(prompt_bytes).0;
+    if tokens <= context {
+        return Ok(());
+    }
+    Err(TranslationError::Unsupported {
+        field: "messages".to_owned(),
+        reason: format!(
+            "the prompt is too long: it has about {tokens} tokens, and the server would cut it to its \
+             context of {context}; an operator can raise that context, or correct the model's `max_input_tokens`"
+        ),
+    })
+}
+
+enum Loaded {
+    Context(u64),
+    Unreported,
+    Unreachable,
+}
+
+/// Loads a model at the first endpoint that responds.
+async fn load(upstream: &Upstream, truncation: &Truncation, model: &str) -> Loaded {
+    for endpoint in upstream.endpoints.iter() {
+        let body = json!({"model": model, "stream": false}).to_string().into();
+        let Ok(loaded) = upstream
+            .post_to_server(endpoint, truncation.load_path, body)
+            .await
+        else {
+            continue;
+        };
+        model_list::read_body(loaded.into_body()).await;
+        let progress = SendProgress::default();
+        let Ok(listed) = upstream
+            .probe(endpoint, Some(""), truncation.path, &progress)
+            .await
+        else {
+            continue;
+        };
+        let listed = model_list::read_body(listed.into_body())
+            .await
+            .unwrap_or_default();
+        let tag = upstream.config.server.and_then(|it| it.default_tag);
+        let tagged = format!("{model}{}", tag.unwrap_or_default());
+        let mut models = listed["models"].as_array().into_iter().flatten();
+        let entry = models.find(|it| it["name"] == model || it["name"] == tagged);
+        let context = entry.and_then(|it| it["context_length"].as_u64());
+        return context.map_or(Loaded::Unreported, Loaded::Context);
+    }
+    Loaded::Unreachable
+}
