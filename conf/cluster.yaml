@@ -30,8 +30,8 @@ store:                                # one database for all nodes
   type: postgres
   url: env.TYR_POSTGRES_URL           # postgres://tyr:…@db.example:5432/tyr?sslmode=verify-full
 
-# encryption:                         # the same keys on all nodes
-#   keys: [{id: k1, value: env.TYR_ENCRYPTION_KEY}]
+encryption:                           # for credentials that the console or the API stores; the same keys on all nodes
+  keys: [{id: k1, value: env.TYR_ENCRYPTION_KEY}]   # 32 or more characters
 
 providers:
   - name: openai
