@@ -11,6 +11,7 @@ image:
 imagePullSecrets: []
 
 fullnameOverride: ""                  # name of all objects; default: the release, with "-tyr" unless it contains "tyr"
+statefulSetName: ""                   # nodes are named after it; default: as installed, else the name above and tyr.cluster.region
 commonLabels: {}                      # for all objects and pods
 
 storage:
@@ -103,6 +104,28 @@ service:                              # for clients
   port: 8080
   annotations: {}
 
+hub:                                  # the port for edge sites (docs/sites.md); needs tyr.cluster.enabled
+  enabled: false
+  service:
+    type: ClusterIP                   # other types need tls
+    port: 10103
+    annotations: {}
+    externalTrafficPolicy: Local      # for other types: Local keeps the client's address
+  tls:
+    existingSecret: ""                # has tls.crt and tls.key
+    offloaded: false                  # true if the load balancer of the service terminates TLS
+
+admin:                                # the admin API and the console
+  service:
+    enabled: false                    # needs networkPolicy.admins
+    type: ClusterIP                   # other types need tls
+    port: 9090
+    annotations: {}
+    externalTrafficPolicy: Local
+  tls:
+    existingSecret: ""                # has tls.crt and tls.key
+    offloaded: false
+
 resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}
@@ -153,6 +176,8 @@ networkPolicy:                        # who may connect: lists of NetworkPolicyP
   clients: []                         # default: everybody
   monitoring: []                      # to metrics and health on port 9091; default: only the probes of Kubernetes
   nodes: []                           # nodes outside the release
+  sites: []                           # to the port of hub.enabled; default: everybody
+  admins: []                          # to the port of admin.service, which needs this list
 
 serviceMonitor:                       # needs the Prometheus Operator and networkPolicy.monitoring
   enabled: false

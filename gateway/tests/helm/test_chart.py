@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import subprocess
 import textwrap
 from collections.abc import Iterator
@@ -79,6 +80,15 @@ MOCKED: Values = {"mockLlm": {"enabled": True}}
 CONFIGURED: Values = {"tyr": {"config": {"teams": [{"name": "search"}]}}}
 DEPLOYMENT: Values = {"kind": "Deployment"}
 STATIC: Values = {"tyr": {"cluster": {"discovery": {"enabled": False, "bindPort": 0}}}}
+HUB: Values = {"hub": {"enabled": True}}
+ADMIN: Values = {
+    "admin": {"service": {"enabled": True}},
+    "networkPolicy": {"admins": [{"podSelector": {}}]},
+}
+CERTIFIED: Values = {
+    "hub": {"tls": {"existingSecret": "hub-certificate"}},
+    "admin": {"tls": {"existingSecret": "admin-certificate"}},
+}
 
 
 def merged(*layers: Values) -> Values:
@@ -97,8 +107,10 @@ def nested(path: str, value: object) -> Values:
 
 
 @functools.cache
-def helm(command: str, values: str) -> subprocess.CompletedProcess[str]:
-    words = ["helm", *command.split(), str(CHART), "--namespace=ai", "--values=-"]
+def helm(
+    command: str, values: str, chart: Path = CHART
+) -> subprocess.CompletedProcess[str]:
+    words = ["helm", *command.split(), str(chart), "--namespace=ai", "--values=-"]
     return subprocess.run(
         words, input=values, check=False, capture_output=True, text=True
     )
@@ -117,7 +129,9 @@ def rendered(values: Values) -> Values:
         suffix = found["metadata"]["name"].partition("-")[2]
         objects[f"{suffix} {found['kind']}".strip()] = found
     objects["Headless"] = objects["headless Service"]
-    objects["Pod"] = objects[values.get("kind", "StatefulSet")]["spec"]["template"]
+    suffix = values.get("statefulSetName", "").partition("-")[2]
+    workload = f"{suffix} {values.get('kind', 'StatefulSet')}".strip()
+    objects["Pod"] = objects[workload]["spec"]["template"]
     objects["Container"] = objects["Pod"]["spec"]["containers"][0]
     objects["Configuration"] = yaml.safe_load(objects["ConfigMap"]["data"]["tyr.yaml"])
     return objects
@@ -172,7 +186,8 @@ SCENARIOS: dict[str, Values] = {
     "cluster": CLUSTER,
     "manual": documented("values.yaml"),
     "monitored": merged(documented("values.yaml"), documented("monitoring.yaml")),
-    "everything": merged(CLUSTER, MONITORED, SCALED, MOCKED, CONFIGURED),
+    "everything": merged(CLUSTER, MONITORED, SCALED, MOCKED, CONFIGURED, HUB, ADMIN),
+    "fleet": merged(documented("values.yaml"), documented("fleet.yaml")),
     "deployment": merged(CLUSTER, DEPLOYMENT, SCALED),
 }
 
@@ -285,6 +300,15 @@ def test_only_fields_read_at_the_start_restart_the_pods() -> None:
     assert checksum({"server": {"threads": 2}}) != checksum({})
 
 
+def test_the_hubs_port_restarts_the_pods_and_its_providers_do_not() -> None:
+    def checksum(*layers: Values) -> object:
+        return at(rendered(merged(CLUSTER, *layers)), "Pod.metadata.annotations")
+
+    assert checksum() != checksum(HUB) != checksum(HUB, CERTIFIED)
+    providers = nested("tyr.config.hub.local_providers", ["local"])
+    assert checksum(HUB, providers) == checksum(HUB)
+
+
 # Values
 
 
@@ -312,6 +336,10 @@ BROKER: Values = {
 MOCK = "mock-a Deployment.spec.template.spec.containers.0"
 SIDECAR = {"name": "proxy", "image": "proxy"}
 SECRETS = "Pod.spec.volumes.1.projected.sources"
+FLEET = merged(HUB, ADMIN, CERTIFIED)
+BALANCED: Values = {
+    name: {"service": {"type": "LoadBalancer"}} for name in ("hub", "admin")
+}
 
 
 def search(kind: str, **fields: object) -> Values:
@@ -376,7 +404,7 @@ CHANGES = [
     Change("tyr.cluster.discovery.dialTimeout", "5s", "Configuration.cluster.discovery.dial_timeout"),
     Change("tyr.cluster.discovery.allowedAddressSpace", ["10.0.0.0/8"], "Configuration.cluster.discovery.allowed_address_space"),
     Change("tyr.cluster.discovery.k8sNamespace", "llm", "Role.metadata.namespace"),
-    Change("tyr.cluster.discovery.k8sLabelSelector", "app=tyr", "Configuration.cluster.discovery.k8s_label_selector"),
+    Change("tyr.cluster.discovery.k8sLabelSelector", "app=tyr", "Configuration.cluster.discovery.k8s_label_selector", given={"podLabels": {"app": "tyr"}}),
     Change("tyr.cluster.discovery.dnsNames", ["n.example"], "Configuration.cluster.discovery.dns_names", given=search("dns")),
     Change("tyr.cluster.discovery.consulAddress", "consul:8500", "Configuration.cluster.discovery.consul_address", given=search("consul")),
     Change("tyr.cluster.discovery.etcdEndpoints", ["http://etcd:2379"], "Configuration.cluster.discovery.etcd_endpoints", given=search("etcd", etcdEndpoints=["http://other:2379"])),
@@ -395,6 +423,19 @@ CHANGES = [
     Change("service.type", "LoadBalancer", "Service.spec.type"),
     Change("service.port", 80, "Service.spec.ports.0.port"),
     Change("service.annotations", LABELS, "Service.metadata.annotations"),
+    Change("statefulSetName", "tyr-eu", "HorizontalPodAutoscaler.spec.scaleTargetRef.name", given=SCALED),
+    Change("hub.enabled", True, "Configuration.hub.listen", "0.0.0.0:10103"),
+    Change("hub.service.type", "LoadBalancer", "hub Service.spec.type", given=FLEET),
+    Change("hub.service.port", 443, "hub Service.spec.ports.0.port", given=HUB),
+    Change("hub.service.annotations", LABELS, "hub Service.metadata.annotations", given=HUB),
+    Change("hub.service.externalTrafficPolicy", "Cluster", "hub Service.spec.externalTrafficPolicy", given=merged(FLEET, BALANCED)),
+    Change("hub.tls.existingSecret", "certificate", f"{SECRETS}.2.secret.name", given=HUB),
+    Change("admin.service.enabled", True, "Configuration.server.admin_listen", "0.0.0.0:9090", {"networkPolicy": ADMIN["networkPolicy"]}),
+    Change("admin.service.type", "NodePort", "admin Service.spec.type", given=FLEET),
+    Change("admin.service.port", 443, "admin Service.spec.ports.0.port", given=ADMIN),
+    Change("admin.service.annotations", LABELS, "admin Service.metadata.annotations", given=ADMIN),
+    Change("admin.service.externalTrafficPolicy", "Cluster", "admin Service.spec.externalTrafficPolicy", given=merged(FLEET, BALANCED)),
+    Change("admin.tls.existingSecret", "certificate", f"{SECRETS}.0.secret.name", given=ADMIN),
     Change("resources", {"requests": {"cpu": "4"}}, "Container.resources.requests.cpu", "4"),
     Change("autoscaling.enabled", True, "HorizontalPodAutoscaler.kind", "HorizontalPodAutoscaler"),
     Change("autoscaling.minReplicas", 4, "HorizontalPodAutoscaler.spec.minReplicas", given=SCALED),
@@ -420,6 +461,8 @@ CHANGES = [
     Change("networkPolicy.clients", [PEER], "NetworkPolicy.spec.ingress.0.from"),
     Change("networkPolicy.monitoring", [PEER], "NetworkPolicy.spec.ingress.1.from"),
     Change("networkPolicy.nodes", [PEER], "NetworkPolicy.spec.ingress.1.from.1", PEER),
+    Change("networkPolicy.sites", [PEER], "NetworkPolicy.spec.ingress.2.from", given=HUB),
+    Change("networkPolicy.admins", [PEER], "NetworkPolicy.spec.ingress.2.from", given=ADMIN),
     Change("serviceMonitor.enabled", True, "ServiceMonitor.kind", "ServiceMonitor", WATCHED),
     Change("serviceMonitor.interval", "5s", "ServiceMonitor.spec.endpoints.0.interval", given=MONITORED),
     Change("serviceMonitor.additionalLabels", LABELS, "ServiceMonitor.metadata.labels.team", "ai", MONITORED),
@@ -462,7 +505,9 @@ def uncovered(names: list[str]) -> list[str]:
 
 
 def test_every_value_is_tested() -> None:
-    assert uncovered([change.value for change in CHANGES]) == []
+    # These change no field, but lift a refusal. They have a test of their own.
+    permissions = ["hub.tls.offloaded", "admin.tls.offloaded"]
+    assert uncovered([change.value for change in CHANGES] + permissions) == []
 
 
 def test_every_value_is_documented() -> None:
@@ -527,11 +572,184 @@ def test_a_wrong_type_is_refused_by_its_path(value: str) -> None:
             nested("tyr.config.cluster.gossip.port", 1),
             "tyr.config.cluster.gossip.port: ",
         ),
+        (HUB, "hub.enabled: "),
+        ({"admin": ADMIN["admin"]}, "networkPolicy.admins: "),
+        (
+            merged(CLUSTER, HUB, nested("tyr.cluster.grpc.port", 10103)),
+            "tyr.cluster.grpc.port: must not be 10103",
+        ),
+        (
+            merged(CLUSTER, STATIC, ADMIN, nested("tyr.cluster.gossip.port", 9090)),
+            "tyr.cluster.gossip.port: must not be 9090",
+        ),
+        (
+            merged(CLUSTER, HUB, nested("tyr.config.hub.listen", "0.0.0.0:1")),
+            "tyr.config.hub.listen: ",
+        ),
+        (
+            merged(ADMIN, nested("tyr.config.server.admin_listen", "0.0.0.0:1")),
+            "tyr.config.server.admin_listen: ",
+        ),
+        (
+            merged(CLUSTER, nested("tyr.config.cluster.node_id", "n1")),
+            "tyr.config.cluster.node_id: ",
+        ),
+        (merged(CLUSTER, DEPLOYMENT, {"statefulSetName": "a"}), "statefulSetName: "),
+        ({"statefulSetName": "a" * 53}, "/statefulSetName"),
     ],
     ids=lambda part: part if isinstance(part, str) else "",
 )
 def test_a_contradiction_is_refused_by_its_path(values: Values, problem: str) -> None:
     assert problem in refusal(values)
+
+
+# Ports for sites and administrators
+
+
+@pytest.mark.parametrize("name", ["hub", "admin"])
+def test_a_further_port_is_closed_by_default(name: str) -> None:
+    objects = rendered(CLUSTER)
+    assert f"{name} Service" not in objects
+    for part in ("Configuration", "Container", "NetworkPolicy"):
+        assert name not in str(objects[part])
+
+
+@pytest.mark.parametrize(
+    ("name", "listen", "tls", "peers"),
+    [
+        ("hub", "hub.listen", "hub.tls", None),
+        ("admin", "server.admin_listen", "server.admin_tls", [{"podSelector": {}}]),
+    ],
+)
+def test_a_further_port_leads_from_its_service_to_the_node(
+    name: str, listen: str, tls: str, peers: object
+) -> None:
+    objects = rendered(merged(CLUSTER, FLEET, nested("tyr.host", "::")))
+    service = objects[f"{name} Service"]["spec"]
+    assert service["selector"] == at(objects, "Service.spec.selector")
+    # The API server refuses this field in a service of the type ClusterIP.
+    assert "externalTrafficPolicy" not in service
+    ports = {it["name"]: it["containerPort"] for it in objects["Container"]["ports"]}
+    [port] = service["ports"]
+    assert at(objects["Configuration"], listen) == f"[::]:{ports[port['targetPort']]}"
+    rules = at(objects, "NetworkPolicy.spec.ingress")
+    assert [it.get("from") for it in rules if {"port": name} in it["ports"]] == [peers]
+    assert [it["name"] for it in at(objects, "Service.spec.ports")] == ["http"]
+    files = {
+        f"file./run/secrets/tyr/{item['path']}": (it["secret"]["name"], item["key"])
+        for it in at(objects, SECRETS)
+        for item in it["secret"]["items"]
+    }
+    assert {
+        part: files[path] for part, path in at(objects["Configuration"], tls).items()
+    } == {
+        "cert": (f"{name}-certificate", "tls.crt"),
+        "key": (f"{name}-certificate", "tls.key"),
+    }
+
+
+@pytest.mark.parametrize("kind", ["LoadBalancer", "NodePort"])
+@pytest.mark.parametrize(
+    ("name", "tls"), [("hub", "hub.tls"), ("admin", "server.admin_tls")]
+)
+def test_a_port_leaves_kubernetes_only_with_tls(name: str, tls: str, kind: str) -> None:
+    plain = merged(CLUSTER, HUB, ADMIN, nested(f"{name}.service.type", kind))
+    assert f"{name}.tls.existingSecret: " in refusal(plain)
+    for remedy in (
+        CERTIFIED,
+        nested(f"{name}.tls.offloaded", True),
+        nested(f"tyr.config.{tls}", {"cert": "/tls/crt", "key": "/tls/key"}),
+    ):
+        service = rendered(merged(plain, remedy))[f"{name} Service"]["spec"]
+        assert service["externalTrafficPolicy"] == "Local"
+
+
+def test_administrators_need_no_list_without_a_network_policy() -> None:
+    values = {"admin": ADMIN["admin"], "networkPolicy": {"enabled": False}}
+    assert "admin Service" in rendered(values)
+
+
+def test_ports_that_the_configuration_opens_stay_as_they_are() -> None:
+    config = {"hub": {"listen": "0.0.0.0:1"}, "server": {"admin_listen": "0.0.0.0:2"}}
+    found = rendered(merged(CLUSTER, nested("tyr.config", config)))["Configuration"]
+    assert merged(found, config) == found
+
+
+def test_reused_values_need_not_have_the_newer_sections(tmp_path: Path) -> None:
+    # `helm upgrade --reuse-values` takes the defaults from the installed chart.
+    chart = shutil.copytree(CHART, tmp_path / "tyr")
+    defaults = yaml.safe_load((CHART / "values.yaml").read_text())
+    del defaults["hub"], defaults["admin"], defaults["statefulSetName"]
+    del defaults["networkPolicy"]["sites"], defaults["networkPolicy"]["admins"]
+    (chart / "values.yaml").write_text(json.dumps(defaults))
+    for values in (
+        CLUSTER,
+        merged(CLUSTER, HUB, ADMIN),
+        merged(CLUSTER, FLEET, BALANCED),
+    ):
+        text = json.dumps(values)
+        done = helm("template tyr", text, chart)
+        assert (done.stdout, done.stderr) == (helm("template tyr", text).stdout, "")
+
+
+# The selector of discovery
+
+
+def selecting(selector: str) -> Values:
+    labels = {"commonLabels": LABELS, "podLabels": {"tier": "2"}}
+    return merged(
+        CLUSTER, labels, nested("tyr.cluster.discovery.k8sLabelSelector", selector)
+    )
+
+
+@pytest.mark.parametrize(
+    "selector",
+    [
+        "app.kubernetes.io/name=tyr,app.kubernetes.io/instance==tyr",
+        " team = ai , tier ",
+        "app.kubernetes.io/name in (bifrost, tyr),team notin (web,shop)",
+        "team!=web,absent!=x,absent notin (x),!absent",
+        "tier>1,tier<3",
+        "statefulset.kubernetes.io/pod-name=tyr-0",
+    ],
+)
+def test_a_selector_that_matches_the_nodes_is_accepted(selector: str) -> None:
+    discovery = at(rendered(selecting(selector)), "Configuration.cluster.discovery")
+    assert discovery["k8s_label_selector"] == selector
+
+
+@pytest.mark.parametrize(
+    "selector",
+    [
+        "app.kubernetes.io/name=bifrost",
+        "app.kubernetes.io/name=tyr,app.kubernetes.io/instance=other",
+        # The StatefulSet has this label, but its pods do not.
+        "app.kubernetes.io/managed-by=Helm",
+        "team in (web,shop)",
+        "team notin (web, ai)",
+        "team!=ai",
+        "!team",
+        "absent",
+        "absent=",
+        "tier>2",
+        "tier<2",
+        "team<2",
+        "team: ai",
+    ],
+)
+def test_a_selector_that_matches_no_node_is_refused_by_name(selector: str) -> None:
+    problem = f'tyr.cluster.discovery.k8sLabelSelector: the selector "{selector}" '
+    assert problem in refusal(selecting(selector))
+
+
+def test_a_selector_in_the_configuration_is_checked_too() -> None:
+    path = "tyr.config.cluster.discovery.k8s_label_selector"
+    assert f"{path}: " in refusal(merged(CLUSTER, nested(path, "app=bifrost")))
+
+
+def test_a_release_that_runs_with_a_wrong_selector_can_be_upgraded() -> None:
+    done = helm("template tyr --is-upgrade", json.dumps(selecting("app=bifrost")))
+    assert done.returncode == 0, done.stderr
 
 
 # The cluster secret
@@ -543,16 +761,21 @@ WITHOUT_SECRET = merged(CLUSTER, nested("tyr.cluster.existingSecret", ""))
 KEPT = merged(WITHOUT_SECRET, nested("tyr.config.cluster.secret", ENCRYPTION_KEY))
 
 
-def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, str]:
-    """The configuration and the errors, if `lookup` finds the installed one."""
+def with_server(
+    objects: Values, values: Values, template: str
+) -> subprocess.CompletedProcess[str]:
+    """Renders a template while `lookup` finds these objects, given by their paths."""
     groups: list[Values] = []
     answers: Values = {
         "/version": {"major": "1", "minor": "27", "gitVersion": "v1.27.0"},
         "/api": {"versions": ["v1"]},
         "/apis": {"groups": groups},
+        **stateful_sets(),
+        **objects,
     }
-    # Helm asks the server about each kind that it renders.
-    for version, kind in {(it["apiVersion"], it["kind"]) for it in manifests(KEPT)}:
+    # Helm asks the server about each kind that it renders or looks up.
+    kinds = {(it["apiVersion"], it["kind"]) for it in manifests(KEPT)}
+    for version, kind in kinds | {("v1", "PersistentVolumeClaim")}:
         group = version.rpartition("/")[0]
         path = f"/apis/{version}" if group else "/api/v1"
         if group and path not in answers:
@@ -561,12 +784,6 @@ def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, st
         listed = answers.setdefault(path, {"groupVersion": version, "resources": []})
         resource = {"name": f"{kind.lower()}s", "kind": kind, "namespaced": True}
         listed["resources"].append(resource)
-    if installed:
-        answers["/api/v1/namespaces/ai/configmaps/tyr"] = {
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "data": {"tyr.yaml": yaml.safe_dump(installed)},
-        }
 
     class ApiServer(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -580,9 +797,27 @@ def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, st
         Thread(target=server.serve_forever, daemon=True).start()
         address = f"--kube-apiserver=http://127.0.0.1:{server.server_port}"
         command = f"template tyr --dry-run=server --kubeconfig={os.devnull} {address}"
-        options = "--disable-openapi-validation --take-ownership --show-only=templates/configmap.yaml"
+        options = f"--disable-openapi-validation --take-ownership --show-only=templates/{template}"
         done = helm.__wrapped__(f"{command} {options}", json.dumps(values))
         server.shutdown()
+    return done
+
+
+def stateful_sets(*items: Values) -> Values:
+    listed = {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": items}
+    return {"/apis/apps/v1/namespaces/ai/statefulsets": listed}
+
+
+def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, str]:
+    """The configuration and the errors, if `lookup` finds the installed one."""
+    objects: Values = {}
+    if installed:
+        objects["/api/v1/namespaces/ai/configmaps/tyr"] = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "data": {"tyr.yaml": yaml.safe_dump(installed)},
+        }
+    done = with_server(objects, values, "configmap.yaml")
     if done.returncode:
         return None, done.stderr
     return yaml.safe_load(yaml.safe_load(done.stdout)["data"]["tyr.yaml"]), ""
@@ -632,6 +867,70 @@ def test_pods_accept_each_other_in_the_manuals_move_to_an_own_secret() -> None:
     assert ENCRYPTION_KEY not in str(steps[-1])
 
 
+# The names of nodes
+
+
+def stateful_set(objects: Values, *layers: Values) -> Values:
+    done = with_server(objects, merged(CLUSTER, *layers), "workload.yaml")
+    assert done.returncode == 0, done.stderr
+    found: Values = yaml.safe_load(done.stdout)
+    return found
+
+
+def name_of(objects: Values, *layers: Values) -> str:
+    """The name of the StatefulSet, with which those of its pods and nodes begin."""
+    return str(stateful_set(objects, *layers)["metadata"]["name"])
+
+
+def region(name: str) -> Values:
+    return nested("tyr.cluster.region", name)
+
+
+def test_a_new_installation_has_its_region_in_the_names_of_its_nodes() -> None:
+    assert name_of({}) == "tyr-us-east-1"
+    assert name_of({}, nested("tyr.config.cluster.region", "eu")) == "tyr-eu"
+    assert name_of({}, region("")) == "tyr"
+    assert name_of({}, {"statefulSetName": "west"}) == "west"
+
+
+def test_any_two_regions_give_different_and_valid_names() -> None:
+    regions = ["eu-1", "EU-1", "eu_1", "eu.1", "eu-1-", "r" * 62 + "1", "r" * 62 + "2"]
+    names = {name_of({}, region(it)) for it in regions}
+    assert len(names) == len(regions)
+    assert all(re.fullmatch(r"[a-z][-a-z0-9]{0,50}[a-z0-9]", it) for it in names)
+
+
+@pytest.mark.parametrize("before", ["", "eu"])
+def test_an_upgrade_keeps_the_names_and_volumes_of_the_nodes(before: str) -> None:
+    installed = stateful_set({}, region(before))
+    name, objects = installed["metadata"]["name"], stateful_sets(installed)
+    assert name_of(objects) == name_of(objects, {"statefulSetName": name}) == name
+    renamed = merged(CLUSTER, {"statefulSetName": "other"})
+    done = with_server(objects, renamed, "workload.yaml")
+    assert f"statefulSetName: must stay {name}," in done.stderr
+
+
+def test_the_stateful_sets_of_others_do_not_count() -> None:
+    own = stateful_set({}, region(""))
+    labels = {"app.kubernetes.io/instance": "other"}
+    others = stateful_sets(
+        merged(own, nested("metadata.labels", labels)),
+        merged(own, nested("spec.serviceName", "postgres")),
+        {**own, "metadata": {"name": "bare"}, "spec": {}},
+    )
+    assert name_of(others) == "tyr-us-east-1"
+
+
+def test_a_new_installation_finds_the_volumes_of_an_earlier_one() -> None:
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+    path = "/api/v1/namespaces/ai/persistentvolumeclaims/data-tyr-0"
+    assert name_of({path: claim}) == "tyr"
+
+
+def test_a_render_without_a_server_renames_nothing() -> None:
+    assert at(rendered(CLUSTER), "StatefulSet.metadata.name") == "tyr"
+
+
 # Nodes
 
 
@@ -644,6 +943,7 @@ ACCEPTED: dict[str, Values] = {
     "mdns": merged(CLUSTER, search("mdns", mdnsService="_tyr._tcp")),
     "broker": merged(CLUSTER, BROKER),
     "kept secret": KEPT,
+    "certificates": merged(CLUSTER, FLEET),
 }
 
 

@@ -26,6 +26,8 @@ BIFROST = (
     f"{CHART} -f {Path(__file__).with_name('bifrost-values.yaml')}"
     " --set tyr.cluster.existingSecret=tyr-cluster"
 )
+# A new StatefulSet has the region of these values in its name.
+WORKLOADS = {"StatefulSet": "statefulset/tyr-us-east-1", "Deployment": "deployment/tyr"}
 PSQL = f"psql -h {fleet.GATEWAY} -U postgres"
 NUMBERS = itertools.count()
 
@@ -130,7 +132,7 @@ def test_no_request_is_lost_in_an_upgrade_a_rollback_or_scaling(
             (f"{scale}4", 4),
             (f"{scale}2", 2),
         ]:
-            sh(f"helm {step}; kubectl rollout status {kind}/tyr")
+            sh(f"helm {step}; kubectl rollout status {WORKLOADS[kind]}")
             await_cluster(kubelet, count)
     finally:
         for client in clients:
@@ -187,7 +189,7 @@ def test_autoscaling_keeps_the_running_nodes(
     def replicas_after(command: str) -> int:
         return int(
             sh(
-                f"{command} >&2; kubectl get statefulset tyr -o jsonpath={{.spec.replicas}}"
+                f"{command} >&2; kubectl get {WORKLOADS['StatefulSet']} -o jsonpath={{.spec.replicas}}"
             )
         )
 
@@ -197,7 +199,7 @@ def test_autoscaling_keeps_the_running_nodes(
     else:
         sh(f"helm install {scaled}")
         eventually("the autoscaler acts", lambda: replicas_after("true") == 3)
-    sh("kubectl scale statefulset tyr --replicas 5")
+    sh(f"kubectl scale {WORKLOADS['StatefulSet']} --replicas 5")
     for tag in "ab":
         assert replicas_after(f"helm upgrade {scaled} --set image.tag={tag}") == 5
     assert replicas_after("helm rollback tyr") == 5

@@ -24,8 +24,17 @@ mock-llm.yaml: |
 {{- toYaml (mergeOverwrite (include "tyr.generatedConfig" . | fromYaml) (deepCopy .Values.tyr.config)) -}}
 {{- end -}}
 
+{{- /* The part of the configuration that a node reads only at its start. */ -}}
+{{- define "tyr.startupConfig" -}}
+{{- $config := include "tyr.config" . | fromYaml -}}
+{{- $startup := pick $config "server" "store" "retention" "catalogue" "cluster" -}}
+{{- with $config.hub }}{{ $_ := set $startup "hub" (pick . "listen" "tls") }}{{ end -}}
+{{- toYaml $startup -}}
+{{- end -}}
+
 {{- define "tyr.generatedConfig" -}}
 {{- $secrets := include "tyr.secrets" . | fromYaml -}}
+{{- $ports := include "tyr.optionalPorts" . | fromYaml -}}
 {{- $host := .Values.tyr.host -}}
 {{- if contains ":" $host }}{{ $host = printf "[%s]" $host }}{{ end -}}
 version: 1
@@ -36,6 +45,19 @@ server:
   data_dir: /var/lib/tyr
   shutdown_delay: {{ .Values.shutdownDelaySeconds }}s
   drain_grace: {{ include "tyr.drainGraceSeconds" . }}s
+  {{- with $ports.admin }}
+  admin_listen: {{ printf "%s:%v" $host .port | quote }}
+  {{- if .tls.existingSecret }}
+  admin_tls: {cert: file./run/secrets/tyr/admin-tls-cert, key: file./run/secrets/tyr/admin-tls-key}
+  {{- end }}
+  {{- end }}
+{{- with $ports.hub }}
+hub:
+  listen: {{ printf "%s:%v" $host .port | quote }}
+  {{- if .tls.existingSecret }}
+  tls: {cert: file./run/secrets/tyr/hub-tls-cert, key: file./run/secrets/tyr/hub-tls-key}
+  {{- end }}
+{{- end }}
 store:
   type: {{ .Values.storage.mode }}
   {{- if eq .Values.storage.mode "sqlite" }}

@@ -3,6 +3,8 @@
 {{- $problems := list -}}
 {{- $cluster := .Values.tyr.cluster -}}
 {{- $secrets := include "tyr.secrets" . | fromYaml -}}
+{{- $config := include "tyr.config" . | fromYaml -}}
+{{- $ports := include "tyr.optionalPorts" . | fromYaml -}}
 {{- if and (eq .Values.storage.mode "postgres") (not .Values.postgresql.external.host) -}}
   {{- $problems = append $problems "postgresql.external.host: is required with storage.mode postgres" -}}
 {{- end -}}
@@ -10,7 +12,7 @@
   {{- if ne .Values.storage.mode "postgres" -}}
     {{- $problems = append $problems "storage.mode: must be postgres with tyr.cluster.enabled" -}}
   {{- end -}}
-  {{- if not (include "tyr.config" . | fromYaml | dig "cluster" "secret" "") -}}
+  {{- if not (dig "cluster" "secret" "" $config) -}}
     {{- $problem := printf "tyr.cluster.existingSecret: is required with tyr.cluster.enabled. For a new cluster, name a Secret with 32 or more random characters in its key %s" $cluster.secretKey -}}
     {{- if hasKey $secrets "encryption-key" -}}
       {{- $problem = print $problem ". A cluster that already runs without this value must keep its secret: set tyr.config.cluster.secret to file./run/secrets/tyr/encryption-key instead" -}}
@@ -34,6 +36,13 @@
       {{- $problems = append $problems (printf "tyr.cluster.discovery.%s: is required with type %s" $field $discovery) -}}
     {{- end -}}
   {{- end -}}
+  {{- /* A release that already runs with such a selector can still be upgraded, and gets a warning in the notes. */ -}}
+  {{- with and .Release.IsInstall (include "tyr.selectorProblem" .) -}}
+    {{- $problems = append $problems . -}}
+  {{- end -}}
+  {{- if and (dig "cluster" "node_id" "" $config) (gt (int (ternary .Values.autoscaling.maxReplicas .Values.replicaCount .Values.autoscaling.enabled)) 1) -}}
+    {{- $problems = append $problems "tyr.config.cluster.node_id: would give all nodes one name. Remove it: nodes are named after their pods" -}}
+  {{- end -}}
   {{- if eq $cluster.type "broker" -}}
     {{- range $field := list "address" "existingSecret" -}}
       {{- if not (get $cluster.broker $field) -}}
@@ -54,6 +63,34 @@
   {{- if .Values.autoscaling.enabled -}}
     {{- $problems = append $problems "autoscaling.enabled: needs tyr.cluster.enabled" -}}
   {{- end -}}
+  {{- if $ports.hub -}}
+    {{- $problems = append $problems "hub.enabled: needs tyr.cluster.enabled, even for one node" -}}
+  {{- end -}}
+{{- end -}}
+{{- with .Values.statefulSetName -}}
+  {{- $installed := include "tyr.installedStatefulSet" $ -}}
+  {{- if ne $.Values.kind "StatefulSet" -}}
+    {{- $problems = append $problems "statefulSetName: has no effect with kind Deployment, whose pods have random names" -}}
+  {{- else if and $installed (ne $installed .) -}}
+    {{- $problems = append $problems (printf "statefulSetName: must stay %s, because another name replaces all pods at once and leaves their volumes behind" $installed) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $name, $port := $ports -}}
+  {{- /* Behind such a service, a client from the internet can appear with a private address, which the node would accept. */ -}}
+  {{- if and (ne $port.service.type "ClusterIP") (not $port.tls.offloaded) (not (include "tyr.isSet" (list $config $port.tlsField))) -}}
+    {{- $problems = append $problems (printf "%s.tls.existingSecret: is required with %s.service.type %s, or tokens cross the network unencrypted. If the load balancer terminates TLS, set %s.tls.offloaded" $name $name $port.service.type $name) -}}
+  {{- end -}}
+  {{- range $protocol := list "gossip" "grpc" -}}
+    {{- if and $cluster.enabled (eq (int (get $cluster $protocol).port) (int $port.port)) -}}
+      {{- $problems = append $problems (printf "tyr.cluster.%s.port: must not be %v, which %s uses" $protocol $port.port $port.switch) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if include "tyr.isSet" (list $.Values.tyr.config $port.listenField) -}}
+    {{- $problems = append $problems (printf "tyr.config.%s: remove it, because %s sets it" $port.listenField $port.switch) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and $ports.admin .Values.networkPolicy.enabled (not .Values.networkPolicy.admins) -}}
+  {{- $problems = append $problems "networkPolicy.admins: is required with admin.service.enabled. Name who may connect, such as [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}}]" -}}
 {{- end -}}
 {{- if and .Values.autoscaling.enabled (gt (int .Values.autoscaling.minReplicas) (int .Values.autoscaling.maxReplicas)) -}}
   {{- $problems = append $problems "autoscaling.minReplicas: is greater than autoscaling.maxReplicas" -}}
@@ -87,11 +124,7 @@
   "cluster.discovery.enabled" "tyr.cluster.discovery.enabled"
   "cluster.discovery.type" "tyr.cluster.discovery.type" -}}
 {{- range $path, $value := $owned -}}
-  {{- $found := $.Values.tyr.config -}}
-  {{- range splitList "." $path -}}
-    {{- if kindIs "map" $found }}{{ $found = get $found . }}{{ end -}}
-  {{- end -}}
-  {{- if ne (toString $found) "" -}}
+  {{- if include "tyr.isSet" (list $.Values.tyr.config $path) -}}
     {{- $problems = append $problems (printf "tyr.config.%s: set %s instead" $path $value) -}}
   {{- end -}}
 {{- end -}}

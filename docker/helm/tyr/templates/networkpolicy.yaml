@@ -30,4 +30,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     {{- end }}
+    {{- range $name, $port := include "tyr.optionalPorts" . | fromYaml }}
+    - ports: [{port: {{ $name }}}]
+      {{- with $port.peers }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
 {{- end }}

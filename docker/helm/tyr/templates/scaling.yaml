@@ -21,7 +21,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "tyr.labels" $ | nindent 4 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: {{ $.Values.kind }}, name: {{ $name }}}
+  scaleTargetRef: {apiVersion: apps/v1, kind: {{ $.Values.kind }}, name: {{ include "tyr.workloadName" $ }}}
   minReplicas: {{ .minReplicas }}
   maxReplicas: {{ .maxReplicas }}
   metrics:

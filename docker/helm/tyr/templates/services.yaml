@@ -31,3 +31,23 @@ spec:
     - {name: gossip-udp, port: {{ .Values.tyr.cluster.gossip.port }}, protocol: UDP}
     - {name: grpc, port: {{ .Values.tyr.cluster.grpc.port }}}
     {{- end }}
+{{- range $portName, $port := include "tyr.optionalPorts" . | fromYaml }}
+---
+# A service of its own, so that exposing the gateway does not expose this port.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $portName }}
+  labels: {{- set (include "tyr.labels" $ | fromYaml) "app.kubernetes.io/component" $portName | toYaml | nindent 4 }}
+  {{- with $port.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $port.service.type }}
+  {{- if ne $port.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ $port.service.externalTrafficPolicy }}
+  {{- end }}
+  selector: {{- include "tyr.selectorLabels" $ | nindent 4 }}
+  ports:
+    - {name: {{ $portName }}, port: {{ $port.service.port }}, targetPort: {{ $portName }}}
+{{- end }}

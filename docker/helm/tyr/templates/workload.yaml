@@ -4,7 +4,7 @@
 apiVersion: apps/v1
 kind: {{ .Values.kind }}
 metadata:
-  name: {{ $name }}
+  name: {{ include "tyr.workloadName" . }}
   labels: {{- include "tyr.labels" . | nindent 4 }}
   {{- if not $replicas }}
   annotations: {tyr/replicas: autoscaler}
@@ -34,7 +34,7 @@ spec:
       labels: {{- include "tyr.podLabels" (list . "tyr") | nindent 8 }}
       annotations:
         # Restarts the pods when a section changes that a node reads at its start. It reloads the others by itself.
-        checksum/config: {{ pick (include "tyr.config" . | fromYaml) "server" "store" "retention" "catalogue" "cluster" | toYaml | sha256sum }}
+        checksum/config: {{ include "tyr.startupConfig" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -59,6 +59,9 @@ spec:
             - {name: gossip-tcp, containerPort: {{ .Values.tyr.cluster.gossip.port }}}
             - {name: gossip-udp, containerPort: {{ .Values.tyr.cluster.gossip.port }}, protocol: UDP}
             - {name: grpc, containerPort: {{ .Values.tyr.cluster.grpc.port }}}
+            {{- end }}
+            {{- range $portName, $port := include "tyr.optionalPorts" . | fromYaml }}
+            - {name: {{ $portName }}, containerPort: {{ $port.port }}}
             {{- end }}
           # /livez does not depend on Postgres, on other nodes or on providers: no restart brings them back.
           startupProbe:                 # the first start of a new version may migrate the database
