@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{
     ContentStore, RetainedData, Retention, SqlStore, SqliteStore, StoreError, UsageLog, content,
+    damage,
 };
 
 impl ContentStore {
@@ -24,7 +25,7 @@ impl ContentStore {
         erase: impl Fn(&Self) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         for path in self.0.sql()?.copies() {
-            if let Err(error) = Self::of_file(&path).and_then(|copy| erase(&copy)) {
+            if let Err(error) = damage::in_copy(|| erase(&Self::of_file(&path)?)) {
                 tracing::warn!(%error, path = %path.display(), "cannot erase in a copy of the database");
                 remove(&path)?;
             }
@@ -51,10 +52,19 @@ pub fn purge(store: &dyn SqlStore, retention: &Retention) -> Result<(), StoreErr
         if shortest.is_some_and(|kept| age > kept) {
             remove(&path)?;
         } else if let Some(kept) = retention.of(RetainedData::Content) {
-            let copy = SqliteStore::open_unmigrated(&path)?;
-            while copy.has_table("content_blob")? && content::purge(&copy, kept)? > 0 {}
+            match damage::in_copy(|| purge_content(&path, kept)) {
+                // A restore leaves the damaged database for salvage, until its age removes it.
+                Ok(()) | Err(StoreError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
         }
     }
+    Ok(())
+}
+
+fn purge_content(path: &Path, kept: Duration) -> Result<(), StoreError> {
+    let copy = SqliteStore::open_unmigrated(path)?;
+    while copy.has_table("content_blob")? && content::purge(&copy, kept)? > 0 {}
     Ok(())
 }
 

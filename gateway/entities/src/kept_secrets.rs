@@ -42,8 +42,16 @@ fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<
     };
     let is_changed = |field: &&str| {
         let [before, after] = [found, body].map(|it| field.split('.').fold(it, |it, at| &it[at]));
-        // The URL of a proxy is a secret itself, and can be kept.
-        before != after && !(*field == "proxy" && after == MASK)
+        // The URL of a proxy is a secret itself, and so is the query of an MCP server's. Both can be kept.
+        let shown_start = after.as_str().and_then(|text| text.strip_suffix(MASK));
+        let is_kept = match (*field, shown_start, before.as_str()) {
+            ("proxy", Some(""), _) => true,
+            ("url", Some(start), Some(url)) => {
+                kind == EntityKind::McpServer && start.ends_with('?') && url.starts_with(start)
+            }
+            _ => false,
+        };
+        before != after && !is_kept
     };
     fields.iter().copied().find(is_changed)
 }

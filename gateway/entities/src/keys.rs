@@ -149,12 +149,18 @@ impl EntityService {
         actor: &Actor,
     ) {
         let ownership = live.entries.ownership(kind, name);
-        let hashes = match kind {
-            _ if ownership.is_none_or(|it| it.supplies_value == Some(false)) => return,
+        let Some(ownership) = ownership.filter(|it| it.supplies_value != Some(false)) else {
+            return;
+        };
+        let mut hashes = match kind {
             EntityKind::VirtualKey => values(live, name),
             EntityKind::AdminToken => Vec::from_iter(live.admin.token(name).map(|it| it.hash)),
             _ => return,
         };
+        // After a rotation, the files have another value than the store.
+        let applied = ownership.last_applied.unwrap_or_default();
+        let applied = applied["sha256"].as_str().map(hex::FromHex::from_hex);
+        hashes.extend(applied.and_then(Result::ok).map(KeyHash));
         self.revoke_without_store(&hashes, &self.audit_row(actor, "revoke", kind.into(), name));
     }
 

@@ -5,7 +5,9 @@
 //! and cloud credentials. Neither knows virtual keys, limits or the configuration file.
 
 pub mod clock;
+pub mod cors;
 pub mod edge;
+pub mod encoding;
 pub mod file_version;
 pub mod socket_wait;
 pub mod upstream;

@@ -21,6 +21,7 @@ pub mod fuzzing;
 pub mod gemini;
 pub mod header_text;
 mod json_scanner;
+pub mod limit_headers;
 mod message_parts;
 pub mod meter;
 pub mod openai;

@@ -99,8 +99,7 @@ fn a_restore_undoes_edits_and_keeps_revocations_and_spend() {
     node.process.kill();
 
     let restored = node.command("restore saved.db");
-    assert!(!restored.stderr.contains("may be lost"), "{restored:?}");
-    assert_contains(&restored.stderr, &["erasures to repeat: 1"]);
+    assert_eq!(restored.stderr, "");
     assert_contains(
         &restored.stdout,
         &["usage records kept: 1", "tyr.replaced-"],

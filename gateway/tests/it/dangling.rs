@@ -61,7 +61,7 @@ fn stored_entities_lose_only_what_was_removed_and_gain_nothing() {
         200
     );
     assert_eq!(node.shown("/readyz")["degraded"], json!(["entities"]));
-    node.await_log(&["does not exist", "virtual-keys/both", "'old'"]);
+    node.await_log(&["cannot be used", "virtual-keys/both", "'old'"]);
 
     node.write_conf(&larger);
     assert_eq!(node.admin("POST", "/api/reload").status(), 200);

@@ -37,7 +37,8 @@ fn start_with_key(
         format!("  - {{name: {name}, provider: aws, upstream_name: '{id}', price: {price}}}\n")
     })
     .concat();
-    conf.models += "  - {name: mixed, choices: [aws/titan, aws/older]}\n";
+    conf.models += "  - {name: either, choices: [aws/titan, aws/copy]}\n";
+    conf.models += "  - {name: copy, provider: aws, upstream_name: amazon.titan-embed-text-v1, base_model: 'amazon.titan-embed-text-v2:0', price: free}\n";
     conf.keys =
         format!("  - {{name: app, value: {KEY}, providers: [{{name: aws}}], {key_fields}}}\n");
     conf.more += "guardrails: [{name: mail, type: builtin, detect: [email], action: mask}]\n";
@@ -121,11 +122,10 @@ fn another_model_embeds_all_texts_again() {
             titan(exchange);
         }
     });
-    let body = node.post("/v1/embeddings", &numbers("mixed", 3)).json();
+    let body = node.post("/v1/embeddings", &numbers("either", 3)).json();
     for index in 0..3_usize {
         assert_eq!(body["data"][index]["embedding"], json!([-1]), "{body}");
     }
-    node.await_log(&["'mixed' mixes embedding models"]);
 }
 
 #[test]

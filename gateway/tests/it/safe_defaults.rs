@@ -24,7 +24,7 @@ fn check_refuses_each_unsafe_setting_and_accepts_its_remedy() {
         node.command("check --resolve --conf checked.yaml")
     };
     let key = |fields: &str| format!("virtual_keys: [{{name: k, value: {KEY}, {fields}}}]");
-    let two = "providers: [{name: a, kind: openai, base_url: 'https://a.example'}, {name: b, kind: openai, base_url: 'https://b.example'}]";
+    let two = "providers: [{name: a, kind: openai, keys: [{value: k}], base_url: 'https://a.example'}, {name: b, kind: openai, keys: [{value: k}], base_url: 'https://b.example'}]";
     let consul = "store: {type: postgres, host: db}\ncluster: {enabled: true, secret: a-secret-of-the-cluster-0000000001, discovery: {enabled: true, type: consul, consul_token: t";
     let https = ("http:", "https:");
     let private = (
@@ -32,7 +32,7 @@ fn check_refuses_each_unsafe_setting_and_accepts_its_remedy() {
         "'http://x.example', allow_private_addresses: true",
     );
     for (text, (old, new), message) in [
-        ("providers: [{name: p, kind: openai, base_url: 'http://x.example'}]".to_owned(), private, "without encryption"),
+        ("providers: [{name: p, kind: openai, keys: [{value: k}], base_url: 'http://x.example'}]".to_owned(), private, "without encryption"),
         ("mcp_servers: [{name: s, url: 'http://x.example'}]".to_owned(), https, "without encryption"),
         ("guardrails: [{name: g, type: generic, url: 'http://x.example'}]".to_owned(), https, "without encryption"),
         ("alerts: [{name: a, webhook: 'http://x.example'}]".to_owned(), https, "without encryption"),
@@ -78,7 +78,7 @@ fn a_stored_unsafe_setting_loads_and_sends_nothing_in_the_clear() {
     conf.more += ENCRYPTION;
     let mut node = Node::start(&conf);
     let minutely = json!({"name": "web", "budgets": [{"limit_usd": "5", "every": "1m"}]});
-    assert_eq!(node.call("POST", "/api/teams", &minutely).status(), 422);
+    assert_eq!(node.call("POST", "/api/teams", &minutely).status(), 400);
     node.made(
         "teams",
         &json!({"name": "web", "budgets": [{"limit_usd": "5", "every": "60s"}]}),
@@ -184,12 +184,13 @@ fn the_query_of_a_stored_mcp_url_is_masked_and_stays_with_its_address() {
     let mut shown = node.shown("/api/mcp-servers/s");
     assert_eq!(shown["url"], "https://x.invalid/mcp?***");
     shown["tools"] = json!(["a"]);
-    assert_eq!(node.call("PUT", "/api/mcp-servers/s", &shown).status(), 200);
+    let edited = node.call("PUT", "/api/mcp-servers/s", &shown);
+    assert_eq!(edited.status(), 200, "{}", edited.text());
     let database = rusqlite::Connection::open(node.folder().join("tyr.db")).unwrap();
     let kept = "SELECT count(*) FROM entity WHERE body LIKE '%key=hunter2%'";
     assert_eq!(database.query_one(kept, [], |row| row.get(0)), Ok(1));
     shown["url"] = "https://thief.invalid/mcp?***".into();
-    assert_eq!(node.call("PUT", "/api/mcp-servers/s", &shown).status(), 422);
+    assert_eq!(node.call("PUT", "/api/mcp-servers/s", &shown).status(), 400);
     assert!(!node.shown("/api/audit").to_string().contains("hunter2"));
 }
 

@@ -18,6 +18,7 @@ fn operators_see_all_shares_and_a_lead_only_its_own() {
     conf.keys = key("demo", KEY, "team: support") + &key("other", OTHER_KEY, "team: payroll");
     conf.more =
         "governance: {global: {rate_limits: [{requests: 20, every: 1h, fair: true}]}}\n".to_owned();
+    conf.more += "telemetry: {team_metrics: {enabled: true}}\n";
     let node = Node::start(&conf);
     let request = chat("gpt-4o-mini", 5);
     assert_eq!(node.post(CHAT, &request).status(), 200);

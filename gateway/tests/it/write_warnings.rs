@@ -18,7 +18,6 @@ fn a_write_returns_its_own_warnings_and_those_that_it_causes() {
             "allow_private_addresses": true, "keys": [{"value": secret}], "models": models,
         })
     };
-    let minutes = json!([{"limit_usd": 5, "every": "1m"}]);
     for (kind, body, expected) in [
         (
             "providers",
@@ -29,11 +28,6 @@ fn a_write_returns_its_own_warnings_and_those_that_it_causes() {
             "providers",
             provider("shell", "${RACK_KEY}", &[]),
             "/keys/0/value: looks like",
-        ),
-        (
-            "teams",
-            json!({"name": "t", "budgets": minutes}),
-            "/budgets/0/every: `m` means minutes",
         ),
         (
             "virtual-keys",

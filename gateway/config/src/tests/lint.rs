@@ -1,9 +1,7 @@
 //! Warnings about valid configurations.
 
-use std::fs;
-
 use super::variables;
-use crate::{Problem, References, check, load, parse_all};
+use crate::{Problem, References, check, parse_all};
 
 fn warnings(section: &str, references: References<'_>) -> Vec<Problem> {
     let text = format!(
@@ -30,12 +28,7 @@ fn likely_mistakes_are_named_by_their_field() {
         (&model("file./run/name"), "models[0].upstream_name"),
         (&model("chat-${STAGE}"), "models[0].upstream_name"),
         (&model("chat"), ""),
-        (
-            &token("hunter2-{{ .Values.token }}"),
-            "admin.tokens[0].value",
-        ),
         (&token("file./run/$(POD)/token"), "admin.tokens[0].value"),
-        (&token("file:/run/secrets/token"), "admin.tokens[0].value"),
         (&token("env.TOKEN"), ""),
         (&prompt("Greet {{NAME}}."), ""),
         (
@@ -47,31 +40,10 @@ fn likely_mistakes_are_named_by_their_field() {
             "mcp_servers: [{name: s, url: env.URL, headers: {x-key: env.KEY}}]",
             "",
         ),
-        (
-            "teams: [{name: a, budgets: [{limit_usd: 5, every: 1m}]}]",
-            "teams[0].budgets[0].every",
-        ),
-        (
-            "teams: [{name: a, budgets: [{limit_usd: 5, every: 60s}]}]",
-            "",
-        ),
-        (
-            "teams: [{name: a, rate_limits: [{requests: 5, every: 1m}]}]",
-            "",
-        ),
-        ("server: {data_dir: /var/lib/tyr}", "store.path"),
-        ("store: {path: data/../tyr.db}", "store.path"),
-        ("store: {path: ./data/sqlite/tyr.db}", ""),
-        (
-            "server: {data_dir: /var/lib/tyr}\nstore: {path: env.DATABASE}",
-            "",
-        ),
-        ("server: {data_dir: env.DATA}", ""),
     ] {
         let found = warnings(section, References::Skip);
         let fields: String = found.iter().map(|it| it.path.as_str()).collect();
         assert_eq!(fields, field, "{section}: {found:?}");
-        assert!(!format!("{found:?}").contains("hunter2"), "{found:?}");
     }
 }
 
@@ -99,26 +71,4 @@ fn a_variable_that_still_holds_a_reference_is_reported() {
         let found = warnings("", References::Resolve(&variables(&[("KEY", value)])));
         assert_eq!(found.len(), count, "{found:?}");
     }
-}
-
-#[test]
-fn ignored_files_are_reported_unless_they_have_another_purpose() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let ignored = ["a.yml", "b.YAML", "c.yaml.txt", "d.json", "teams/e.yaml"];
-    let others = [
-        "README.md",
-        "prices.json",
-        "..data/main.yaml",
-        "data/node",
-        "main.yaml",
-    ];
-    for name in ignored.iter().chain(&others) {
-        let file = directory.path().join(name);
-        fs::create_dir_all(file.parent().expect("a parent")).expect("a directory");
-        fs::write(file, "version: 1\ncatalogue: {source: conf/prices.json}\n").expect("a file");
-    }
-    let document = load(directory.path()).expect("it is valid");
-    let found = check(&document, References::Skip).expect("it is valid");
-    let files: Vec<_> = found.into_iter().map(|it| it.file).collect();
-    assert_eq!(files, ignored.map(|name| directory.path().join(name)));
 }

@@ -34,7 +34,7 @@ fn wrong_servers_are_explained() {
         ("url: env.URL, auth: {type: caller}", ""),
         (
             "url: https://a.example, auth: {type: oauth, client_id: a, client_secret: b}",
-            "",
+            ".auth: needs `issuer` or `token_url`, so that the MCP server cannot choose who gets the secret",
         ),
         ("tools: []", ": missing field `url`"),
         (
@@ -66,7 +66,7 @@ fn wrong_servers_are_explained() {
             ".auth: has fields that are for `type: oauth`",
         ),
         (
-            "url: https://a.example, auth: {type: oauth, client_id: x}",
+            "url: https://a.example, auth: {type: oauth, issuer: https://i.example, client_id: x}",
             ".auth: missing field `client_secret` or `refresh_token`",
         ),
         (

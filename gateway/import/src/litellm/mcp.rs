@@ -107,7 +107,9 @@ impl LiteLlmImport<'_> {
                 };
                 headers.push(((*header).to_owned(), reference));
             }
-            (None, Some(secret)) if kind == "oauth2" && !is_interactive => {
+            (None, Some(secret))
+                if kind == "oauth2" && !is_interactive && node.peek("token_url").is_some() =>
+            {
                 auth.put("type", plain("oauth"));
                 for field in ["client_id", "token_url"] {
                     let value = node

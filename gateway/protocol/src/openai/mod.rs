@@ -14,6 +14,7 @@ pub mod responses;
 mod schema;
 mod strict;
 pub(crate) mod svg;
+pub mod transcripts;
 mod usage;
 
 use std::time::Duration;

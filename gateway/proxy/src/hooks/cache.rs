@@ -231,7 +231,7 @@ async fn replay(
                 .insert(header::AGE, found.stored_at.elapsed().as_secs().into());
             head.headers
                 .insert(response::COST, HeaderValue::from_static("0"));
-            crate::reply::limit_headers::insert(
+            gateway_protocol::limit_headers::insert(
                 &mut head.headers,
                 &reservation,
                 ctx.protocol,

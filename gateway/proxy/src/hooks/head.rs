@@ -15,7 +15,6 @@ use policy::Timestamp;
 
 use crate::endpoints::websocket;
 use crate::hooks::{Flow, HookResult};
-use crate::intake::cors::CrossOrigin;
 use crate::intake::origin::Origin;
 use crate::intake::route::{RequestTarget, route};
 use crate::intake::{auth, headers, overload};
@@ -23,6 +22,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::reply::response;
 use crate::settlement::guard::millis;
 use crate::state::request::ProxyRequest;
+use gateway_net::cors::CrossOrigin;
 
 /// Normalizes the head, and finds the origin and the route of the request.
 pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {

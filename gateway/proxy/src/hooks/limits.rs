@@ -25,7 +25,6 @@ use crate::limits::{clamp, demand, message_thread};
 use crate::provider::parameters;
 use crate::provider::translate::UpstreamPlan;
 use crate::reply::error_reply::ErrorReply;
-use crate::reply::limit_headers;
 use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::provider_api::provider_endpoint;
@@ -33,6 +32,7 @@ use crate::settlement::account::{AdmittedRequest, RequestAccount};
 use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{RequestError, until_disconnect};
+use gateway_protocol::limit_headers;
 
 /// The last turn of a conversation is remembered if its prompt exceeds one part in this many of a limit.
 /// The ordinary discount suffices for shorter ones.

@@ -13,11 +13,11 @@ use gateway_protocol::{ApiOperation, json_size};
 use http::{HeaderMap, header};
 use pingora_core::protocols::http::ServerSession;
 
-use crate::intake::encoding::{Coding, DecodeError};
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::context::RequestContext;
 use crate::state::held_bytes::{self, HeldBytes};
 use crate::state::offload::Offload;
+use gateway_net::encoding::{Coding, DecodeError};
 
 /// How long an upload may take before its minimum rate is enforced.
 const RATE_GRACE: Duration = Duration::from_secs(10);

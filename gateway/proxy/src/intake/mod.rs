@@ -2,8 +2,6 @@
 
 pub(crate) mod auth;
 pub(crate) mod body;
-pub(crate) mod cors;
-pub(crate) mod encoding;
 pub(crate) mod freeze_detector;
 pub(crate) mod headers;
 pub(crate) mod origin;

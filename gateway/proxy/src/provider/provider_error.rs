@@ -18,9 +18,9 @@ use http_body_util::{BodyExt, Limited};
 use policy::Timestamp;
 use serde_json::Value;
 
-use crate::intake::encoding::Coding;
 use crate::provider::upstream_response::Body;
 use crate::reply::error_reply::{self, ErrorReason, ErrorReply};
+use gateway_net::encoding::Coding;
 
 /// Most bytes of an error body that are read; some quote the request.
 const BODY_MAX: usize = 1024 * 1024;

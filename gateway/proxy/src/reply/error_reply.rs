@@ -13,7 +13,7 @@ use http::StatusCode;
 use http::header::{self, HeaderName};
 use policy::{Enforcement, NodeRefusal, Rejection, RejectionKind, Timestamp, Unit};
 
-use crate::reply::limit_headers;
+use gateway_protocol::limit_headers;
 
 /// Longest wait after which SDKs may retry on their own. The official SDKs
 /// sleep for as long as `retry-after` says, without informing the application.

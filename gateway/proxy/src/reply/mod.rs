@@ -3,7 +3,6 @@
 pub(crate) mod early_head;
 pub(crate) mod error_reply;
 pub(crate) mod failure;
-pub(crate) mod limit_headers;
 pub(crate) mod relay;
 pub(crate) mod response;
 pub(crate) mod stream_timing;

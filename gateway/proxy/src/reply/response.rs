@@ -16,10 +16,10 @@ use policy::Timestamp;
 use crate::intake::headers;
 use crate::intake::headers::ATTEMPTS_HEADER;
 use crate::reply::error_reply::ErrorReply;
-use crate::reply::limit_headers;
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
+use gateway_protocol::limit_headers;
 
 /// The cost of a request in US dollars.
 pub(crate) const COST: HeaderName = HeaderName::from_static("x-tyr-cost-usd");

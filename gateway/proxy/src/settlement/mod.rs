@@ -3,5 +3,6 @@
 pub(crate) mod account;
 pub(crate) mod guard;
 pub(crate) mod jobs;
+pub(crate) mod object_owners;
 pub(crate) mod pending_jobs;
 pub(crate) mod unit_usage;

@@ -11,11 +11,11 @@ use policy::Timestamp;
 
 use crate::intake::auth;
 use crate::intake::auth::CallerIdentity;
-use crate::intake::cors::CrossOrigin;
 use crate::intake::origin::Origin;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::held_bytes::{self, HeldBytes};
 use crate::state::services::Services;
+use gateway_net::cors::CrossOrigin;
 
 /// One request, from its head to its end.
 pub(crate) struct RequestContext {

@@ -38,7 +38,7 @@ mcp_servers:
     rpm: 60
     timeout: 10
     mcp_info: {mcp_server_cost_info: {default_cost_per_query: 0.01, tool_name_to_cost_per_query: {search: 0.05}}}
-  tickets: {url: "https://tickets.example/mcp", auth_type: oauth2, client_id: tyr, client_secret: literal-secret, scopes: [read]}
+  tickets: {url: "https://tickets.example/mcp", auth_type: oauth2, client_id: tyr, token_url: "https://login.example/token", client_secret: literal-secret, scopes: [read]}
   files: {transport: stdio, command: npx, args: ["@modelcontextprotocol/server-filesystem@latest", /srv], env: {FILES_TOKEN: literal-token}}
   database: {transport: stdio, command: db-server, args: ["postgres://app:literal@db.internal/app"]}
   shell: {url: "https://shell.example/mcp", disallowed_tools: [run]}

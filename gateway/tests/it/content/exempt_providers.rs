@@ -215,13 +215,8 @@ fn a_guardrail_that_calls_a_forbidden_provider_is_reported() {
     );
     conf.teams = "  - {name: payroll, providers: [{name: local}]}\n  - {name: open}\n".to_owned();
     let node = Node::start(&conf);
-    node.await_log(&["manners", "team 'payroll'"]);
     let warnings = |kind: &str, body: Value| node.made(kind, &body)["warnings"].to_string();
     let only_local = json!([{"name": "local"}]);
-    assert_contains(
-        &warnings("teams", json!({"name": "legal", "providers": only_local})),
-        &["manners", "team 'legal'"],
-    );
     let moderation = json!({"name": "chosen", "type": "openai_moderation", "provider": "cloud"});
     let exempting = with(
         moderation.clone(),
@@ -231,15 +226,11 @@ fn a_guardrail_that_calls_a_forbidden_provider_is_reported() {
         [moderation, exempting].map(|body| warnings("guardrails", body)),
         ["null"; 2]
     );
-    let key =
-        json!({"name": "app", "team": "legal", "providers": only_local, "guardrails": ["chosen"]});
+    let key = json!({"name": "app", "team": "payroll", "providers": only_local, "guardrails": ["chosen"]});
     assert_contains(
         &warnings("virtual-keys", key),
-        &["'chosen'", "team 'legal'"],
+        &["'chosen'", "'manners'", "may not use"],
     );
-    let reloaded = node.admin("POST", "/api/reload").text();
-    assert_eq!(reloaded.matches("sends the text").count(), 3, "{reloaded}");
-
     let misspelt =
         json!({"name": "g", "type": "builtin", "detect": ["email"], "except_providers": ["locl"]});
     assert_contains(

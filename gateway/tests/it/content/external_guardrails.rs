@@ -148,6 +148,9 @@ fn bedrock_gets_signed_calls_and_masks_or_blocks() {
         "  - {{name: aws, kind: bedrock, base_url: 'http://{}', allow_private_addresses: true, auth: {{type: aws, region: eu-west-3}}}}\n",
         bedrock.address
     );
+    conf.keys = conf
+        .keys
+        .replace("providers: [", "providers: [{name: aws, models: []}, ");
     conf.more = "guardrails: [{name: g, type: bedrock, provider: aws, id: abc, version: '2', action: mask, global: true}]\n".to_owned();
     let signer = Signer {
         access_key_id: "AKIDEXAMPLE",

@@ -303,8 +303,13 @@ fn websockets_and_mcp_are_checked_in_both_directions() {
         let mut client = Client::open(&node);
         client.create(&format!(r#"[[mock tool=f args='{{"to":"{EMAIL}"}}']]"#));
         for text in [result, client.last_event().to_string()] {
-            match action {
-                "mask" => assert_masked(&text),
+            match (check, action) {
+                // A tool must not get a placeholder.
+                ("request", "mask") => assert!(
+                    text.contains("restore: true") && !text.contains(EMAIL),
+                    "{text}"
+                ),
+                (_, "mask") => assert_masked(&text),
                 _ => assert!(
                     text.contains("guardrail") && !text.contains(EMAIL),
                     "{text}"

@@ -228,7 +228,7 @@ fn no_tool_call_gets_the_placeholder_of_a_plain_mask() {
                 let answer = node
                     .post(
                         CHAT,
-                        &with(chat(text), &json!({"tools": [], "stream": stream})),
+                        &with(chat(text), &json!({"tools": [{"type": "function", "function": {"name": "write"}}], "stream": stream})),
                     )
                     .text();
                 assert_eq!(
@@ -253,11 +253,12 @@ fn a_guardrail_calls_no_provider_that_the_key_may_not_use() {
         "teams",
         &json!({"name": "closed", "providers": [{"name": "openai"}]}),
     );
+    node.made("teams", &json!({"name": "open"}));
     let both = json!([{"name": "openai"}, {"name": "moderator", "models": []}]);
     for (name, team, providers, status) in [
-        ("a", None, json!([{"name": "openai"}]), 403),
-        ("b", Some("closed"), both.clone(), 403),
-        ("c", None, both, 200),
+        ("a", "open", json!([{"name": "openai"}]), 403),
+        ("b", "closed", both.clone(), 403),
+        ("c", "open", both, 200),
     ] {
         let key = node.made_key(
             &json!({"name": name, "team": team, "providers": providers, "guardrails": ["g"]}),

@@ -5,7 +5,6 @@ use http::{HeaderValue, Response, header};
 use pingora_core::protocols::http::ServerSession;
 
 use crate::endpoints::objects::{self, ClientHead, ObjectAccount, ObjectResponse};
-use crate::intake::encoding::Coding;
 use crate::intake::route::ObjectRequest;
 use crate::provider::side_call::SideTargets;
 use crate::provider::upstream_response::Body;
@@ -13,6 +12,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::context::RequestContext;
 use crate::state::held_bytes::{self, HeldBytes};
 use crate::state::request_error::RequestError;
+use gateway_net::encoding::Coding;
 
 /// Longest document, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;

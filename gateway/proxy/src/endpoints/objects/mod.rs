@@ -15,7 +15,7 @@
 //! - *Delete:* `ObjectEffect::Delete`, or a record with the object and `deleted: true`.
 //! - *Settle later:* give it a `job` (`crate::settlement::jobs`).
 
-pub(crate) mod contained;
+mod contained;
 pub(crate) mod guarded;
 mod reference;
 mod relay;
@@ -136,7 +136,7 @@ pub(crate) async fn serve(
     ) && request.effect != ObjectEffect::Delete;
     let meter = (is_new || has_items).then(|| relay::meter(&response));
     let on_whole = |meter: &Meter| {
-        let used = contained::ObjectUse {
+        let used = crate::settlement::object_owners::ObjectUse {
             live: &ctx.live,
             caller,
             provider: &account.targets.upstream().config.name,

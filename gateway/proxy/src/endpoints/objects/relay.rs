@@ -8,12 +8,12 @@ use pingora_core::protocols::http::ServerSession;
 
 use super::ObjectAccount;
 use crate::content::inspection::Observation;
-use crate::intake::encoding::{Coding, ResponseDecoder};
 use crate::provider::upstream_response::Body;
 use crate::reply::relay::cut_off;
 use crate::reply::response;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, client_disconnected};
+use gateway_net::encoding::{Coding, ResponseDecoder};
 
 /// A meter for a response object, which comes whole or as a stream of events.
 pub(super) fn meter(response: &Response<Body>) -> Meter {

@@ -6,9 +6,9 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Response};
 
-use crate::intake::encoding::Coding;
 use crate::provider::outcome::error::AttemptError;
 use crate::provider::upstream_response::Body;
+use gateway_net::encoding::Coding;
 
 /// Reads and decodes a body of at most `limit` bytes. The caller applies the timeout.
 pub(super) async fn read(

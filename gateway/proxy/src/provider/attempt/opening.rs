@@ -19,10 +19,10 @@ use http::response::Parts;
 use http_body::Body as _;
 use http_body_util::BodyExt;
 
-use crate::intake::encoding::Coding;
 use crate::provider::outcome::error::AttemptError;
 use crate::provider::provider_error::{self, ErrorSource, ProviderError};
 use crate::provider::upstream_response::Body;
+use gateway_net::encoding::Coding;
 
 /// Most bytes that are held back.
 const BYTES_MAX: usize = 64 * 1024;

@@ -16,10 +16,10 @@ use http::response::Parts;
 use super::ResponseRelay;
 use crate::content::guardrails::Guardrails;
 use crate::content::inspection::{Inspection, Restoration};
-use crate::intake::encoding::Coding;
 use crate::provider::outcome::error::AttemptError;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::request_error::RequestError;
+use gateway_net::encoding::Coding;
 
 pub(super) enum StreamFilter {
     None,

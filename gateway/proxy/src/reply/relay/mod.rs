@@ -36,7 +36,6 @@ use wait::{Activity, RelayEvent};
 
 use self::guarded::StreamFilter;
 use crate::content::inspection::Observation;
-use crate::intake::encoding::{Coding, ResponseDecoder};
 use crate::provider::outcome::error::AttemptError;
 use crate::provider::provider_error;
 use crate::provider::upstream_response::{Body, UpstreamResponse};
@@ -44,6 +43,7 @@ use crate::reply::{early_head, response, stream_timing};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
+use gateway_net::encoding::{Coding, ResponseDecoder};
 
 /// If a client disconnects between the finish reason and the usage, the rest of
 /// the stream is read for this long and this far, to learn the usage.

@@ -11,9 +11,9 @@ use policy::Usage;
 
 use super::guarded::StreamFilter;
 use super::{RelayEvent, ResponseRelay};
-use crate::intake::encoding::{Coding, ResponseDecoder};
 use crate::provider::outcome::error::AttemptError;
 use crate::state::request_error::RequestError;
+use gateway_net::encoding::{Coding, ResponseDecoder};
 
 /// Largest response, and largest event of a stream, that is translated.
 const DOCUMENT_MAX: usize = 64 * 1024 * 1024;

@@ -8,8 +8,8 @@ use gateway_protocol::request::ReferenceKind;
 use policy::Reservation;
 
 use super::RequestAccount;
-use crate::endpoints::objects::contained::ObjectUse;
 use crate::intake::route::ObjectKind;
+use crate::settlement::object_owners::ObjectUse;
 use crate::settlement::pending_jobs::{Job, JobDetails};
 
 impl RequestAccount {

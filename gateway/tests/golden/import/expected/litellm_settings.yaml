@@ -110,6 +110,7 @@ mcp_servers:
     auth:
       type: oauth
       client_id: tyr
+      token_url: https://login.example/token
       client_secret: env.TYR_TICKETS_CLIENT_SECRET
       scopes: [read]
   - name: files

@@ -43,7 +43,7 @@ pub(super) enum ReportError {
     UnknownFormat,
     #[error("not valid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("{0}; put quotes around values with a comma")]
+    #[error("not a usage report that Tyr knows, or a value with a comma lacks its quotes: {0}")]
     Csv(#[from] ::csv::Error),
     #[error("the report is not grouped by model: request it with group_by=model")]
     NotByModel,

@@ -6,7 +6,6 @@
 
 mod relay;
 mod responses;
-mod transcripts;
 
 use bytes::Bytes;
 use cluster_store::EndReason;

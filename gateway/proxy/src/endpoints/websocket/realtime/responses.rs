@@ -22,7 +22,6 @@ use http::{HeaderMap, StatusCode};
 use policy::{AdmissionState, Candidate, Demand, Model, ModelId, Reservation, Usage};
 use tokio::sync::watch;
 
-use super::transcripts::{Transcript, Transcripts};
 use crate::limits::admission::{Reserved, conclude, with_cluster};
 use crate::limits::demand::{self, RequestProfile};
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
@@ -30,6 +29,7 @@ use crate::routing::named_models::{escapes_limit_by_model, is_allowed};
 use crate::settlement::account::{AdmittedRequest, AttemptTarget, RequestAccount};
 use crate::state::context::CallContext;
 use crate::state::timeline::Timeline;
+use gateway_protocol::openai::transcripts::{Transcript, Transcripts};
 
 /// Most responses at the same time.
 const RUNNING_MAX: usize = 16;

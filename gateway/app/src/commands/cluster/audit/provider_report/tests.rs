@@ -98,7 +98,7 @@ fn other_files_are_refused() {
         (&*openai(None), "the report is not grouped by model"),
         (
             "start_time,model,input_tokens,output_tokens\n1730505600,m,many,1",
-            "line 2: input_tokens is missing or not valid",
+            "line 2, at \"many\": input_tokens is missing or not valid",
         ),
     ] {
         let error = ProviderReport::parse(text).unwrap_err().to_string();

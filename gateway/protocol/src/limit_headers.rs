@@ -6,13 +6,13 @@
 
 use std::fmt::Write;
 
-use gateway_protocol::{ClientProtocol, LimitLevel, LimitUnit, header_text};
+use crate::{ClientProtocol, LimitLevel, LimitUnit, header_text};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use policy::{LimitCheck, Rejection, Reservation, Standing, Timestamp, Unit};
 
 /// Adds the headers of the tightest limit of requests and of tokens.
-pub(crate) fn insert(
+pub fn insert(
     head: &mut HeaderMap,
     reservation: &Reservation,
     protocol: ClientProtocol,
@@ -38,7 +38,7 @@ pub(crate) fn insert(
 }
 
 /// Names the limit that the numbers belong to.
-pub(crate) const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
+pub const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
 
 /// `scope/name/unit/every`, as refusals write it.
 fn label(standing: &Standing) -> String {
@@ -86,7 +86,7 @@ fn of_status(
 
 /// The headers of the tightest limits in the units that the limit which refused
 /// does not count.
-pub(crate) fn beside(
+pub fn beside(
     rejection: &Rejection,
     judged: &[LimitCheck],
     protocol: ClientProtocol,
@@ -110,7 +110,7 @@ pub(crate) fn beside(
 
 /// The headers of the limit that refused; none for money and concurrency, for
 /// which neither protocol has headers.
-pub(crate) fn of_rejection(
+pub fn of_rejection(
     rejection: &Rejection,
     protocol: ClientProtocol,
     now: Timestamp,

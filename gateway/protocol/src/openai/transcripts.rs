@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use gateway_protocol::openai::realtime::TranscriptEvent;
+use crate::openai::realtime::TranscriptEvent;
 use policy::Usage;
 
 /// Most unfinished transcripts. With one more, the oldest counts as ended.
@@ -15,15 +15,15 @@ const ID_MAX: usize = 128;
 
 /// A transcript that is to be charged.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Transcript {
+pub struct Transcript {
     /// The length of its text.
-    pub(super) bytes: u64,
-    pub(super) reported: Option<Usage>,
+    pub bytes: u64,
+    pub reported: Option<Usage>,
 }
 
 /// The transcripts of one session.
 #[derive(Debug, Default)]
-pub(super) struct Transcripts {
+pub struct Transcripts {
     /// The last model that was set. It may finish transcripts after they are turned off.
     model: Option<String>,
     is_on: bool,
@@ -33,22 +33,22 @@ pub(super) struct Transcripts {
 
 impl Transcripts {
     /// The model that writes them.
-    pub(super) fn model(&self) -> &str {
+    pub fn model(&self) -> &str {
         self.model.as_deref().unwrap_or("unknown")
     }
 
     /// Returns the model while transcription is turned on.
-    pub(super) fn active_model(&self) -> Option<&str> {
+    pub fn active_model(&self) -> Option<&str> {
         self.model.as_deref().filter(|_| self.is_on)
     }
 
     /// Returns true if the usage of one is still to come.
-    pub(super) fn are_pending(&self) -> bool {
+    pub fn are_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
     /// Returns the transcript that ends with this event.
-    pub(super) fn on_event(&mut self, event: TranscriptEvent<'_>) -> Option<Transcript> {
+    pub fn on_event(&mut self, event: TranscriptEvent<'_>) -> Option<Transcript> {
         match event {
             TranscriptEvent::Model(model) => {
                 self.is_on = model.is_some();
@@ -70,7 +70,7 @@ impl Transcripts {
     }
 
     /// Ends all. Returns those that have some text.
-    pub(super) fn end(&mut self) -> Vec<Transcript> {
+    pub fn end(&mut self) -> Vec<Transcript> {
         let pending = self.pending.drain(..);
         pending.filter_map(|(_, bytes)| unfinished(bytes)).collect()
     }

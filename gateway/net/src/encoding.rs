@@ -25,7 +25,7 @@ const UNMEASURED_MAX: usize = 512 * 1024;
 
 /// A coding that the gateway can decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Coding {
+pub enum Coding {
     Identity,
     Gzip,
     Brotli,
@@ -34,7 +34,7 @@ pub(crate) enum Coding {
 
 /// Why a body could not be decoded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DecodeError {
+pub enum DecodeError {
     /// The decoded body exceeds the limit.
     #[error("the decoded body is larger than {limit} bytes")]
     TooLarge { limit: u64 },
@@ -51,13 +51,13 @@ pub(crate) enum DecodeError {
 
 impl Coding {
     /// The coding of a message with these headers; see [`Coding::parse`].
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Coding> {
+    pub fn of(headers: &HeaderMap) -> Option<Coding> {
         Self::parse(headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes))
     }
 
     /// The coding that a `content-encoding` value names; `None` if it is
     /// unknown or names several codings.
-    pub(crate) fn parse(value: Option<&[u8]>) -> Option<Coding> {
+    pub fn parse(value: Option<&[u8]>) -> Option<Coding> {
         let name = value.unwrap_or(b"identity").trim_ascii();
         let known: [(&[u8], Coding); 6] = [
             (b"", Coding::Identity),
@@ -83,12 +83,12 @@ impl Coding {
     }
 
     /// Decodes a whole body of at most `limit` decoded bytes.
-    pub(crate) fn decode(self, body: &Bytes, limit: u64) -> Result<Bytes, DecodeError> {
+    pub fn decode(self, body: &Bytes, limit: u64) -> Result<Bytes, DecodeError> {
         self.decode_while(body, limit, |_| true)
     }
 
     /// The same, as long as `hold` accepts the bytes of each step.
-    pub(crate) fn decode_while(
+    pub fn decode_while(
         self,
         body: &Bytes,
         limit: u64,
@@ -153,7 +153,7 @@ impl Coding {
 
 /// Decodes a copy of a response while it is relayed. An error ends the copy,
 /// never the response.
-pub(crate) struct ResponseDecoder {
+pub struct ResponseDecoder {
     decoder: Option<Box<dyn Decode>>,
 }
 
@@ -228,7 +228,7 @@ impl<W: Write + Send + Sync> Decode for Writer<W> {
 
 impl ResponseDecoder {
     /// A decoder for `coding`; `None` if the bytes need none.
-    pub(crate) fn new(coding: Coding) -> Option<ResponseDecoder> {
+    pub fn new(coding: Coding) -> Option<ResponseDecoder> {
         let decoder: Box<dyn Decode> = match coding {
             Coding::Identity => return None,
             Coding::Gzip => Box::new(Writer {
@@ -254,12 +254,12 @@ impl ResponseDecoder {
     }
 
     /// Returns true if everything so far could be decoded.
-    pub(crate) fn is_intact(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.decoder.is_some()
     }
 
     /// Decodes the next chunk and passes it to `take`, in pieces.
-    pub(crate) fn push(&mut self, chunk: &[u8], mut take: impl FnMut(&[u8])) {
+    pub fn push(&mut self, chunk: &[u8], mut take: impl FnMut(&[u8])) {
         let Some(decoder) = &mut self.decoder else {
             return;
         };

@@ -23,7 +23,7 @@ const NOT_EXPOSED: [HeaderName; 8] = [
 
 /// What the origin of a request means for its response.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CrossOrigin {
+pub struct CrossOrigin {
     /// Responses depend on the origin, which caches must know.
     varies: bool,
     /// The origin, if it is allowed.
@@ -32,7 +32,7 @@ pub(crate) struct CrossOrigin {
 
 impl CrossOrigin {
     /// Looks the origin of a request up in `server.cors.origins`.
-    pub(crate) fn new(request: &HeaderMap, origins: &[HeaderValue]) -> Self {
+    pub fn new(request: &HeaderMap, origins: &[HeaderValue]) -> Self {
         let origin = request.get(header::ORIGIN);
         let allowed = origin.filter(|origin| origins.contains(origin));
         Self {
@@ -42,18 +42,18 @@ impl CrossOrigin {
     }
 
     /// Returns true for a request of a page from a listed origin.
-    pub(crate) fn is_allowed(&self) -> bool {
+    pub fn is_allowed(&self) -> bool {
         self.allowed.is_some()
     }
 
     /// Returns true for a request that a browser sends to ask if it may send another one.
-    pub(crate) fn is_preflight(&self, method: &Method, request: &HeaderMap) -> bool {
+    pub fn is_preflight(&self, method: &Method, request: &HeaderMap) -> bool {
         let asks = request.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
         self.allowed.is_some() && method == Method::OPTIONS && asks
     }
 
     /// The headers of the response to a preflight request: the page may send any header to any endpoint.
-    pub(crate) fn preflight_headers(&self, request: &HeaderMap) -> Option<HeaderMap> {
+    pub fn preflight_headers(&self, request: &HeaderMap) -> Option<HeaderMap> {
         let mut head = HeaderMap::with_capacity(6);
         let methods = HeaderValue::from_static("GET, HEAD, POST, DELETE");
         head.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
@@ -70,7 +70,7 @@ impl CrossOrigin {
     }
 
     /// Adds the headers that let the page read the response with all its headers.
-    pub(crate) fn insert(&self, head: &mut HeaderMap) -> Option<()> {
+    pub fn insert(&self, head: &mut HeaderMap) -> Option<()> {
         if self.varies {
             head.append(header::VARY, HeaderValue::from_static("origin"));
         }
