@@ -39,7 +39,7 @@ tyr:
     enabled: false
     type: mesh                        # mesh | broker
     region: ""
-    existingSecret: ""                # has the cluster secret, 32 or more characters; a new cluster needs it
+    existingSecret: ""                # has the cluster secret, 32 or more characters; default: tyr.encryptionKeySecret
     secretKey: cluster-secret
     peers: []                         # default without discovery: all pods of the release
     gossip:

@@ -536,7 +536,11 @@ def test_a_wrong_type_is_refused_by_its_path(value: str) -> None:
         ({"storage": {"mode": "postgres"}}, "postgresql.external.host: "),
         (merged(CLUSTER, {"storage": {"mode": "sqlite"}}), "storage.mode: "),
         (
-            merged(CLUSTER, nested("tyr.cluster.existingSecret", "")),
+            merged(
+                CLUSTER,
+                nested("tyr.cluster.existingSecret", ""),
+                nested("tyr.encryptionKeySecret.name", ""),
+            ),
             "tyr.cluster.existingSecret: ",
         ),
         (nested("serviceMonitor.enabled", True), "networkPolicy.monitoring: "),
@@ -758,7 +762,6 @@ def test_a_release_that_runs_with_a_wrong_selector_can_be_upgraded() -> None:
 ENCRYPTION_KEY = "file./run/secrets/tyr/encryption-key"
 OWN_SECRET = "file./run/secrets/tyr/cluster-secret"
 WITHOUT_SECRET = merged(CLUSTER, nested("tyr.cluster.existingSecret", ""))
-KEPT = merged(WITHOUT_SECRET, nested("tyr.config.cluster.secret", ENCRYPTION_KEY))
 
 
 def with_server(
@@ -774,7 +777,7 @@ def with_server(
         **objects,
     }
     # Helm asks the server about each kind that it renders or looks up.
-    kinds = {(it["apiVersion"], it["kind"]) for it in manifests(KEPT)}
+    kinds = {(it["apiVersion"], it["kind"]) for it in manifests(CLUSTER)}
     for version, kind in kinds | {("v1", "PersistentVolumeClaim")}:
         group = version.rpartition("/")[0]
         path = f"/apis/{version}" if group else "/api/v1"
@@ -808,49 +811,29 @@ def stateful_sets(*items: Values) -> Values:
     return {"/apis/apps/v1/namespaces/ai/statefulsets": listed}
 
 
-def upgrade(installed: Values | None, values: Values) -> tuple[Values | None, str]:
-    """The configuration and the errors, if `lookup` finds the installed one."""
-    objects: Values = {}
-    if installed:
-        objects["/api/v1/namespaces/ai/configmaps/tyr"] = {
-            "apiVersion": "v1",
-            "kind": "ConfigMap",
-            "data": {"tyr.yaml": yaml.safe_dump(installed)},
-        }
-    done = with_server(objects, values, "configmap.yaml")
-    if done.returncode:
-        return None, done.stderr
-    return yaml.safe_load(yaml.safe_load(done.stdout)["data"]["tyr.yaml"]), ""
-
-
-def test_a_new_cluster_has_a_secret_of_its_own() -> None:
+def test_a_cluster_prefers_a_secret_of_its_own() -> None:
     assert at(rendered(CLUSTER), "Configuration.cluster.secret") == OWN_SECRET
     assert "Secret" not in {it["kind"] for it in manifests(CLUSTER)}
 
 
-def test_a_running_cluster_keeps_the_encryption_key_as_its_secret() -> None:
-    installed = rendered(KEPT)["Configuration"]
-    assert installed["cluster"]["secret"] == ENCRYPTION_KEY
-    assert upgrade(installed, WITHOUT_SECRET) == (installed, "")
+@pytest.mark.parametrize("kind", [{}, BROKER], ids=["mesh", "broker"])
+def test_the_encryption_key_is_the_default_secret(kind: Values) -> None:
+    objects = rendered(merged(WITHOUT_SECRET, kind))
+    assert at(objects, "Configuration.cluster.secret") == ENCRYPTION_KEY
 
 
-@pytest.mark.parametrize(
-    "before", [None, {}, CLUSTER], ids=["nothing", "one node", "own secret"]
-)
-def test_no_other_release_gets_the_encryption_key_as_its_secret(
-    before: Values | None,
-) -> None:
-    installed = None if before is None else rendered(before)["Configuration"]
-    assert "tyr.cluster.existingSecret: " in upgrade(installed, WITHOUT_SECRET)[1]
-
-
-def test_a_render_without_a_cluster_says_how_to_keep_the_secret() -> None:
-    assert f"tyr.config.cluster.secret to {ENCRYPTION_KEY}" in refusal(WITHOUT_SECRET)
+def test_a_secret_in_the_configuration_is_enough() -> None:
+    values = merged(
+        WITHOUT_SECRET,
+        nested("tyr.encryptionKeySecret.name", ""),
+        nested("tyr.config.cluster.secret", "env.SECRET"),
+    )
+    assert at(rendered(values), "Configuration.cluster.secret") == "env.SECRET"
 
 
 def test_pods_accept_each_other_in_the_manuals_move_to_an_own_secret() -> None:
     rows = re.findall(r"(?m)^\| \d \| (.*) \| (.*) \|$", PAGE.read_text())
-    steps = [rendered(KEPT)["Configuration"]["cluster"]]
+    steps = [rendered(WITHOUT_SECRET)["Configuration"]["cluster"]]
     for row in rows:
         cells = zip(("secret", "additional_secrets"), row, strict=True)
         fields = {
@@ -942,7 +925,7 @@ ACCEPTED: dict[str, Values] = {
     "udp": merged(CLUSTER, search("udp", udpBroadcastPort=9999)),
     "mdns": merged(CLUSTER, search("mdns", mdnsService="_tyr._tcp")),
     "broker": merged(CLUSTER, BROKER),
-    "kept secret": KEPT,
+    "default secret": WITHOUT_SECRET,
     "certificates": merged(CLUSTER, FLEET),
 }
 

@@ -88,16 +88,15 @@ cluster:
 The reference to the cluster secret; empty if there is none. The chart never generates one, because it would change with
 each render where `lookup` finds nothing, as in Argo CD.
 
-A cluster that runs with the encryption key as its secret keeps it, or new pods could not talk to old ones.
+The encryption key can stand in: nodes only derive keys from the secret and never send it, all of them have the
+encryption key anyway, and brokers and sites need neither.
 */ -}}
 {{- define "tyr.clusterSecret" -}}
 {{- $secrets := include "tyr.secrets" . | fromYaml -}}
 {{- if hasKey $secrets "cluster-secret" -}}
   file./run/secrets/tyr/cluster-secret
 {{- else if hasKey $secrets "encryption-key" -}}
-  {{- $key := "file./run/secrets/tyr/encryption-key" -}}
-  {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "tyr.fullname" .) | dig "data" "tyr.yaml" "" | fromYaml -}}
-  {{- if eq (dig "cluster" "secret" "" $installed) $key }}{{ $key }}{{ end -}}
+  file./run/secrets/tyr/encryption-key
 {{- end -}}
 {{- end -}}
 

@@ -2,7 +2,6 @@
 {{- define "tyr.validate" -}}
 {{- $problems := list -}}
 {{- $cluster := .Values.tyr.cluster -}}
-{{- $secrets := include "tyr.secrets" . | fromYaml -}}
 {{- $config := include "tyr.config" . | fromYaml -}}
 {{- $ports := include "tyr.optionalPorts" . | fromYaml -}}
 {{- if and (eq .Values.storage.mode "postgres") (not .Values.postgresql.external.host) -}}
@@ -13,11 +12,7 @@
     {{- $problems = append $problems "storage.mode: must be postgres with tyr.cluster.enabled" -}}
   {{- end -}}
   {{- if not (dig "cluster" "secret" "" $config) -}}
-    {{- $problem := printf "tyr.cluster.existingSecret: is required with tyr.cluster.enabled. For a new cluster, name a Secret with 32 or more random characters in its key %s" $cluster.secretKey -}}
-    {{- if hasKey $secrets "encryption-key" -}}
-      {{- $problem = print $problem ". A cluster that already runs without this value must keep its secret: set tyr.config.cluster.secret to file./run/secrets/tyr/encryption-key instead" -}}
-    {{- end -}}
-    {{- $problems = append $problems $problem -}}
+    {{- $problems = append $problems (printf "tyr.cluster.existingSecret: is required with tyr.cluster.enabled, unless tyr.encryptionKeySecret is set. Name a Secret with 32 or more random characters in its key %s" $cluster.secretKey) -}}
   {{- end -}}
   {{- $port := int $cluster.gossip.port -}}
   {{- if eq $port (int $cluster.grpc.port) -}}
