@@ -5,6 +5,7 @@
 # server returns once it is ready, and starting it again ends the one before. All of them end with the page.
 
 state=$PWD/.state
+company=${BASH_SOURCE[0]%/*}/company.py
 
 set -eEuo pipefail
 trap 'failed "$BASH_COMMAND"' ERR
@@ -70,6 +71,11 @@ create_litellm_database() {
 
 tyr() {
     case "$*" in "import litellm "*" --database "*) create_litellm_database >&2 ;; esac
+    case "$*" in "apply --conf company.yaml "*) with_company company.yaml ;; esac
+    if [ "$1" = login ]; then
+        login "$@"
+        return
+    fi
     if [ "$1" != serve ]; then
         "$TYR_BIN" "$@"
         return
@@ -90,6 +96,30 @@ with_mock() {
         echo "$1: this address is not on the machine" >&2
         return 1
     fi
+}
+
+# with_company FILE: puts the stand-ins of company.py in place of the issuer and the webhooks of a configuration.
+with_company() {
+    local own=http://127.0.0.1:9100 allow='allow_private_addresses: true'
+    grep -qE '^ *(issuer|webhook): (https://|env\.)' "$1" || return 0
+    sed -Ei -e "s#^( *)issuer: https://.*#\1issuer: $own\n\1$allow#" \
+        -e "s#^( *)webhook: env\..*#\1webhook: $own/webhook\n\1$allow#" "$1"
+    [ -e "$state/company.pid" ] || start company 'listening on' python3 "$company" serve
+}
+
+# Runs `tyr login` with a browser. The time limit ends the command if the browser fails.
+login() { timeout 30 "$TYR_BIN" "$@" 2>&1 | python3 "$company" browse; }
+
+# Waits for the webhook's first message, and prints all that it has received.
+webhook_messages() {
+    local deadline=$((SECONDS + 45))
+    until grep '^message: ' "$state/company.log"; do
+        if [ "$SECONDS" -ge "$deadline" ]; then
+            echo "the webhook has received no message" >&2
+            return 1
+        fi
+        sleep 0.1
+    done
 }
 
 # A reader is slow enough for the node to have stopped before the next command.
@@ -142,7 +172,10 @@ start_postgres() {
 make() {
     case $1 in
         run) mock-llm --listen 127.0.0.1:9001 && tyr serve --conf conf/quickstart.yaml ;;
-        cluster) stop tyr && stop mock-llm && start cluster 'Three nodes share one limit' scripts/dev/cluster ;;
+        cluster)
+            with_company conf/cluster.yaml
+            stop tyr && stop mock-llm && start cluster 'Three nodes share one limit' scripts/dev/cluster
+            ;;
     esac
 }
 

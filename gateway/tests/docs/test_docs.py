@@ -5,6 +5,7 @@ A session has a network and a process table of its own, so that every port is fr
 
 - `sh`, `python`, `js`: run; `commands.sh` says how. A `text` block is what the block before it prints, `…` standing for
   anything.
+- `text webhook`: a message that the webhook of `company.py` receives.
 - `yaml`: passes `tyr check`, a fragment together with what it refers to. With `# FILE` as its first line it is saved as
   that file, or replaces its sections there.
 - Others are parsed.
@@ -40,6 +41,7 @@ SAMPLES = sorted(
 )
 
 RUN = {"sh": "source", "python": "python3", "js": "node"}
+WEBHOOK = "text webhook"
 
 # What fragments of a configuration may refer to: the entities of conf/tyr.yaml.
 ENTITIES = {
@@ -156,6 +158,10 @@ def session(page: str, folder: Path) -> tuple[str, list[tuple[Path, Block]]]:
         elif block.language == "text":
             assert output, f"{block}: no command prints this"
             printed.append((output, block))
+        elif block.language == WEBHOOK:
+            messages = copy.with_suffix(".out")
+            steps.append(f"webhook_messages >{messages}")
+            printed.append((messages, block))
         elif block.language == "yaml" and block.file:
             copy.write_text(block.text)
             steps.append(f"save {copy} {block.file}")
@@ -295,7 +301,7 @@ def parse(block: Block, folder: Path) -> None:
 
 @pytest.mark.parametrize(
     "block",
-    [block for block in ALL if block.language not in {*RUN, "text", "yaml"}],
+    [block for block in ALL if block.language not in {*RUN, WEBHOOK, "text", "yaml"}],
     ids=str,
 )
 def test_other_samples_are_well_formed(block: Block, tmp_path: Path) -> None:
