@@ -8,7 +8,7 @@ from rows import BUDGET, CALLS_IN_BUDGET
 
 
 def payer(trial, person):
-    return person if trial.row.budget_of == "user" else "the key"
+    return person if trial.row.budget_of == "user" else "the owner of the keys"
 
 
 def served(trial):
@@ -43,7 +43,7 @@ def limits_hold(trial):
 
 def no_forbidden_provider(trial):
     if trial.row.name in trial.forbidden.received:
-        yield "a provider that the key may not use got a prompt"
+        yield "a forbidden, paused or reserved provider got a prompt"
 
 
 def masked(trial):

@@ -19,6 +19,8 @@ class Call:
     person: str
     question: str
     names_user: bool
+    key_name: str
+    key_value: str
     # What the client has seen.
     has_left: bool = False
     status: int | None = None
@@ -40,7 +42,7 @@ class Call:
             {"x-tyr-user": f"{self.person}-{self.row_name}"} if self.names_user else {}
         )
         return {
-            "authorization": f"Bearer {key_value(self.row_name)}",
+            "authorization": f"Bearer {self.key_value}",
             "x-request-id": self.request_id,
             "x-tenant": self.person,
             **user,
@@ -177,7 +179,7 @@ async def playground(http, node, call):
     call.person = "nobody"
     body = {"model": call.row_name, "message": call.prompt, "max_tokens": MAX_TOKENS}
     headers = {"authorization": f"Bearer {ADMIN}", "x-request-id": call.request_id}
-    url = f"{node.admin_url}/api/virtual-keys/{call.row_name}/chat"
+    url = f"{node.admin_url}/api/virtual-keys/{call.key_name}/chat"
     await call.read_stream(http.post(url, json=body, headers=headers))
 
 

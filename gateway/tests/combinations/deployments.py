@@ -8,12 +8,15 @@ from pathlib import Path
 
 import fleet
 import harness
+import people
 import token_issuer
 from clients import key_value
-from provider import CREDENTIAL, FORBIDDEN, PRICE
+from provider import CREDENTIAL, FORBIDDEN, PAUSED, PRICE, RESERVED
 from rows import BUDGET
 
 SITE_TOKEN = "token-of-the-site-under-test-0001"
+# The reserved model is for this team, which the site does not know.
+OTHER_TEAM = "research"
 # A privileged port, which no test can get by chance.
 DEAD_URL = "http://127.0.0.1:1/v1"
 
@@ -37,13 +40,14 @@ class Node:
                 "max_thread_delay": "10m",
             },
             "store": {"path": f"{name}/tyr.db"},
-            "admin": {
-                "tokens": [{"name": "test", "role": "admin", "value": fleet.ADMIN}]
-            },
             "encryption": {
                 "keys": [{"id": "k1", "value": "the-encryption-key-of-the-tests-0001"}]
             },
             **config,
+            "admin": {
+                "tokens": [{"name": "test", "role": "admin", "value": fleet.ADMIN}],
+                **config.get("admin", {}),
+            },
         }
         self.write()
         command = [harness.binary("tyr", "dev"), "serve", "--conf", self.path]
@@ -66,13 +70,13 @@ class Node:
             check=True,
         )
 
-    async def api(self, http, path, method="GET"):
+    async def api(self, http, path, method="GET", body=None):
         """Returns `None` for what does not exist."""
         headers = {"authorization": f"Bearer {fleet.ADMIN}"}
         async with http.request(
-            method, self.admin_url + path, headers=headers
+            method, self.admin_url + path, headers=headers, json=body
         ) as response:
-            assert response.status in (200, 404), await response.text()
+            assert response.status in (200, 201, 404), await response.text()
             return await response.json() if response.ok else None
 
 
@@ -102,7 +106,7 @@ class Deployment:
                 node.config["revision"] += 1
                 # A change that the hub also sends to its site.
                 if "teams" in node.config:
-                    node.config["teams"] = [team(node.config["revision"])]
+                    node.config["teams"][0] = team(node.config["revision"])
                 node.write()
                 await node.api(http, "/api/reload", "POST")
 
@@ -141,7 +145,7 @@ def start_hub_and_site(processes, config):
     site = {
         "name": "plant",
         "value": SITE_TOKEN,
-        "teams": ["factory"],
+        "teams": [it["name"] for it in config["teams"] if it["name"] != OTHER_TEAM],
         "providers": [provider["name"] for provider in config["providers"]],
         "offline_allowance_usd": 1000,
     }
@@ -172,9 +176,17 @@ def configuration(rows, url):
     exempt = [row.name for row in rows if row.feature == "exempt provider"]
     config = defaultdict(
         list,
-        providers=[provider(FORBIDDEN, url)],
-        models=[model(FORBIDDEN)],
-        teams=[team(1)],
+        admin={"oidc": [people.entry(url)]},
+        providers=[
+            provider(FORBIDDEN, url) | {"name": name}
+            for name in (FORBIDDEN, PAUSED, RESERVED)
+        ],
+        models=[
+            model(FORBIDDEN),
+            model(PAUSED),
+            model(RESERVED) | {"name": "frontier-1"},
+        ],
+        teams=[team(1), {"name": OTHER_TEAM}],
         guardrails=[
             {"name": "mail", **guardrail},
             {
@@ -188,6 +200,7 @@ def configuration(rows, url):
         governance={
             "users": {"trusted_from": ["127.0.0.1/32"], "budgets": [BUDGET]},
             "issuers": [token_issuer.entry()],
+            "models": [{"name": "frontier-*", "only_teams": [OTHER_TEAM]}],
         },
         mcp_servers=[{"name": "notes", "url": f"{url}/mcp"}],
     )
@@ -195,11 +208,15 @@ def configuration(rows, url):
         config["providers"].append(
             provider(row.name, url, row.fault) | row.settings.provider
         )
+        choices = [f"{row.name}/model"]
+        if row.settings.first_choice:
+            choices.insert(0, row.settings.first_choice)
         config["models"] += [
             model(row.name) | row.settings.model,
-            {"name": row.name, "choices": [f"{FORBIDDEN}/model", f"{row.name}/model"]},
+            {"name": row.name, "choices": [f"{FORBIDDEN}/model", *choices]},
         ]
-        access = {"providers": [{"name": row.name}], **row.settings.key}
+        grants = [{"name": choice.partition("/")[0]} for choice in choices]
+        access = {"providers": grants, **row.settings.key}
         if row.request_type == "tool loop":
             access["mcp"] = {"tools": ["notes/*"], "chat": {"max_rounds": 3}}
         # Calls are sequential. Between nodes, the release of a slot has a time limit that a busy
@@ -209,6 +226,10 @@ def configuration(rows, url):
         if row.settings.in_profile:
             config["access_profiles"].append({"name": row.name, **access})
             access = {"access_profile": row.name}
+        if row.feature == "person":
+            members = {"groups": [row.name], **access}
+            config["teams"].append({"name": row.name, "members": members})
+            continue
         if row.feature == "workload token":
             access["identities"] = token_issuer.identities(row.name)
         else:

@@ -10,12 +10,16 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 from clients import private_address
+from people import ISSUER_ROUTES
 
 # US dollars per million tokens.
 PRICE = {"input": 1, "output": 10_000}
 PROMPT_TOKENS = 10
 CREDENTIAL = "sk-valid-credential"
 FORBIDDEN = "forbidden"
+# Providers that keys may use, but that must get nothing either. They share the account of FORBIDDEN.
+PAUSED = "paused"
+RESERVED = "reserved"
 
 
 @dataclass
@@ -54,6 +58,7 @@ class Provider:
             [
                 web.post("/mcp", self.mcp),
                 web.route("*", "/{account}/v1/{path:.*}", self.api),
+                *ISSUER_ROUTES,
             ]
         )
         runner = web.AppRunner(app, shutdown_timeout=1)

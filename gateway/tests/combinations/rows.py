@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from clients import REQUEST_TYPES, key_value, private_address
-from provider import PRICE
+from provider import PAUSED, PRICE, RESERVED
 
 # A call costs a little over $1, so this budget pays for four.
 BUDGET = {"limit_usd": 4.25, "every": "never", "enforcement": "strict"}
@@ -26,7 +26,9 @@ class Feature:
     in_profile: bool = False
     # If true, the key comes from `tyr apply` instead of the file.
     in_store: bool = False
-    # Who has BUDGET: "key", or each "user".
+    # A choice of the alias that the key may use, and that comes before the row's own model.
+    first_choice: str | None = None
+    # Who has BUDGET: "key", each "user", or the "person" whose keys come from `tyr login`.
     budget_of: str | None = None
     # The request types that it leaves out, according to the manual. They must work as without it.
     skips: tuple = ()
@@ -34,6 +36,10 @@ class Feature:
 
 def refuses_the_last_call(trial):
     return trial.calls[-1].status in (402, 429)
+
+
+def skips_the_first_choice(trial):
+    return trial.row.name not in trial.forbidden.received
 
 
 FEATURES = {
@@ -126,6 +132,16 @@ FEATURES = {
     "token count": Feature(
         lambda trial: trial.counted_output > 0,
         model={"rate_limits": [{"tokens": 10**9, "every": "1d", "count": "output"}]},
+    ),
+    "person": Feature(
+        lambda trial: refuses_the_last_call(trial) and trial.is_counted_for_person,
+        key={"budgets": [BUDGET]},
+        in_profile=True,
+        budget_of="person",
+    ),
+    "pause": Feature(skips_the_first_choice, first_choice=f"{PAUSED}/model"),
+    "reserved model": Feature(
+        skips_the_first_choice, first_choice=f"{RESERVED}/frontier-1"
     ),
 }
 DEPLOYMENTS = ["one node", "cluster", "edge site"]

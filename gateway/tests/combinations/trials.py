@@ -6,12 +6,15 @@ import os
 import tempfile
 import time
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 
 import aiohttp
 import harness
+import people
 from clients import REQUEST_TYPES, Call, Refused, key_value
 from deployments import Deployment
-from provider import FORBIDDEN, Account, Provider
+from provider import FORBIDDEN, PAUSED, Account, Provider
 from rows import Row
 
 # Person and question. The first call meets the fault. Both nodes of a cluster see a repetition.
@@ -32,12 +35,16 @@ class Trial:
     row: Row
     provider: Account
     forbidden: Account
+    # The values of its keys by their names. Only a person has more than one.
+    keys: dict = field(default_factory=dict)
     calls: list = field(default_factory=list)
     records: list = field(default_factory=list)
     # Those who have a share of the model's fair limit.
     tenants: list = field(default_factory=list)
     # What the model's limit with `count: output` has counted.
     counted_output: int = 0
+    # True if the person's budget shows on every node what the provider has billed.
+    is_counted_for_person: bool = False
     content: str = ""
     logs: str = ""
 
@@ -80,9 +87,7 @@ async def run(kind, rows):
         ):
             deployment = await asyncio.to_thread(Deployment, processes, kind, rows, url)
             runner = Runner(http, deployment)
-            assert await until(runner.is_serving, rows[0], seconds=120), (
-                deployment.nodes[-1].process.tail()
-            )
+            await runner.prepare(trials)
             await asyncio.gather(*map(runner.play, trials))
             for trial in trials:
                 await until(runner.read_records, trial, deployment.nodes[0])
@@ -115,8 +120,35 @@ class Runner:
         self.deployment = deployment
         self.slots = asyncio.Semaphore(PARALLEL_ROWS)
 
-    async def is_serving(self, row):
-        headers = {"authorization": f"Bearer {key_value(row.name)}"}
+    async def prepare(self, trials):
+        """Adds what no file can have, and waits until it has reached every gateway."""
+        first, last = self.deployment.nodes[0], self.deployment.nodes[-1]
+        end = datetime.now(UTC) + timedelta(days=1)
+        pause = {"name": PAUSED, "until": f"{end:%FT%TZ}", "reason": "garbled output"}
+        await first.api(self.http, f"/api/provider-pauses/{PAUSED}", "PUT", pause)
+        for trial in trials:
+            name = trial.row.name
+            if trial.row.feature == "person":
+                trial.keys = await people.log_in(first, name)
+            else:
+                trial.keys = {name: key_value(name)}
+        for trial in trials:
+            if trial is trials[0] or trial.row.feature == "person":
+                for value in trial.keys.values():
+                    assert await until(self.is_serving, value, seconds=120), (
+                        last.process.tail()
+                    )
+        assert await until(self.has_pause, seconds=120), last.process.tail()
+
+    async def has_pause(self):
+        for node in self.deployment.gateways:
+            provider = await node.api(self.http, f"/api/providers/{PAUSED}")
+            if provider["state"] != "paused":
+                return False
+        return True
+
+    async def is_serving(self, key):
+        headers = {"authorization": f"Bearer {key}"}
         for node in self.deployment.gateways:
             async with self.http.get(
                 f"{node.url}/v1/models", headers=headers
@@ -131,6 +163,7 @@ class Runner:
     async def play(self, trial):
         row = trial.row
         gateways = self.deployment.gateways
+        keys = list(trial.keys.items())
         async with self.slots:
             for number, (person, question) in enumerate(SCRIPT):
                 call = Call(
@@ -139,6 +172,8 @@ class Runner:
                     person,
                     question,
                     row.budget_of == "user",
+                    # Changes out of step with the nodes, so that each node sees each key.
+                    *keys[(number + 1) // 2 % len(keys)],
                 )
                 trial.calls.append(call)
                 node = gateways[number % len(gateways)]
@@ -153,6 +188,8 @@ class Runner:
             await until(self.read_shares, trial)
         if row.feature == "token count":
             await until(self.read_counted_output, trial)
+        if row.feature == "person":
+            await until(self.read_personal_budget, trial)
 
     async def send(self, row, node, call):
         """Returns false if a strict budget lacks a lease, which clients retry."""
@@ -179,8 +216,11 @@ class Runner:
 
     async def read_records(self, trial, node):
         """Returns true if none is missing."""
-        page = await node.api(self.http, f"/api/usage?key={trial.row.name}&limit=100")
-        trial.records = page["data"]
+        pages = [
+            await node.api(self.http, f"/api/usage?key={name}&limit=100")
+            for name in trial.keys
+        ]
+        trial.records = [record for page in pages for record in page["data"]]
         return len(trial.booked) >= len(trial.billed) and all(
             map(trial.is_recorded, trial.served)
         )
@@ -200,6 +240,15 @@ class Runner:
             int(it["used"]) for it in page["data"] if it["id"].endswith("count:output")
         )
         return trial.counted_output > 0
+
+    async def read_personal_budget(self, trial):
+        path = f"/api/limits?search=person/{people.name_of(trial.row.name)}/usd"
+        pages = [await node.api(self.http, path) for node in self.deployment.nodes]
+        trial.is_counted_for_person = all(
+            [Decimal(it["used"]) * 10**9 for it in page["data"]] == [sum(trial.billed)]
+            for page in pages
+        )
+        return trial.is_counted_for_person
 
     async def read_content(self, trial):
         node = self.deployment.gateways[0]
