@@ -58,6 +58,11 @@ assert.match(await page.getByRole("alert").innerText(), /private/);
 await field("In a private network").check();
 await press("Save");
 assert.doesNotMatch(await page.content(), /sk-of-the-provider/);
+// Only JSON has the field that lets a request direct the mock.
+await follow("Edit");
+await press("JSON");
+await fill({ Definition: JSON.stringify({ ...JSON.parse(await field("Definition").inputValue()), forward_headers: ["x-mock"] }) });
+await press("Save");
 await press("Test connection");
 assert.match(await text(), /passed/);
 await create("Model", { Name: "llama", Provider: "local", "Maximum output": "1000", Input: "2", Output: "4" });
@@ -113,7 +118,7 @@ await status(first, { "x-request-id": "ticket-7", "x-mock": "status=400 code=con
 await go("Requests");
 await fill({ "Request id": "ticket-7" });
 await press("Find");
-await reloadUntil(/context_length_exceeded.*Node\s+n1.*Attempts.*local\/llama/s);
+await reloadUntil(/context_length_exceeded.*Node\s+n1.*Timeline.*local\/llama/s);
 await check("request");
 await go("Requests");
 await fill({ Outcome: "Refused", Team: "support" });
@@ -203,7 +208,9 @@ assert.match(await text(), /would go to/);
 await check("explain");
 
 // A lead gets a role, and manages only that team.
-await create("Role", { Name: "lead", Teams: "support", Resource: "*", Operations: "*" });
+await create("Role", { Name: "lead", Teams: "support" });
+await field("Resource").first().selectOption("*");
+await field("Operations").first().fill("*");
 await press("Save");
 await create("Admin token", { Name: "ann", Role: "lead" });
 await press("Save");
