@@ -45,6 +45,7 @@ fn key(number: u32, shared: &Shared, limit: Option<&Arc<CounterTable>>) -> Virtu
         tags: Default::default(),
         active: true,
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
         name,

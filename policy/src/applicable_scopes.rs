@@ -1,6 +1,6 @@
 //! The scopes whose limits apply to a request, in the order they are checked.
 //!
-//! First the scopes that do not depend on the upstream choice: virtual key,
+//! First the scopes that do not depend on the upstream choice: virtual key, person,
 //! team, customer, user, global. Then those of the choice: the virtual key at
 //! this provider, the provider, the model by its bare name or identity, the provider's
 //! model. Scopes without limits are left out.
@@ -68,6 +68,7 @@ pub(crate) fn for_request<'a>(
         .and_then(|name| snapshot.customer(name));
     [
         key.scope.as_ref(),
+        key.person_scope.as_ref(),
         team.and_then(|team| team.scope.as_ref()),
         customer.and_then(|customer| customer.scope.as_ref()),
         user,

@@ -98,7 +98,7 @@ pub use route::{
 };
 pub use rule::{RouteTarget, Rule, RuleError, RuleFailure, RuleScope, RuleSet, RuleSpec};
 pub use scope::{Customer, ModelRestriction, Scope, ScopeKind, Team, Unit};
-pub use snapshot::{BaseConfig, KeyRefusal, Snapshot};
+pub use snapshot::{BaseConfig, KeyRefusal, Pause, ReservedModels, Snapshot};
 pub use standing::Standing;
 pub use time::{Clock, ManualClock, Timestamp};
 pub use time_zone::{TimeZone, UnknownTimeZone};
@@ -109,5 +109,6 @@ pub use user_hash::hashed_user;
 pub use user_limits::{LimitTemplate, UserLimitAdjustment, UserLimits};
 pub use virtual_key::{
     AllowList, AllowListError, ContentSettings, Grant, KeyHash, KeyOptions, VirtualKey,
+    person_of_key,
 };
 pub use window::{CalendarUnit, Period, PeriodError, WindowKind};

@@ -29,6 +29,8 @@ pub enum ScopeKind {
     Global,
     /// An MCP server.
     McpServer,
+    /// A person with all their keys of `tyr login`, or with one provider (`person/provider`).
+    Person,
 }
 
 /// What a limit counts.
@@ -86,7 +88,7 @@ pub struct Customer {
 }
 
 impl ScopeKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Provider,
         Self::Model,
         Self::VirtualKey,
@@ -96,6 +98,7 @@ impl ScopeKind {
         Self::User,
         Self::Global,
         Self::McpServer,
+        Self::Person,
     ];
 
     /// The word used in counter names, headers and the admin API.
@@ -111,6 +114,7 @@ impl ScopeKind {
             Self::User => "user",
             Self::Global => "global",
             Self::McpServer => "mcp_server",
+            Self::Person => "person",
         }
     }
 

@@ -280,6 +280,7 @@ pub(crate) fn key(name: &str) -> VirtualKey {
         tags: Default::default(),
         active: true,
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
     }

@@ -17,7 +17,7 @@ use crate::tools::ToolList;
 #[derive(Clone, Copy)]
 pub struct KeyHash(pub [u8; 32]);
 
-/// A set of names: nothing, everything, or a list. Names compare exactly.
+/// A set of names: nothing, everything, or a list, in which `*` stands for any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowList(Names);
 
@@ -26,6 +26,8 @@ enum Names {
     All,
     /// Sorted: small, as there may be a million of these.
     Only(Arc<[Box<str>]>),
+    /// At least one of them has a `*`, so each must be tried.
+    Patterns(Arc<[Box<str>]>),
 }
 
 /// Why a list of names is not a valid allow-list.
@@ -76,6 +78,8 @@ pub struct VirtualKey {
     pub tools: Option<Arc<ToolList>>,
     /// Its limits.
     pub scope: Option<Arc<Scope>>,
+    /// The limits that it shares with the other keys of its person.
+    pub person_scope: Option<Arc<Scope>>,
     /// `None` if it has the defaults.
     pub options: Option<Arc<KeyOptions>>,
     /// Labels of its requests, by name.
@@ -93,6 +97,8 @@ pub struct VirtualKey {
 pub struct KeyOptions {
     /// Its grants, tools and limits include those of this profile.
     pub access_profile: Option<Arc<str>>,
+    /// The person whose groups decide its team and access profile.
+    pub person: Option<Arc<str>>,
     pub content: ContentSettings,
     /// The tokens that authenticate as this key.
     pub identities: Vec<Identity>,
@@ -157,10 +163,15 @@ impl VirtualKey {
             .map_or(&[], |options| options.identities.as_slice())
     }
 
-    /// Its limits, then those for each provider.
+    /// The person whose groups decide its access.
+    pub fn person(&self) -> Option<&str> {
+        self.options.as_ref()?.person.as_deref()
+    }
+
+    /// Its limits, those of its person, and then those for each provider.
     pub fn scopes(&self) -> impl Iterator<Item = &Arc<Scope>> {
         let of_grants = self.grants.iter().filter_map(|grant| grant.scope.as_ref());
-        self.scope.iter().chain(of_grants)
+        self.scope.iter().chain(&self.person_scope).chain(of_grants)
     }
 
     /// A key with this name and value that has the same rights, and the same limits for itself.
@@ -181,6 +192,16 @@ impl VirtualKey {
             ..self.clone()
         }
     }
+}
+
+/// Returns the person in the name of a key of `tyr login`, which is `PERSON DEVICE-HASH`; `None` if the
+/// name has another form.
+#[must_use]
+pub fn person_of_key(name: &str) -> Option<&str> {
+    let (person, rest) = name.split_once(' ')?;
+    let (device, hash) = rest.rsplit_once('-')?;
+    let is_hash = hash.len() == 8 && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
+    (is_hash && !device.contains(' ')).then_some(person)
 }
 
 impl AllowList {
@@ -204,6 +225,9 @@ impl AllowList {
         match (wildcard, only.len()) {
             (true, 1) => Ok(Self::all()),
             (true, _) => Err(AllowListError::WildcardWithNames),
+            (false, _) if only.iter().any(|name| name.contains('*')) => {
+                Ok(Self(Names::Patterns(only.into())))
+            }
             (false, _) => Ok(Self(Names::Only(only.into()))),
         }
     }
@@ -214,12 +238,22 @@ impl AllowList {
         self.0 == Names::All
     }
 
+    /// Returns true if the list has this very name, and not just a pattern that covers it.
+    #[must_use]
+    pub fn names(&self, name: &str) -> bool {
+        match &self.0 {
+            Names::All => false,
+            Names::Only(names) | Names::Patterns(names) => names.iter().any(|it| **it == *name),
+        }
+    }
+
     /// Returns true if the list allows `name`.
     #[must_use]
     pub fn allows(&self, name: &str) -> bool {
         match &self.0 {
             Names::All => true,
             Names::Only(names) => names.binary_search_by(|known| (**known).cmp(name)).is_ok(),
+            Names::Patterns(all) => all.iter().any(|pattern| crate::name_matches(pattern, name)),
         }
     }
 }

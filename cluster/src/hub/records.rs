@@ -147,7 +147,7 @@ fn charges_of_unknown_budgets(
 fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
     let is_of_choice = matches!(
         one.scope,
-        ScopeKind::Provider | ScopeKind::VirtualKeyProvider | ScopeKind::Model
+        ScopeKind::Provider | ScopeKind::VirtualKeyProvider | ScopeKind::Model | ScopeKind::Person
     );
     (one.scope, one.unit, one.period, &one.name)
         == (other.scope, other.unit, other.period, &other.name)

@@ -73,8 +73,10 @@ fn changed_budgets(
     let limits = scopes
         .filter(|scope| site.covers(policy, scope.kind, &scope.entity))
         .flat_map(|scope| &scope.limits);
+    // The keys of a person share limits.
+    let mut seen = std::collections::BTreeSet::new();
     limits
-        .filter(|limit| limit.id.unit == Unit::Usd)
+        .filter(|limit| limit.id.unit == Unit::Usd && seen.insert(&limit.id))
         .filter_map(|limit| {
             let counter = limit.seen_counter();
             let told = sent

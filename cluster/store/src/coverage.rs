@@ -93,6 +93,11 @@ fn lacks_records(
             .push(if index == 0 { "(" } else { ", " })
             .push_number(day * day_ms);
     }
-    select.push(")").push_filters(query, store.dialect());
+    // Sums have no requested names, so any of them may include the one that is sought.
+    let mut query = query.clone();
+    query
+        .only
+        .retain(|(group, _)| *group != crate::UsageGroup::RequestedModel);
+    select.push(")").push_filters(&query, store.dialect());
     Ok(!store.texts(select.push(" LIMIT 1"))?.is_empty())
 }

@@ -61,6 +61,8 @@ pub struct SqlDialect {
     pub(super) json_cast: &'static str,
     /// The function that makes a JSON array of its arguments.
     pub(super) json_array: &'static str,
+    /// `policy::person_of_key` of the column `virtual_key`; empty for other keys.
+    pub(super) person: &'static str,
     /// The function for the smaller of two numbers.
     pub(super) least: &'static str,
     /// The expression of the index `usage_record_by_client_id`.

@@ -24,6 +24,10 @@ pub enum UsageGroup {
     Provider,
     /// The name of the provider's credential. Only records have it, and sums do not.
     Credential,
+    /// The person in the name of a key of `tyr login`.
+    Person,
+    /// The name that the client has asked for. Only records have it.
+    RequestedModel,
     /// The value of a tag.
     Tag(String),
 }
@@ -235,7 +239,7 @@ impl SummaryQuery {
     #[must_use]
     pub fn reads_only_records(&self) -> bool {
         self.used_groups()
-            .any(|group| *group == UsageGroup::Credential)
+            .any(|group| matches!(group, UsageGroup::Credential | UsageGroup::RequestedModel))
     }
 
     fn used_groups(&self) -> impl Iterator<Item = &UsageGroup> {
@@ -294,7 +298,7 @@ fn select_records(dialect: SqlDialect) -> String {
     format!(
         "SELECT virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
             coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
-            coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential,
+            coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential, model_requested,
             CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
             CAST(request_id NOT LIKE '%.%' AND {outcome} = 'failed' AS INTEGER) AS failed,
             {input} AS input_tokens, {cache_read} AS cache_read_tokens,
@@ -356,6 +360,8 @@ impl Statement {
             UsageGroup::Model => "model",
             UsageGroup::Provider => "provider",
             UsageGroup::Credential => "credential",
+            UsageGroup::Person => dialect.person,
+            UsageGroup::RequestedModel => "model_requested",
             UsageGroup::Tag(tag) => {
                 let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
@@ -386,7 +392,7 @@ impl Statement {
             let _ = write!(
                 self.text,
                 "{before}SELECT virtual_key, team, customer, user_name, model, provider, tags,
-                    CAST('' AS TEXT) AS credential, {}
+                    CAST('' AS TEXT) AS credential, CAST('' AS TEXT) AS model_requested, {}
                 FROM {table} WHERE length_ms = {} AND ",
                 sums.join(", "),
                 resolution.length_ms()

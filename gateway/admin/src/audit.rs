@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use gateway_config::EntityKind;
+use gateway_config::difference::FURTHER_CHANGES;
+use gateway_config::file::GlobalLimits;
 use gateway_net::clock;
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -72,6 +75,46 @@ pub struct AuditedChange {
     pub key_id: Option<String>,
 }
 
+impl AuditedChange {
+    /// Returns the entities that an apply, a rollback or a reload has changed. Such a row has their fields
+    /// by paths such as `teams[search].budgets[0].limit_usd`.
+    pub fn entities(&self) -> impl Iterator<Item = (EntityKind, &str)> {
+        let fields = self
+            .after
+            .as_ref()
+            .and_then(Value::as_object)
+            .filter(|_| matches!(&*self.action, "apply" | "rollback" | "reload"));
+        let further = fields
+            .and_then(|it| it.get(FURTHER_CHANGES)?.as_array())
+            .into_iter()
+            .flatten();
+        let paths = fields
+            .into_iter()
+            .flat_map(|it| it.keys().map(String::as_str));
+        paths
+            .chain(further.filter_map(Value::as_str))
+            .filter_map(entity_at)
+    }
+}
+
+fn entity_at(path: &str) -> Option<(EntityKind, &str)> {
+    EntityKind::ALL.into_iter().find_map(|kind| {
+        let mut section = kind.section()?.iter();
+        let rest = section.try_fold(path, |rest, field| {
+            rest.trim_start_matches('.').strip_prefix(field)
+        })?;
+        if kind.is_single() {
+            return Some((kind, GlobalLimits::NAME));
+        }
+        let rest = rest.strip_prefix('[')?;
+        Some((
+            kind,
+            rest.split_once("].")
+                .map_or_else(|| rest.strip_suffix(']'), |(name, _)| Some(name))?,
+        ))
+    })
+}
+
 /// A page of the audit log.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct AuditPage {
@@ -122,10 +165,15 @@ impl AuditListQuery {
         let equals = |word: &str, wanted: Option<&str>| {
             wanted.is_none_or(|wanted| stem(word) == stem(wanted))
         };
+        let is_sought = |kind: &str, name: &str| {
+            contains(name, self.search.as_deref()) && equals(kind, self.kind.as_deref())
+        };
         contains(&change.actor, self.actor.as_deref())
-            && contains(&change.name, self.search.as_deref())
+            && (is_sought(&change.kind, &change.name)
+                || change
+                    .entities()
+                    .any(|(kind, name)| is_sought(kind.store_word(), name)))
             && equals(&change.action, self.action.as_deref())
-            && equals(&change.kind, self.kind.as_deref())
             && Timestamp::from_rfc3339(&change.at).is_none_or(|at| period.contains(&at))
     }
 }

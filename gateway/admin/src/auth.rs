@@ -194,6 +194,11 @@ fn authenticate(
                 .issuer(&issuer)
                 .filter(|it| it.has_signed_in(&person));
             let issuer = issuer.ok_or_else(|| unauthorized("this session has ended"))?;
+            let teams = live
+                .entries
+                .names()
+                .memberships
+                .led_teams(&issuer.name, &person.groups);
             Ok(AdminCaller {
                 name: format!("{}/{}", issuer.name, person.name).into(),
                 rights: issuer.rights(&person.groups),
@@ -201,6 +206,11 @@ fn authenticate(
                     .groups
                     .iter()
                     .filter_map(|it| issuer.scoped_roles.get(it).cloned())
+                    .chain((!teams.is_empty()).then(|| ScopedPermissions {
+                        rights: Permissions::of_leads(),
+                        teams,
+                        customers: Vec::new(),
+                    }))
                     .collect(),
                 own_keys: Some(personal_key::all_of(&live, &issuer.name, &person)),
                 peer,

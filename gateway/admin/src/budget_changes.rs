@@ -280,7 +280,7 @@ impl BudgetChanges {
         // Nothing links the two names of a provider, model or server.
         let has_members = matches!(
             kind,
-            ScopeKind::VirtualKey | ScopeKind::Team | ScopeKind::Customer
+            ScopeKind::VirtualKey | ScopeKind::Person | ScopeKind::Team | ScopeKind::Customer
         );
         own.clone()
             .find(|new| new.name == old.name)

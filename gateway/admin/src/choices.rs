@@ -32,6 +32,9 @@ pub struct KeyChoices {
     /// With `key`: one message for each of its providers that its team or customer does not allow.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// With `key`: true if the first of `models` makes embeddings.
+    #[serde(default)]
+    pub embeds: bool,
     /// Where clients send their requests.
     pub gateway_url: String,
 }
@@ -41,13 +44,18 @@ impl KeyChoices {
     pub fn curl(&self, value: &str) -> String {
         let quoted = |text: String| format!("'{}'", text.replace('\'', r"'\''"));
         let model = json!(self.models.first().map_or("MODEL", String::as_str));
+        let (path, input) = match self.embeds {
+            true => ("embeddings", r#""input": "Hello""#),
+            false => (
+                "chat/completions",
+                r#""messages": [{"role": "user", "content": "Hello"}]"#,
+            ),
+        };
         format!(
             "curl {} \\\n  -H {} -H 'content-type: application/json' \\\n  -d {}",
-            quoted(format!("{}/v1/chat/completions", self.gateway_url)),
+            quoted(format!("{}/v1/{path}", self.gateway_url)),
             quoted(format!("authorization: Bearer {value}")),
-            quoted(format!(
-                r#"{{"model": {model}, "messages": [{{"role": "user", "content": "Hello"}}]}}"#
-            )),
+            quoted(format!(r#"{{"model": {model}, {input}}}"#)),
         )
     }
 }
@@ -118,6 +126,7 @@ impl<'a> KeyOwners<'a> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChoicesQuery {
     key: Option<String>,
+    team: Option<String>,
 }
 
 pub(crate) async fn for_keys(
@@ -136,6 +145,15 @@ pub(crate) async fn for_keys(
             .filter(|key| scope.has_key(key))
             .ok_or_else(unknown)?;
         warnings = forbidden_providers(policy, &key);
+        if let Some(end) = key
+            .expires_at
+            .filter(|end| *end <= shared.state.clock.now())
+        {
+            warnings.push(format!(
+                "The key expired at {}, so its requests are refused.",
+                end.to_rfc3339()
+            ));
+        }
         let mut visible = policy::visible_models(policy, &key);
         // The first one serves as the example, so it should be able to chat.
         visible.sort_by_cached_key(|it| {
@@ -144,6 +162,7 @@ pub(crate) async fn for_keys(
                 .map(|id| policy.model(id));
             model.map(|it| {
                 (
+                    embeds(it),
                     it.price.quote(PriceTermsRef::default(), 0).rates.output.0 == 0,
                     it.is_implicit,
                     it.retires.is_some(),
@@ -152,15 +171,35 @@ pub(crate) async fn for_keys(
         });
         models.extend(visible.into_iter().map(|it| it.name));
     }
+    let mut providers = owners.providers();
+    providers.retain(|name| {
+        policy
+            .restrictions(
+                query
+                    .team
+                    .as_deref()
+                    .filter(|team| scope.has_owner(Some(team), None)),
+                None,
+            )
+            .all(|it| it.allows(name, |_| true))
+    });
+    let first = models
+        .first()
+        .and_then(|name| policy.models_named(name).first());
     Ok(Json(KeyChoices {
+        embeds: first.is_some_and(|id| embeds(policy.model(*id))),
         teams: owners.teams(),
         customers: owners.customers(),
-        providers: owners.providers(),
+        providers,
         has_access_profiles: live.has_access_profiles(),
         models,
         warnings,
         gateway_url: gateway_url(&live.redacted, &headers),
     }))
+}
+
+fn embeds(model: &policy::Model) -> bool {
+    model.identity.contains("embed")
 }
 
 fn forbidden_providers(policy: &policy::Snapshot, key: &policy::VirtualKey) -> Vec<String> {

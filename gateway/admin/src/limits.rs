@@ -9,6 +9,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_config::live::LiveConfig;
+use gateway_entities::person_of_limit;
 use gateway_entities::{EntityWriteError, key_of_limit};
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{CounterId, ScopeKind, Timestamp, VirtualKey};
@@ -130,7 +131,10 @@ fn page(
         .iter()
         .flat_map(|_| live.counters.ids(is_sought));
     let of_users = users.filter_map(|id| snapshot.limit(&id, now));
-    let after_key = after.and_then(key_of_limit);
+    let first_key =
+        |person: String| Some(snapshot.keys_of_person(&person).next()?.name.to_string());
+    let after_key =
+        after.and_then(|id| key_of_limit(id).or_else(|| first_key(person_of_limit(id)?)));
     let base: BTreeMap<String, LimitStanding> = match after_key {
         Some(_) => BTreeMap::new(),
         None => snapshot
@@ -147,7 +151,7 @@ fn page(
         .and_then(|key| snapshot.seen_key(key))
         .filter(has_key);
     let begun = begun.map_or_else(Vec::new, |key| {
-        let all = of_key(&key, now);
+        let all = of_key(snapshot, &key, now);
         let shown = all.iter().position(|one| Some(one.id.as_str()) == after);
         // If that limit no longer exists, the page begins with the first of the key.
         all.into_iter().skip(shown.map_or(0, |at| at + 1)).collect()
@@ -156,13 +160,22 @@ fn page(
     let rest = base
         .into_values()
         .chain(begun)
-        .chain(keys.flat_map(|key| of_key(&key, now)))
+        .chain(keys.flat_map(|key| of_key(snapshot, &key, now)))
         .filter(|it| query.has_name(&it.id));
     let (data, next) = take_page(rest, limit, |last| last.id.clone());
     LimitPage { data, next }
 }
 
-fn of_key(key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {
-    let standings = key.scopes().flat_map(|scope| scope_statuses(scope, now));
-    standings.collect()
+/// The limits of a person are listed with the first of their keys.
+fn of_key(snapshot: &policy::Snapshot, key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {
+    let first = key
+        .person()
+        .and_then(|person| snapshot.keys_of_person(person).next());
+    let is_first = first.is_some_and(|first| first.name == key.name);
+    let scopes = key
+        .scopes()
+        .filter(|scope| is_first || scope.kind != ScopeKind::Person);
+    scopes
+        .flat_map(|scope| scope_statuses(scope, now))
+        .collect()
 }

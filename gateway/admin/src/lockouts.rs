@@ -20,6 +20,7 @@ use crate::cluster::AppliedCount;
 use crate::input::{ApiQuery, PathName, parse, problem};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
+use crate::site_confirmation::AwaitedSites;
 use crate::{AdminContext, run_blocking};
 
 /// Whom to lock out.
@@ -41,6 +42,9 @@ pub(crate) struct LockoutResponse {
     holdings: Holdings,
     /// How many of the live nodes apply the lock-out, such as `2/3`; null after a dry run.
     applied_on: Option<AppliedCount>,
+    /// The edge sites that have one of the keys, and have not confirmed its revocation. They may serve it
+    /// until they connect again.
+    unconfirmed_sites: Vec<String>,
 }
 
 /// A page of lock-outs.
@@ -86,11 +90,12 @@ pub(crate) async fn create(
         return Ok(Json(LockoutResponse {
             holdings,
             applied_on: None,
+            unconfirmed_sites: Vec::new(),
         })
         .into_response());
     }
     // Completes even if the caller disconnects.
-    let locking = tokio::spawn(lock_out(shared, caller, owner));
+    let locking = tokio::spawn(lock_out(shared, caller, owner, holdings));
     locking.await.map_err(|_| ApiError::internal())?
 }
 
@@ -98,7 +103,9 @@ async fn lock_out(
     shared: AdminContext,
     caller: AdminCaller,
     owner: Arc<str>,
+    holdings: Holdings,
 ) -> Result<Response, ApiError> {
+    let sites = AwaitedSites::of(&shared, &holdings.virtual_keys);
     // First, because everything below may wait for the store.
     let (account, actor) = (owner.clone(), caller.actor());
     shared
@@ -114,6 +121,7 @@ async fn lock_out(
     let body = LockoutResponse {
         holdings: finished.await?.map_err(incomplete)?,
         applied_on: Some(in_force),
+        unconfirmed_sites: sites.unconfirmed(&shared).await,
     };
     Ok((in_force.header(), Json(body)).into_response())
 }

@@ -9,8 +9,8 @@ use axum::extract::State;
 use axum::extract::rejection::{FormRejection, JsonRejection};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
-use gateway_config::sso::{Person, challenge, personal_key};
-use gateway_entities::{Actor, KeyOffer};
+use gateway_config::sso::{Person, challenge};
+use gateway_entities::Actor;
 use http::{HeaderMap, Method, StatusCode};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -135,26 +135,15 @@ pub(crate) async fn key(
             message,
         ));
     };
-    let Some((owner, owner_name)) = issuer.owner(&grant.person.groups) else {
-        let message = "none of your groups has a team in `admin.oidc`, so you cannot get a key";
-        return Err(ApiError::forbidden(message));
-    };
-    let providers = match &issuer.providers {
-        Some(names) => names.clone(),
-        None => {
-            let all = live.policy.providers().iter();
-            all.map(|provider| provider.name.to_string()).collect()
-        }
-    };
-    let offer = KeyOffer {
-        name: personal_key::name(&issuer.name, &grant.person, &grant.device),
-        owner: (owner, owner_name.to_owned()),
-        providers,
+    let request = gateway_entities::KeyRequest {
+        issuer: issuer.name.to_string(),
+        person: grant.person.clone(),
+        device: grant.device.clone(),
         expires_at: now.plus(KEY_LIFE),
     };
     let session = grant.session();
     let actor = session.actor(&shared, peer);
-    let written = shared.change(move |entities| entities.issue_personal_key(&offer, &actor));
+    let written = shared.change(move |entities| entities.issue_personal_key(&request, &actor));
     let written = written.await??;
     let in_force = shared.wait_applied(written.shown.revision).await;
     let body = json!({
@@ -187,7 +176,7 @@ pub(crate) async fn logout(
         .policy
         .key(&hash)
         .filter(|key| key.hash == hash && !live.policy.is_revoked(&hash))
-        && let Some(person) = personal_key::person_of(&key.name)
+        && let Some(person) = policy::person_of_key(&key.name)
     {
         let actor = Actor {
             peer: sign_in::address(peer).to_string(),

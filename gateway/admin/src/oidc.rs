@@ -67,6 +67,7 @@ pub(crate) struct Callback {
 pub(crate) async fn callback(
     State(shared): State<AdminContext>,
     Query(query): Query<Callback>,
+    peer: Option<axum::Extension<crate::auth::ClientIp>>,
     headers: HeaderMap,
 ) -> Response {
     let now = shared.state.clock.now();
@@ -96,12 +97,28 @@ pub(crate) async fn callback(
     let Ok(_turn) = shared.sign_in_permits.try_acquire() else {
         return session::refused("busy");
     };
-    match issuer.finish(&attempt, &query.code, now).await {
-        Ok(person) if live.is_locked_out(&person.accounts(&issuer.name)) => {
-            tracing::warn!(target: "tyr::audit", issuer = %issuer.name, by = person.name,
-                "sign-in refused: the person is locked out");
-            refused_once(&shared, "locked")
-        }
+    let person = match issuer.finish(&attempt, &query.code, now).await {
+        Ok(person) => person,
+        Err(error) => return without_attempt(&shared, refuse(&issuer.name, &error)),
+    };
+    // A new address does not end the lock-out of the former one.
+    let known = live.entries.find_person(&issuer.name, &person.subject);
+    if live.is_locked_out(&person.accounts(&issuer.name))
+        || known.is_some_and(|(_, it)| live.is_locked_out(&it.accounts()))
+    {
+        tracing::warn!(target: "tyr::audit", issuer = %issuer.name, by = person.name,
+            "sign-in refused: the person is locked out");
+        return refused_once(&shared, "locked");
+    }
+    // First, so that the keys of someone who has lost all their groups stop working.
+    crate::people::record_sign_in(
+        &shared,
+        &issuer.name,
+        &person,
+        crate::sign_in::address(peer),
+    )
+    .await;
+    match issuer.admit(person, live.entries.names()) {
         Ok(person) => {
             tracing::info!(target: "tyr::audit", issuer = %issuer.name, by = person.name, "signed in");
             let signed_in = Session::Person {

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use cluster_store::UsageGroup;
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::{AdminOperation, AdminResource};
-use gateway_config::sso::personal_key;
 use gateway_entities::{Actor, EntityKind, EntityView};
 use policy::{CounterId, ScopeKind, Snapshot, VirtualKey};
 use serde_json::Value;
@@ -109,6 +108,10 @@ impl AccessScope {
             ScopeKind::VirtualKeyProvider => name
                 .rsplit_once('/')
                 .is_some_and(|(key, _)| self.has_key_named(policy, key)),
+            ScopeKind::Person => {
+                let person = name.split('/').next().unwrap_or(name);
+                self.is_all || policy.keys_of_person(person).any(|key| self.has_key(&key))
+            }
             ScopeKind::Team => self.has_owner(Some(name), None),
             ScopeKind::Customer => self.has_owner(None, Some(name)),
             _ => self.is_all,
@@ -164,7 +167,7 @@ impl AccessScope {
             teams.is_some_and(|all| all.iter().all(|it| self.teams.contains(it)))
         };
         let is_new_personal_key = |name: &str| {
-            personal_key::person_of(name).is_some() && live.policy.seen_key(name).is_none()
+            policy::person_of_key(name).is_some() && live.policy.seen_key(name).is_none()
         };
         let problem = match kind {
             _ if self.is_all => return Ok(()),

@@ -105,6 +105,8 @@ pub(crate) enum Command {
 
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
+    /// List changes, newest first; --json has the values before and after. Needs TYR_ADMIN_TOKEN.
+    List(Box<commands::AuditListArgs>),
     /// Check that no row was altered, removed, inserted or moved.
     Verify(ConfArgs),
 }

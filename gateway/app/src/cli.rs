@@ -58,6 +58,7 @@ fn run_command(command: Command) -> Result<ExitCode, CommandError> {
         Command::Audit(AuditCommand::Verify(ConfArgs { conf })) => {
             print(&commands::verify_audit(&conf)?)
         }
+        Command::Audit(AuditCommand::List(arguments)) => print(&commands::list_audit(&arguments)?),
         Command::Cluster(command) => commands::cluster::run(&command)?,
         Command::Prompts(command) => print(&commands::prompts::run(&command)?),
         Command::RotateKeys(ConfArgs { conf }) => print(&commands::rotate_keys(&conf)?),

@@ -13,6 +13,9 @@ use crate::load::Document;
 /// Most changes in one row of the audit log.
 pub const AUDITED_MAX: usize = 1_000;
 
+/// The field of an audit row that lists the changed entities whose fields it leaves out.
+pub const FURTHER_CHANGES: &str = "further changes";
+
 /// A field or an entity that differs. Defaults are filled in, and secrets are masked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigChange {
@@ -90,7 +93,14 @@ pub fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
         after.insert(change.path.clone(), change.after.clone());
     }
     if changes.len() > AUDITED_MAX {
-        after.insert("further changes".to_owned(), "not listed".into());
+        // A search for an entity must still find this row.
+        let rest = changes[AUDITED_MAX..]
+            .iter()
+            .map(|it| it.path.find("].").map_or(&*it.path, |end| &it.path[..=end]));
+        after.insert(
+            FURTHER_CHANGES.to_owned(),
+            BTreeSet::from_iter(rest).into_iter().collect(),
+        );
     }
     [before, after].map(|it| (!changes.is_empty()).then(|| Value::Object(it).to_string()))
 }

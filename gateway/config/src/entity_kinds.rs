@@ -60,6 +60,46 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "gpt-4o-mini", "rate_limits": [{"requests": 600, "every": "1m"}]}"#,
             }
+            /// How end users are identified, and the limits of each.
+            EndUsers: file::EndUsers, Providers "end-users" Admin {
+                store: "end_users",
+                words: "policy for end users",
+                name: "name",
+                file: [single governance.users],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "all", "trusted_from": ["10.0.0.0/8"], "budgets": [{"limit_usd": "5", "every": "1d"}]}"#,
+            }
+            /// Issuers of the tokens of workloads.
+            TokenIssuer: file::TokenIssuer, Providers "token-issuers" Admin {
+                store: "token_issuer",
+                words: "token issuer",
+                name: "name",
+                file: [governance.issuers],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "issuer": "https://id.example", "audience": "tyr", "jwks": "https://id.example/keys"}"#,
+            }
+            /// Webhooks that receive alerts.
+            Alert: file::AlertWebhook, Providers "alerts" Admin {
+                store: "alert",
+                words: "alert webhook",
+                name: "name",
+                file: [alerts],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "new", "webhook": "https://chat.example/hooks/secret", "format": "text"}"#,
+            }
+            /// Providers and models that get no new requests for a time.
+            ProviderPause: file::ProviderPause, RoutingRules "provider-pauses" Operator {
+                store: "provider_pause",
+                words: "pause",
+                name: "name",
+                file: [],
+                resolves: Base,
+                effects: [],
+                example: r#"{"name": "openai", "until": "2030-01-31T18:00:00Z", "reason": "wrong answers"}"#,
+            }
         }
     };
     ($table:ident, $($more:tt)*) => {

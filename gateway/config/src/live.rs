@@ -307,6 +307,9 @@ pub struct AlertChannel {
     pub url: Uri,
     /// Signs them.
     pub secret: Option<Secret>,
+    pub format: crate::file::AlertFormat,
+    /// If set, it receives only the alerts of these teams.
+    pub teams: Option<Vec<String>>,
     /// The alerts that it receives.
     pub on: BTreeSet<AlertKind>,
     /// True if it may have a private address.

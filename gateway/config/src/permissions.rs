@@ -185,6 +185,11 @@ impl Permissions {
         Self::parse_all(all).unwrap_or_default()
     }
 
+    /// What the `leads` of a team may do in it. Reading the prompts of its members takes a role.
+    pub fn of_leads() -> Self {
+        Self::scopable().difference(Self::one(AdminResource::Content, AdminOperation::Read))
+    }
+
     /// Every read but that of content, and `explain:run`.
     fn viewer() -> Self {
         Self::parse_all(["*:read", "explain:run"]).unwrap_or_default()

@@ -115,8 +115,8 @@ impl FieldPath {
             .enumerate()
             .position(|(depth, step)| match step {
                 PathSegment::Index(_) => true,
-                // `governance.global` is an entity outside a list.
-                PathSegment::Key(name) => depth == 1 && name == "global",
+                // `governance.global` and `governance.users` are entities outside a list.
+                PathSegment::Key(name) => depth == 1 && (name == "global" || name == "users"),
             });
         let from = item.map_or(0, |index| index + 1);
         FieldPath(self.0[from..].to_vec())

@@ -12,7 +12,7 @@ use gateway_protocol::vendor;
 use policy::{Dialect, KeyHash};
 use serde_json::{Map, Value};
 
-use super::kept_secrets::credential_redirect;
+use super::kept_secrets::{credential_redirect, keep_renamed_credential};
 use super::{EntityWriteError, PointerProblem, value};
 use gateway_config::de::whole_float;
 use gateway_config::encryption::{BodyError, KeyRing, MASK, SealError, restore_masked};
@@ -78,6 +78,9 @@ pub(super) fn validate(
         floats_as_integers(&mut body);
     }
     problems.extend(credential_redirect(kind, stored, &body));
+    if let (EntityKind::Provider, Some(stored)) = (kind, stored) {
+        keep_renamed_credential(&mut body, stored, ring);
+    }
     let nothing = Value::Object(Map::new());
     if let Err(unkept) = restore_masked(kind.store_word(), &mut body, stored.unwrap_or(&nothing)) {
         problems.extend(unkept.into_iter().map(|unkept| PointerProblem {
@@ -324,6 +327,12 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
         let text = body.pointer(&pointer).and_then(Value::as_str);
         if text.is_some_and(is_reference) {
             problems.push(PointerProblem::new(pointer, NO_REFERENCE));
+        } else if text.is_some_and(|text| text != MASK && text.starts_with(MASK)) {
+            // Storing it would destroy a working credential.
+            problems.push(PointerProblem::new(
+                pointer,
+                "begins with `***`, which only stands for the stored value: give the new one alone",
+            ));
         }
     }
 }
@@ -335,6 +344,9 @@ pub(super) fn reference_fields(kind: EntityKind, body: &Value) -> Vec<String> {
         EntityKind::Model => fields_below(body, "headers").collect(),
         EntityKind::McpServer => mcp_server_texts(body),
         EntityKind::Guardrail => ["/url", "/api_key", "/id"].map(String::from).into(),
+        EntityKind::Alert => ["/webhook", "/secret"].map(String::from).into(),
+        EntityKind::TokenIssuer => vec!["/jwks".to_owned()],
+        EntityKind::EndUsers => vec!["/jwt/jwks".to_owned()],
         _ => Vec::new(),
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use cluster::ConfigurationMark;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::EntityKind;
@@ -46,7 +46,10 @@ pub(crate) fn file_hashes(
     environment: &Environment,
 ) -> ConfigurationMark {
     let mut parts: Vec<(String, [u8; 32])> = Vec::new();
-    for kind in EntityKind::ALL {
+    for kind in EntityKind::ALL
+        .into_iter()
+        .filter(|kind| *kind != EntityKind::Alert)
+    {
         let Some(&[section]) = kind.section() else {
             continue;
         };
@@ -61,11 +64,52 @@ pub(crate) fn file_hashes(
         whole.update(name.as_bytes());
         whole.update(hash);
     }
+    parts.extend(settings(file).map(|(name, value)| {
+        (
+            name.to_owned(),
+            hash([(String::new(), value)].into(), environment),
+        )
+    }));
     ConfigurationMark {
         hash: whole.finalize().into(),
         revision: file.revision.as_ref().and_then(|label| label.number()),
         parts,
     }
+}
+
+/// The policy that version 0.5 does not compare. It is no part of the hash of the whole file, and each
+/// name has a dot, which tells a node to compare it only with peers that report it too.
+fn settings(file: &ConfigFile) -> [(&'static str, Value); 8] {
+    // Addresses and secrets may differ between regions.
+    let portable = |mut body: Value| {
+        for field in [
+            "jwks",
+            "trusted_from",
+            "webhook",
+            "secret",
+            "client_secret",
+            "allow_private_addresses",
+        ] {
+            remove_field(&mut body, field);
+            body.get_mut("jwt").map(|jwt| remove_field(jwt, field));
+        }
+        body
+    };
+    let by_name = |list: Value| {
+        let entities = list.as_array().into_iter().flatten();
+        Value::from_iter(entities.map(|body| (body["name"].to_string(), portable(body.clone()))))
+    };
+    let governance = &file.governance;
+    [
+        ("admin.oidc", by_name(json!(file.admin.oidc))),
+        ("admin.roles", by_name(json!(file.admin.roles))),
+        ("alerts.", by_name(json!(file.alerts))),
+        ("governance.budget_status", json!(governance.budget_status)),
+        ("governance.global", json!(governance.global)),
+        ("governance.issuers", by_name(json!(governance.issuers))),
+        ("governance.models", by_name(json!(governance.models))),
+        ("governance.users", portable(json!(governance.users))),
+    ]
 }
 
 /// The entities of the file by name, without what is not compared.

@@ -31,6 +31,35 @@ pub(super) fn credential_redirect(
     })
 }
 
+/// Gives a provider's credential its stored value if it is `***` and only its name has changed. That is the
+/// case if the list has its former length, and differs in the name at this one position.
+pub(super) fn keep_renamed_credential(
+    body: &mut Value,
+    stored: &Value,
+    ring: &gateway_config::encryption::KeyRing,
+) -> Option<()> {
+    let (old, new) = (stored["keys"].as_array()?, body["keys"].as_array()?);
+    let renamed = Vec::from_iter(
+        (0..old.len()).filter(|at| old.len() == new.len() && old[*at]["name"] != new[*at]["name"]),
+    );
+    let [at] = renamed[..] else {
+        return None;
+    };
+    if new[at]["value"] != MASK {
+        return None;
+    }
+    // The name is part of what is encrypted, so the value must be encrypted anew.
+    let mut opened = stored.clone();
+    ring.open_body(
+        EntityKind::Provider.store_word(),
+        stored["name"].as_str()?,
+        &mut opened,
+    )
+    .ok()?;
+    body["keys"][at]["value"] = opened["keys"][at]["value"].take();
+    Some(())
+}
+
 /// The first changed field that decides who receives the credentials.
 fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<&'static str> {
     let fields: &[&str] = match kind {

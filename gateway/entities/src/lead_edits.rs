@@ -29,6 +29,8 @@ pub enum KeyRestriction {
     LockedAdoption,
     #[error("this change would end or weaken the override of the limit {0}")]
     Override(String),
+    #[error("none of your groups belongs to a team, so you cannot get a key")]
+    NoTeam,
     #[error("your key for this machine is not active")]
     Inactive,
     #[error("your key for this machine has reached the `expires_at` that was set for it")]

@@ -33,6 +33,7 @@ mod many_keys;
 mod new_fields;
 mod notifier;
 mod opening_balance;
+mod pauses;
 pub mod preview;
 pub mod price_schedule;
 pub mod price_sync;
@@ -59,11 +60,11 @@ use gateway_config::index::StoredEntity;
 pub use gateway_config::index::{EntityKind, Holdings, Lockout};
 use gateway_net::upstream::Secret;
 pub use lead_edits::KeyRestriction;
-pub use limits::{current_limit, key_of_limit, limits_of_key};
+pub use limits::{current_limit, key_of_limit, limits_of_key, person_of_limit};
 pub use notifier::ClusterNotifier;
 pub use opening_balance::{BudgetBalance, budget_balance};
 pub(crate) use records::FileKeys;
-pub use records::{KeyOffer, has_session_ended};
+pub use records::{KeyRequest, changed_person, has_session_ended};
 pub use restore::kept_after_restore;
 use serde_json::Value;
 pub use site_tokens::SiteRotation;
@@ -257,7 +258,19 @@ impl EntityService {
 /// An entity of this configuration.
 fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> {
     if let Some(stored) = live.entries.stored(kind, name) {
-        let mut body = presentable(kind, stored);
+        let completed = (kind == EntityKind::VirtualKey)
+            .then(|| live.entries.completed_key(name, &stored.body))
+            .flatten();
+        let mut body = match completed {
+            Some((body, _)) => presentable(
+                kind,
+                &StoredEntity {
+                    body: body.to_string().into(),
+                    revision: stored.revision,
+                },
+            ),
+            None => presentable(kind, stored),
+        };
         if let (EntityKind::AdminToken, Some(fields)) = (kind, body.as_object_mut())
             && let Some(owner) = live.holders(kind, name).into_iter().next()
         {

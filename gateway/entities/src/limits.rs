@@ -73,6 +73,11 @@ pub fn key_of_limit(id: &str) -> Option<String> {
     counter.virtual_key().map(str::to_owned)
 }
 
+/// Returns the person who has the limit with this id, if one has it.
+pub fn person_of_limit(id: &str) -> Option<String> {
+    id.parse::<CounterId>().ok()?.person().map(str::to_owned)
+}
+
 /// Returns the limits of a key, including those at its providers and from its access profile.
 pub fn limits_of_key(policy: &Snapshot, name: &str) -> Vec<Limit> {
     let key = policy.seen_key(name);

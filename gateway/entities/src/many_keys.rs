@@ -125,13 +125,16 @@ fn resolve_one(
     }
     let stored = entries.stored(EntityKind::VirtualKey, name)?;
     let (hash, common) = split(&stored.body, name)?;
+    // The access of a person's key is not in its body.
+    if entries.stored(RecordKind::Login, name).is_some() {
+        return None;
+    }
     if let Some(like) = kinds.get(&common) {
         let like = Arc::clone(like);
         return Some(ResolvedKey { hash, like });
     }
     let plan =
-        resolve::plan_stored_key(name, &stored.body, entries.names(), resolve::Tolerate::NONE)
-            .ok()?;
+        resolve::plan_stored_key(name, &stored.body, entries, resolve::Tolerate::NONE).ok()?;
     if !plan.dangling.is_empty() {
         return None;
     }

@@ -235,7 +235,7 @@ impl PolicySandbox {
         } = &mut self.resolved;
         if policy.key_named(name).is_none() {
             let body = &entries.stored(EntityKind::VirtualKey, name)?.body;
-            let plan = resolve::plan_stored_key(name, body, entries.names(), Tolerate::All).ok()?;
+            let plan = resolve::plan_stored_key(name, body, entries, Tolerate::All).ok()?;
             policy.put_key(
                 0,
                 resolve::build_key(plan, &context(&self.running, &self.counters), entries),

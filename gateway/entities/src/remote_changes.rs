@@ -31,6 +31,8 @@ use gateway_config::resolve::{self, Tolerate};
 pub(super) struct AffectedConfig {
     pub(super) base: bool,
     pub(super) keys: BTreeSet<Arc<str>>,
+    /// All their keys are affected.
+    people: BTreeSet<String>,
     revoked: Vec<(KeyHash, bool)>,
     pub(super) effects: Vec<SideEffect>,
     /// Number of entities in the batch that were new.
@@ -283,9 +285,15 @@ impl EntityService {
         &self,
         state: &ActiveConfigState,
         next: &mut LiveConfig,
-        affected: AffectedConfig,
+        mut affected: AffectedConfig,
     ) {
         let revision = state.revision + 1;
+        affected.keys.extend(
+            affected
+                .people
+                .iter()
+                .flat_map(|person| next.entries.keys_named_after(person)),
+        );
         // A value may move from one of these keys to another, as when an apply renames a key.
         if affected.keys.len() > 1 {
             for name in &affected.keys {
@@ -414,12 +422,15 @@ impl AffectedConfig {
             RebuildScope::Key => {
                 self.keys.insert(Arc::clone(name));
             }
-            RebuildScope::Limit => match limits::key_of_limit(name) {
-                Some(key) => {
-                    self.keys.insert(key.into());
-                }
-                None => self.base = true,
-            },
+            RebuildScope::Person => {
+                self.people.insert(name.to_string());
+            }
+            RebuildScope::Limit => {
+                let (key, person) = (limits::key_of_limit(name), limits::person_of_limit(name));
+                self.base |= key.is_none() && person.is_none();
+                self.keys.extend(key.map(Arc::from));
+                self.people.extend(person);
+            }
             RebuildScope::Nothing => {}
             RebuildScope::Refusal => {
                 if let Some(hash) = parse_hash(name) {
@@ -464,6 +475,7 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
         tags: Tags::new(),
         active: false,
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
     };

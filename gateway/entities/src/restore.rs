@@ -45,6 +45,8 @@ pub fn kept_after_restore(
             | RecordKind::KeyGenerations
             | RecordKind::McpGrant
             | RecordKind::UserErasure
+            | RecordKind::Person
+            | RecordKind::Entity(EntityKind::ProviderPause)
             | RecordKind::LimitReset,
             Some(later),
         ) => Some(later.to_owned()),

@@ -107,7 +107,13 @@ fn reaches(
         EntityKind::LimitOverride => name
             .parse::<CounterId>()
             .is_ok_and(|id| covers(id.scope, &id.entity)),
-        EntityKind::GlobalLimits | EntityKind::ModelLimits => true,
+        EntityKind::ProviderPause => {
+            covers(ScopeKind::Provider, name.split('/').next().unwrap_or(name))
+        }
+        EntityKind::GlobalLimits
+        | EntityKind::ModelLimits
+        | EntityKind::EndUsers
+        | EntityKind::TokenIssuer => true,
         _ if body.is_null() => false,
         EntityKind::Model => body["provider"]
             .as_str()
@@ -123,6 +129,7 @@ fn reaches(
         | EntityKind::Prompt
         | EntityKind::PromptDeployment => true,
         EntityKind::AdminToken
+        | EntityKind::Alert
         | EntityKind::Role
         | EntityKind::McpApproval
         | EntityKind::McpServer

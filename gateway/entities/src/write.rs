@@ -12,7 +12,7 @@ use policy::KeyHash;
 use serde_json::Value;
 
 use super::body::{EntityDraft, invalid, validate};
-use super::limits::{key_of_limit, rebuild_key};
+use super::limits::{key_of_limit, person_of_limit, rebuild_key};
 use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
@@ -150,11 +150,23 @@ impl EntityService {
         body: Value,
         stored: Option<&Value>,
     ) -> Result<EntityDraft, EntityWriteError> {
-        let draft = validate(kind, body, stored, &state.ring)?;
+        let mut draft = validate(kind, body, stored, &state.ring)?;
         self.refuse_new_fields(kind, &draft.body)?;
         match kind {
             EntityKind::LimitOverride => {
                 super::limits::validate_override(live, draft, self.running.parts.clock.now())
+            }
+            EntityKind::ProviderPause => {
+                super::pauses::check(live, &draft.body, self.running.parts.clock.now())
+                    .map(|()| draft)
+            }
+            EntityKind::VirtualKey if stored.is_some() => {
+                super::records::without_assigned_fields(
+                    &live.entries,
+                    &draft.name,
+                    &mut draft.body,
+                );
+                Ok(draft)
             }
             _ => Ok(draft),
         }
@@ -213,7 +225,10 @@ impl EntityService {
         record: Option<RecordWrite>,
     ) -> Result<u64, EntityWriteError> {
         let text = step.body.as_deref().unwrap_or_default();
-        let entries = with(live, step.class, step.name, text);
+        let mut entries = with(live, step.class, step.name, text);
+        if let Some(record) = &record {
+            record.apply(&mut entries, 0);
+        }
         let next = next(&self.running, state, live, entries, step.class, step.name)
             .map_err(|problems| refused(step.class, step.name, problems))?;
         self.commit(state, live, next, step, record)
@@ -345,6 +360,28 @@ pub(super) fn next(
         return rebuild_key(running, state, live, entries, &key);
     }
     let into = running.resolve_with(state, Some(live));
+    let person = if is_limit {
+        person_of_limit(name)
+    } else {
+        (class == RecordKind::Person).then(|| name.to_owned())
+    };
+    if let Some(person) = person {
+        let mut next = LiveConfig {
+            entries,
+            ..live.clone()
+        };
+        // Readers compare revisions, so every change needs a new one, even if the person has no key.
+        next.policy = next.policy.without_key(into.revision, "");
+        for key in next
+            .entries
+            .keys_named_after(&person)
+            .iter()
+            .filter(|key| !live.unresolved.contains_key(*key))
+        {
+            resolve_key(&mut next, key, Tolerate::All, &into)?;
+        }
+        return Ok(next);
+    }
     resolve::base(&state.document, live, &entries, &state.ring, &into)
 }
 
@@ -389,7 +426,7 @@ pub(super) fn resolve_key(
         next.policy = next.policy.without_key(into.revision, name);
         return Ok(());
     };
-    let plan = resolve::plan_stored_key(name, &stored.body, next.entries.names(), tolerate)?;
+    let plan = resolve::plan_stored_key(name, &stored.body, &next.entries, tolerate)?;
     if let Some(duplicate_key) = duplicate_key(next, name, plan.hashes()) {
         let message = format!("has the same value as virtual key '{duplicate_key}'");
         return Err(vec![key_problem(name, "/value", &message)]);

@@ -59,6 +59,7 @@ pub(crate) fn limit_label(id: &CounterId, rank: Option<usize>) -> String {
         id.scope,
         ScopeKind::VirtualKey
             | ScopeKind::VirtualKeyProvider
+            | ScopeKind::Person
             | ScopeKind::Team
             | ScopeKind::Customer
     );
@@ -78,12 +79,16 @@ pub fn of(scopes: &[Arc<Scope>]) -> impl Iterator<Item = &Limit> {
 /// it looks at those that have spent something, and at the first `most` others.
 pub fn scopes(snapshot: &Snapshot, counters: &CounterTable, most: usize) -> Vec<Arc<Scope>> {
     let spent = counters.ids(|id| id.unit == Unit::Usd);
-    let spending = spent
-        .iter()
-        .filter_map(|id| snapshot.seen_key(id.virtual_key()?));
+    let spending = spent.iter().filter_map(|id| match id.person() {
+        Some(person) => snapshot.keys_of_person(person).next(),
+        None => snapshot.seen_key(id.virtual_key()?),
+    });
     let keys = spending.chain(snapshot.keys().take(most));
     let keys: BTreeMap<Arc<str>, _> = keys.map(|key| (Arc::clone(&key.name), key)).collect();
+    // The keys of a person share limits.
+    let mut people = std::collections::BTreeSet::new();
     let keys = keys.values().flat_map(|key| key.scopes());
+    let keys = keys.filter(|scope| scope.kind != ScopeKind::Person || people.insert(&scope.entity));
     snapshot.base_scopes().chain(keys).cloned().collect()
 }
 

@@ -283,7 +283,8 @@ fn seconds_of(millis: i64) -> f64 {
 
 /// Returns `None` for the limit of an end user, because anybody may read the metrics.
 fn label_of(counter: &CounterId) -> Option<String> {
-    (counter.scope != ScopeKind::User).then(|| counter.without_generation().to_string())
+    (!matches!(counter.scope, ScopeKind::User | ScopeKind::Person))
+        .then(|| counter.without_generation().to_string())
 }
 
 /// The word for a state.

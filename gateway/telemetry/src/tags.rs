@@ -1,9 +1,9 @@
 //! Tags: labels of requests, for usage records and reports.
 //!
-//! A client sends them in a header, and a virtual key can have some. Those of the key win, so that a
-//! client cannot change who pays.
+//! A client sends them in a header, and a virtual key and its team can have some. Those of the team win,
+//! and then those of the key, so that a client cannot change who pays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_protocol::header_text;
 use http::{HeaderMap, HeaderName};
@@ -19,6 +19,15 @@ const MOST_OF_VALUE: usize = 80;
 
 /// Tags by name.
 pub type Tags = BTreeMap<String, String>;
+
+/// The tags of all teams.
+#[derive(Clone, Debug, Default)]
+pub struct TeamTags {
+    /// By the name of the team.
+    pub by_team: BTreeMap<String, Tags>,
+    /// The names that any team sets. No client can set one, or it could book to another team's cost centre.
+    pub names: BTreeSet<String>,
+}
 
 /// Why tags are not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,8 +51,13 @@ pub enum TagError {
     TooMany,
 }
 
-/// Returns the tags of a request. Those of its key replace others of the same name.
-pub fn of_request(headers: &HeaderMap, of_key: &Tags) -> Result<Tags, TagError> {
+/// Returns the tags of a request with a key of this team.
+pub fn of_request(
+    headers: &HeaderMap,
+    of_key: &Tags,
+    team: Option<&str>,
+    teams: &TeamTags,
+) -> Result<Tags, TagError> {
     let mut tags = Tags::new();
     for value in headers.get_all(HEADER) {
         let text = header_text::decode(value.as_bytes());
@@ -60,8 +74,16 @@ pub fn of_request(headers: &HeaderMap, of_key: &Tags) -> Result<Tags, TagError> 
             }
         }
     }
+    if !teams.names.is_empty() {
+        tags.retain(|name, _| !teams.names.contains(name));
+    }
     for (name, value) in of_key {
         tags.insert(name.clone(), value.clone());
+    }
+    if !teams.by_team.is_empty()
+        && let Some(of_team) = team.and_then(|team| teams.by_team.get(team))
+    {
+        tags.extend(of_team.clone());
     }
     match tags.len() > MOST {
         true => Err(TagError::TooMany),
@@ -101,7 +123,7 @@ mod tests {
         let of_key = of_key
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()));
-        let tags = of_request(&map, &of_key.collect())?;
+        let tags = of_request(&map, &of_key.collect(), None, &TeamTags::default())?;
         Ok(tags
             .iter()
             .map(|(name, value)| format!("{name}={value}"))

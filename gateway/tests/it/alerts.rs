@@ -302,3 +302,58 @@ fn an_expiring_key_shows_everywhere_but_only_to_its_team() {
         "{output:?}"
     );
 }
+
+#[test]
+fn applied_webhooks_get_their_format_and_only_their_teams() {
+    let provider =
+        Upstream::start(|exchange| exchange.json(200, &chat_completion("pong", 1_800, 0)));
+    let chats = Upstream::start(|exchange| match exchange.seen.path.as_str() {
+        "/busy" => exchange.fail(429, &[("retry-after", "600")]),
+        _ => exchange.reply(200, &[], b"ok"),
+    });
+    let mut conf = Conf::for_upstream(provider.address)
+        .limited("team: search\nbudgets: [{limit_usd: 0.0005, every: 1Y}]");
+    conf.teams = "  - {name: search}\n  - {name: web}\n".to_owned();
+    conf.more = crate::harness::api::ENCRYPTION.to_owned();
+    let node = Node::start(&conf);
+    let rooms = [
+        (
+            "text",
+            "format: text, teams: [search], secret: a-secret-of-16-characters",
+        ),
+        ("card", "format: card, on: [budget]"),
+        ("web", "teams: [web]"),
+        ("busy", "on: [budget]"),
+    ];
+    let rooms = rooms.map(|(name, fields)| format!("  - {{name: {name}, webhook: 'http://{}/{name}', allow_private_addresses: true, {fields}}}\n", chats.address));
+    crate::apply::apply(&node, "", &format!("alerts:\n{}", rooms.concat()));
+    assert_eq!(node.shown("/api/alerts/text")["webhook"], "***");
+    let bodies = |path: &str| {
+        Vec::from_iter(
+            chats
+                .seen()
+                .iter()
+                .filter(|it| it.path == path)
+                .map(Seen::json),
+        )
+    };
+    // The second message comes in a later round, in which the busy webhook must be left alone.
+    for count in [1, 2] {
+        assert_eq!(node.post(CHAT, &chat()).status(), 200);
+        eventually("both rooms have the alert", || {
+            (bodies("/text").len() >= count && bodies("/card").len() >= count).then_some(())
+        });
+    }
+    let text = &verified(chats.seen().iter().find(|it| it.path == "/text").unwrap());
+    assert_eq!(*text, json!({"text": text["text"].as_str().unwrap()}));
+    assert_eq!(
+        bodies("/card")[0]["attachments"][0]["content"]["body"][0]["inlines"][0]["text"],
+        text["text"]
+    );
+    assert_eq!([bodies("/web").len(), bodies("/busy").len()], [0, 1]);
+    let status = node.shown("/api/status").to_string();
+    assert!(
+        status.contains("webhook_failing") && status.contains("429") && !status.contains("/busy"),
+        "{status}"
+    );
+}

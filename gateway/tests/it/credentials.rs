@@ -170,3 +170,28 @@ fn a_request_cannot_name_the_server_that_gets_our_credential() {
     assert_eq!(node.ask(&ask).status(), 200);
     assert_eq!((upstream.count(), other.count()), (1, 0));
 }
+
+#[test]
+fn a_credential_survives_a_rename_and_a_value_pasted_beside_its_mask() {
+    let upstream = Upstream::chat();
+    let mut conf = Conf::for_upstream(upstream.address);
+    conf.more += crate::harness::api::ENCRYPTION;
+    let node = Node::start(&conf);
+    let provider = |label: &str, value: &str| {
+        json!({"name": "own", "base_url": format!("http://{}/v1", upstream.address),
+        "allow_private_addresses": true, "keys": [{"name": label, "value": value}]})
+    };
+    node.made("providers", &provider("main", "sk-that-works"));
+    for (label, value, status) in [("main", "***sk-pasted", 400), ("renamed", "***", 200)] {
+        assert_eq!(
+            node.call("PUT", "/api/providers/own", &provider(label, value))
+                .status(),
+            status
+        );
+    }
+    node.shown("/api/providers/own/test");
+    assert_eq!(
+        upstream.seen().last().unwrap().header("authorization"),
+        Some("Bearer sk-that-works")
+    );
+}

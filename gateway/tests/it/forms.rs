@@ -64,6 +64,14 @@ fn samples(upstream: &Upstream) -> Vec<(EntityKind, Value)> {
             json!({"name": "reseller", "customers": ["c"]}),
         ),
         (
+            EntityKind::ModelLimits,
+            json!({"name": "gpt-4o-mini", "only_teams": ["t"]}),
+        ),
+        (
+            EntityKind::Alert,
+            json!({"name": "a", "webhook": url, "allow_private_addresses": true, "teams": ["t"]}),
+        ),
+        (
             EntityKind::AdminToken,
             json!({"name": "t", "role": "admin", "ceiling": ["usage:read"]}),
         ),

@@ -25,7 +25,11 @@ const MAKE_KEY: May = [true, true, false, true, false];
 const ADMINS: May = [true, false, false, false, false];
 
 /// Kinds of entities, and who may read, create and change them.
-const ENTITIES: [(&str, May, May, May); 19] = [
+const ENTITIES: [(&str, May, May, May); 23] = [
+    ("alerts", READ, ADMINS, ADMINS),
+    ("end-users", READ, ADMINS, ADMINS),
+    ("token-issuers", READ, ADMINS, ADMINS),
+    ("provider-pauses", READ, CHANGE, CHANGE),
     ("global-limits", KEYS, MAKE_KEY, MAKE_KEY),
     ("model-limits", KEYS, MAKE_KEY, MAKE_KEY),
     ("access-profiles", READ, CHANGE, CHANGE),
@@ -65,6 +69,7 @@ const ROUTES: &[(&str, &str, May)] = &[
     ("POST", "/api/content/erase", ADMINS),
     ("POST", "/api/cache/purge", CHANGE),
     ("POST", "/api/plan", CHANGE),
+    ("GET", "/api/people", KEYS),
     ("GET", "/api/lockouts", READ),
     ("POST", "/api/lockouts", ADMINS),
     ("DELETE", "/api/lockouts/x", ADMINS),

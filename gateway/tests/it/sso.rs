@@ -90,14 +90,33 @@ impl Accounts {
     }
 
     pub fn sign_in(&self, node: &Node, name: &str) -> Answer {
+        self.sign_in_with(node, name, &json!({}))
+    }
+
+    /// `changes` replace the usual claims.
+    pub fn sign_in_with(&self, node: &Node, name: &str, changes: &Value) -> Answer {
         let (attempt, query) = begin(node);
         let discovery = self.issuer.seen().pop().expect("a request");
         let url = format!("http://{}", discovery.header("host").expect("a host"));
-        let claims = json!({"iss": url, "aud": "tyr", "exp": FAR, "nonce": query["nonce"],
+        let mut claims = json!({"iss": url, "aud": "tyr", "exp": FAR, "nonce": query["nonce"],
             "sub": format!("id-of-{name}"), "email": format!("{name}@example.com"),
             "groups": ["leads", "devs"]});
+        claims
+            .as_object_mut()
+            .unwrap()
+            .extend(changes.as_object().cloned().unwrap());
         *self.token.lock().unwrap() = Some(self.keys.sign(&claims));
         come_back(node, &attempt, &query["state"])
+    }
+
+    /// Signs someone with these groups in, and returns the value of their key for a machine.
+    pub fn key(&self, node: &Node, name: &str, device: &str, groups: &[&str]) -> String {
+        let session = cookie(&self.sign_in_with(node, name, &json!({"groups": groups})));
+        let answer = redeem(node, &login_code(node, &session, device).expect("a code"));
+        answer.json()["value"]
+            .as_str()
+            .unwrap_or_else(|| panic!("{}", answer.text()))
+            .to_owned()
     }
 
     /// Returns the cookie of a new session.

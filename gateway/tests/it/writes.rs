@@ -493,7 +493,7 @@ fn a_credential_comes_back_masked_and_stays() {
     shown["keys"][0]["value"] = json!("second-credential-0001");
     assert_eq!(node.call("PUT", path, &shown).status(), 200);
     assert_eq!(sent(), "Bearer second-credential-0001");
-    shown["keys"] = json!([{"name": "another", "value": "***"}]);
+    shown["keys"] = json!([{"name": "another", "value": "***"}, {"name": "third", "value": "third-credential-0001"}]);
     let refused = node.call("PUT", path, &shown);
     assert_eq!(refused.status(), 400, "{}", refused.text());
     assert_eq!(pointers(&refused), ["/keys/0/value"]);

@@ -257,7 +257,7 @@ fn is_better_refusal(later: &Rejection, earlier: Option<&Rejection>) -> bool {
     earlier.is_none_or(|earlier| {
         let is_of_caller = matches!(
             earlier.scope,
-            ScopeKind::VirtualKey | ScopeKind::Team | ScopeKind::Customer
+            ScopeKind::VirtualKey | ScopeKind::Person | ScopeKind::Team | ScopeKind::Customer
         );
         earlier.on_tight == OnTight::Refuse
             && !earlier.would_wait()

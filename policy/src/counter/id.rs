@@ -113,6 +113,16 @@ impl CounterId {
         }
     }
 
+    /// The person that the limit belongs to, if any.
+    #[must_use]
+    pub fn person(&self) -> Option<&str> {
+        // The names of people contain no slash.
+        self.entity
+            .split('/')
+            .next()
+            .filter(|_| self.scope == ScopeKind::Person)
+    }
+
     /// The window's length; `None` for requests in flight.
     pub(super) fn length(&self) -> Option<Period> {
         self.period.filter(|_| self.unit != Unit::Concurrent)

@@ -52,6 +52,9 @@ pub enum RouteRefusal {
     /// The remaining choices have no known price, so they are not served.
     #[error("the price of the model is not known yet")]
     PriceUnknown,
+    /// The remaining choices are paused.
+    #[error("the model is paused")]
+    Paused,
 }
 
 /// A request as far as routing sees it.
@@ -153,6 +156,9 @@ pub enum SkipReason {
     /// The price list does not have it yet, or its price has no rate for the endpoint.
     #[error("its price is not known")]
     PriceUnknown,
+    /// An operator has paused it or its provider.
+    #[error("it is paused")]
+    Paused,
 }
 
 /// A choice that is left out.
@@ -173,7 +179,7 @@ pub struct RouteDecision {
     /// evaluation. In a chain, a rule may appear several times.
     pub trace: Vec<RuleStep>,
     /// Choices of the deciding rule that this request cannot use. If no rule
-    /// decided, models that were skipped because their price is unknown.
+    /// decided, models that were skipped because they are paused or their price is unknown.
     pub skipped: Vec<SkippedChoice>,
 }
 

@@ -135,7 +135,7 @@ impl<'a> ResolvedModel<'a> {
 
     /// The default order, without rules: the choices that the key may use, that
     /// can serve the endpoint and that have a known price. Those without a
-    /// price go to `skipped`.
+    /// price and those that are paused go to `skipped`.
     pub(super) fn plain(
         &self,
         snapshot: &Snapshot,
@@ -151,15 +151,21 @@ impl<'a> ResolvedModel<'a> {
         if usable.is_empty() {
             return Err(RouteRefusal::NoCompatibleProvider);
         }
+        let mut refusal = RouteRefusal::PriceUnknown;
         usable.retain(|(id, _)| {
-            let known = snapshot.model(*id).price.covers(request.unit);
-            if !known {
-                skipped.push(SkippedChoice::new(snapshot, *id, SkipReason::PriceUnknown));
-            }
-            known
+            let why = if !snapshot.model(*id).price.covers(request.unit) {
+                SkipReason::PriceUnknown
+            } else if snapshot.is_paused(*id, request.now) {
+                refusal = RouteRefusal::Paused;
+                SkipReason::Paused
+            } else {
+                return true;
+            };
+            skipped.push(SkippedChoice::new(snapshot, *id, why));
+            false
         });
         if usable.is_empty() {
-            return Err(RouteRefusal::PriceUnknown);
+            return Err(refusal);
         }
         Ok(self.arranged(snapshot, usable, request))
     }

@@ -325,6 +325,7 @@ impl<'a> RuleEvaluator<'a> {
             Some(_) if !order::serves(self.snapshot, id, self.request) => SkipReason::OtherDialect,
             Some(_) if pinned.is_some() && has_credential().is_none() => SkipReason::NoCredential,
             Some(_) if !model.price.covers(self.request.unit) => SkipReason::PriceUnknown,
+            Some(_) if self.snapshot.is_paused(id, self.request.now) => SkipReason::Paused,
             Some(grant) => return Some((id, grant.weight)),
         };
         self.skip(SkippedChoice::new(self.snapshot, id, why));
@@ -365,6 +366,7 @@ impl<'a> RuleEvaluator<'a> {
         let any = |why: SkipReason| self.skipped.iter().any(|skipped| skipped.why == why);
         match choices.is_empty() {
             false => Ok(choices),
+            true if any(SkipReason::Paused) => Err(RouteRefusal::Paused),
             true if any(SkipReason::PriceUnknown) => Err(RouteRefusal::PriceUnknown),
             true if any(SkipReason::OtherDialect) => Err(RouteRefusal::NoCompatibleProvider),
             true => Err(RouteRefusal::ModelNotAllowed),

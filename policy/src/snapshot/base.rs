@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use super::{Pause, ReservedModels};
 use crate::model::{Model, ModelId, Provider, ProviderId};
 use crate::name_pattern::undated;
 use crate::route::Nearness;
@@ -19,6 +20,10 @@ pub struct BaseConfig {
     pub providers: Vec<Provider>,
     /// The names of the providers that no key may use on this node.
     pub closed_providers: Vec<Arc<str>>,
+    /// Providers and models that get no requests for a time.
+    pub pauses: Vec<Pause>,
+    /// Models that only some teams may use.
+    pub reserved: Vec<ReservedModels>,
     /// Models, by `ModelId`.
     pub models: Vec<Model>,
     /// Aliases, each with its models in order.
@@ -48,6 +53,8 @@ pub struct BaseConfig {
 pub(super) struct IndexedBase {
     pub(super) providers: Vec<Provider>,
     pub(super) closed_providers: Vec<Arc<str>>,
+    pub(super) pauses: Vec<Pause>,
+    pub(super) reserved: Vec<ReservedModels>,
     pub(super) models: Vec<Model>,
     pub(super) provider_names: HashMap<Arc<str>, ProviderId>,
     pub(super) names: BTreeMap<Arc<str>, Vec<ModelId>>,
@@ -82,6 +89,8 @@ impl IndexedBase {
             nearness: nearness(parts.region.as_ref(), &parts.providers),
             region: parts.region,
             closed_providers: parts.closed_providers,
+            pauses: parts.pauses,
+            reserved: parts.reserved,
             provider_names,
             names,
             qualified,
@@ -118,9 +127,9 @@ fn qualified_names(parts: &BaseConfig) -> HashMap<Box<str>, ModelId> {
     models.collect()
 }
 
-/// The models by their bare names. An implicit model gets its bare name only if
-/// it means nothing else: a model with an entry, an alias, or the full name of a
-/// model. So a pattern of one provider changes no other name.
+/// The models by their bare names. An implicit model gets its bare name only if that means nothing else:
+/// an alias, the full name of a model, or an entry for a different model. So a second provider of a model
+/// adds to the first, but an entry that redirects a name keeps it.
 fn bare_names(
     models: &[Model],
     qualified: &HashMap<Box<str>, ModelId>,
@@ -132,8 +141,13 @@ fn bare_names(
     }
     for (id, model) in ids(models).filter(|(_, model)| model.is_implicit) {
         let name = &model.name;
-        let is_entry = |ids: &Vec<ModelId>| !models[ids[0].0 as usize].is_implicit;
-        let is_taken = names.get(name).is_some_and(is_entry)
+        let is_redirect = |id: &ModelId| {
+            let other = &models[id.0 as usize];
+            !other.is_implicit && undated(&other.identity) != undated(&model.identity)
+        };
+        let is_taken = names
+            .get(name)
+            .is_some_and(|ids| ids.iter().any(is_redirect))
             || aliases.contains_key(name)
             || qualified.contains_key(&**name);
         if !is_taken {

@@ -232,7 +232,10 @@ impl KeyIndex {
         self.after(None)
     }
 
-    pub(super) fn after(&self, name: Option<&str>) -> impl Iterator<Item = Arc<VirtualKey>> {
+    pub(super) fn after<'a>(
+        &'a self,
+        name: Option<&str>,
+    ) -> impl Iterator<Item = Arc<VirtualKey>> + use<'a> {
         let from = match name {
             Some(name) => Bound::Excluded(Arc::<str>::from(name)),
             None => Bound::Unbounded,

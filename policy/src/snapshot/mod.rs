@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 pub use base::BaseConfig;
 pub use keys::KeyRefusal;
+pub use withheld::{Pause, ReservedModels};
 
 use crate::identity::IdentityIndex;
 use crate::model::{Model, ModelId, Provider, ProviderId};
@@ -292,7 +293,10 @@ impl Snapshot {
         key.grants
             .iter()
             .find(|grant| grant.provider == *provider && grant.models.allows(&model.name))
-            .filter(|_| self.owners_allow(key, provider, |models| models.allows(&model.name)))
+            .filter(|_| {
+                self.owners_allow(key, provider, |models| models.allows(&model.name))
+                    && !self.is_model_reserved(key, model)
+            })
     }
 
     /// Returns true if no key may use this provider on this node.
@@ -422,3 +426,4 @@ impl Snapshot {
 
 #[cfg(test)]
 mod tests;
+mod withheld;

@@ -7,6 +7,7 @@ use crate::counter::CounterId;
 use crate::limit::Limit;
 use crate::scope::{Scope, ScopeKind};
 use crate::time::Timestamp;
+use crate::virtual_key::VirtualKey;
 
 impl Snapshot {
     /// The limits of one entity, if it has any. Keeps nothing of a key or user that had no request.
@@ -19,6 +20,12 @@ impl Snapshot {
                 let grants = &self.seen_key(key)?.grants;
                 let grant = grants.iter().find(|grant| &*grant.provider == provider)?;
                 grant.scope.clone()
+            }
+            ScopeKind::Person => {
+                let is_sought =
+                    |scope: &&Arc<Scope>| scope.kind == kind && *scope.entity == *entity;
+                self.keys_of_person(entity.split('/').next()?)
+                    .find_map(|key| key.scopes().find(is_sought).cloned())
             }
             ScopeKind::Team => self.team(entity)?.scope.clone(),
             ScopeKind::Customer => self.customer(entity)?.scope.clone(),
@@ -33,6 +40,28 @@ impl Snapshot {
             ScopeKind::Global => self.global().cloned(),
             ScopeKind::McpServer => self.tool_server(entity)?.scope.clone(),
             ScopeKind::User => self.users()?.peek(entity, now),
+        }
+    }
+
+    /// The keys whose access follows from a person's groups, sorted by name.
+    pub fn keys_of_person<'a>(
+        &'a self,
+        person: &'a str,
+    ) -> impl Iterator<Item = Arc<VirtualKey>> + 'a {
+        let prefix = format!("{person} ");
+        let following = self.keys.after(Some(&prefix));
+        following
+            .take_while(move |key| key.name.starts_with(&prefix))
+            .filter(move |key| key.person() == Some(person))
+    }
+
+    /// The team whose own limit this is, or that of the key or person who has it.
+    #[must_use]
+    pub fn team_of_limit(&self, id: &CounterId) -> Option<Arc<str>> {
+        match (id.virtual_key(), id.person()) {
+            (Some(key), _) => self.seen_key(key)?.team.clone(),
+            (_, Some(person)) => self.keys_of_person(person).next()?.team.clone(),
+            _ => (id.scope == ScopeKind::Team).then(|| Arc::clone(&id.entity)),
         }
     }
 

@@ -415,14 +415,20 @@ pub(super) fn mismatch(
     entity_sync: &EntitySync,
 ) -> Option<Vec<String>> {
     let (mine, theirs) = (entity_sync.configuration()?, theirs?);
-    if mine.hash == theirs.hash {
-        return None;
-    }
+    let has_section =
+        |mark: &ConfigurationMark, name: &str| mark.parts.iter().any(|part| part.0 == name);
+    // Version 0.5 reports no nested section, such as `governance.global`, which is no difference.
+    let differs = |part: &&(String, [u8; 32])| {
+        let sides = [mine, theirs];
+        sides.iter().any(|mark| !mark.parts.contains(part))
+            && (!part.0.contains('.') || sides.iter().all(|mark| has_section(mark, &part.0)))
+    };
     let all = mine.parts.iter().chain(&theirs.parts);
-    let differs =
-        |part: &&(String, [u8; 32])| !mine.parts.contains(part) || !theirs.parts.contains(part);
-    let names: BTreeSet<String> = all.filter(differs).map(|(name, _)| name.clone()).collect();
-    Some(names.into_iter().collect())
+    let names: BTreeSet<String> = all
+        .filter(differs)
+        .map(|(name, _)| name.trim_end_matches('.').to_owned())
+        .collect();
+    (mine.hash != theirs.hash || !names.is_empty()).then(|| names.into_iter().collect())
 }
 
 fn waiting_features(local: &LocalNode) -> Vec<WaitingFeature> {

@@ -36,9 +36,11 @@ impl SiteLimits {
             .policy
             .base_scopes()
             .chain(keys.iter().flat_map(|key| key.scopes()));
+        // The keys of a person share limits.
+        let mut seen = BTreeSet::new();
         scopes
             .flat_map(|scope| &scope.limits)
-            .filter(|limit| is_leased(limit))
+            .filter(|limit| is_leased(limit) && seen.insert(&limit.id))
             .map(|limit| limit.id.clone())
             .collect()
     }

@@ -74,6 +74,17 @@ impl SiteScope {
             ScopeKind::VirtualKeyProvider => entity
                 .rsplit_once('/')
                 .is_some_and(|(key, provider)| may_use(provider) && self.has_key(policy, key)),
+            ScopeKind::Person => {
+                let (person, provider) = entity
+                    .split_once('/')
+                    .map_or((entity, None), |(person, provider)| {
+                        (person, Some(provider))
+                    });
+                provider.is_none_or(may_use)
+                    && policy
+                        .keys_of_person(person)
+                        .any(|key| self.has_team(key.team.as_deref()))
+            }
             ScopeKind::Provider => self.providers.contains(entity),
             ScopeKind::Model => match entity
                 .split_once('/')

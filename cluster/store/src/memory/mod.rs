@@ -90,6 +90,8 @@ fn group_of(record: &UsageRecord, group: &UsageGroup) -> Option<String> {
         UsageGroup::Model => Some(served.unwrap_or(&record.model_requested).clone()),
         UsageGroup::Provider => record.provider.clone(),
         UsageGroup::Credential => record.credential.clone(),
+        UsageGroup::Person => policy::person_of_key(&record.key).map(str::to_owned),
+        UsageGroup::RequestedModel => Some(record.model_requested.clone()),
         UsageGroup::Tag(tag) => record.tags.get(tag).cloned(),
     }
 }

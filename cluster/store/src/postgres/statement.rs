@@ -14,6 +14,7 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     has_usage_gaps: true,
     json_cast: "::jsonb",
     json_array: "json_build_array",
+    person: "coalesce(substring(virtual_key FROM '^([^ ]*) [^ ]*-[0-9a-fA-F]{8}$'), '')",
     least: "least",
     // Not as JSON: one escaped NUL in a record would fail its whole batch.
     client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,

@@ -12,6 +12,9 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     has_usage_gaps: false,
     json_cast: "",
     json_array: "json_array",
+    person: "CASE WHEN virtual_key LIKE '% %-________' AND virtual_key NOT LIKE '% % %'
+        AND substr(virtual_key, -8) NOT GLOB '*[^0-9a-fA-F]*'
+        THEN substr(virtual_key, 1, instr(virtual_key, ' ') - 1) ELSE '' END",
     least: "min",
     client_request_id: "details ->> 'client_request_id'",
     saved: "details ->> 'saved_nano_usd'",

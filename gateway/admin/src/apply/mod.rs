@@ -12,7 +12,6 @@ use axum::{Extension, Json};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::Read;
 use gateway_config::permissions::AdminResource;
-use gateway_config::sso::personal_key;
 use gateway_entities::EntityService;
 use gateway_entities::SiteChange;
 use gateway_entities::apply::{
@@ -259,7 +258,7 @@ fn exported(live: &LiveConfig, caller: &AdminCaller, source: Option<&str>) -> Ex
             let is_wanted = match (source, live.source_of(kind, name)) {
                 // `tyr login` maintains personal keys.
                 (None, None) => {
-                    kind != EntityKind::VirtualKey || personal_key::person_of(name).is_none()
+                    kind != EntityKind::VirtualKey || policy::person_of_key(name).is_none()
                 }
                 (None, Some(_)) => true,
                 (Some(_), own) => own.as_deref() == source,

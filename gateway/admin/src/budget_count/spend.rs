@@ -247,11 +247,15 @@ pub(crate) fn spend_query(
     period: Period,
     now: Timestamp,
 ) -> SummaryQuery {
-    use UsageGroup::{Customer, Key, Model, Provider, Team, User};
+    use UsageGroup::{Customer, Key, Model, Person, Provider, Team, User};
     let name = &*id.entity;
     let owner = match id.scope {
         ScopeKind::Global => Vec::new(),
         ScopeKind::VirtualKey => vec![(Key, name)],
+        ScopeKind::Person => [Person, Provider]
+            .into_iter()
+            .zip(name.split('/'))
+            .collect(),
         ScopeKind::Team => vec![(Team, name)],
         ScopeKind::Customer => vec![(Customer, name)],
         ScopeKind::User => vec![(User, name)],

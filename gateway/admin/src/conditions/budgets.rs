@@ -113,6 +113,8 @@ pub fn threshold(limit: &Limit, now: Timestamp) -> Option<Condition> {
     };
     let id = |threshold: &u64| format!("budget {name} {threshold} {}", period_of(&standing));
     Some(Condition {
+        // Five messages about each of hundreds of people would drown all others.
+        is_silent: standing.scope == ScopeKind::Person,
         included_in: THRESHOLDS[..reached].iter().map(id).collect(),
         ..Condition::new(AlertKind::Budget, THRESHOLD, &name, id(&threshold), text)
     })

@@ -66,6 +66,9 @@ pub struct Condition {
     /// The beginnings of the ids of conditions that include this one.
     #[serde(skip)]
     pub included_in: Vec<String>,
+    /// The team whose budget or key it is about.
+    #[serde(skip)]
+    pub team: Option<String>,
     /// True if webhooks do not receive it.
     #[serde(skip)]
     pub is_silent: bool,
@@ -100,6 +103,7 @@ impl Condition {
             sites: Vec::new(),
             cause: None,
             included_in: Vec::new(),
+            team: None,
             is_silent: false,
         }
     }
@@ -194,6 +198,17 @@ pub struct ConditionBoard {
     /// Conditions of budgets, keys, certificates and sites; `None` before the first scan.
     pub scanned: ArcSwapOption<Vec<Condition>>,
     pub history: Mutex<ConditionHistory>,
+    /// The webhooks that have refused this node's latest message, by name.
+    pub failing_webhooks: Mutex<BTreeMap<String, WebhookFailure>>,
+}
+
+/// Why a webhook has not accepted a message.
+#[derive(Clone, Debug)]
+pub struct WebhookFailure {
+    /// It never has the URL, which may contain a secret.
+    pub error: String,
+    /// When the next message may be sent.
+    pub retry_at: policy::Timestamp,
 }
 
 impl AdminContext {

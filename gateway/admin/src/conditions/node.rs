@@ -18,6 +18,9 @@ pub const NODE_DOWN: &str = "node_down";
 /// The reason for the leases that such a node has left.
 pub const LEASES_STRANDED: &str = "leases_stranded";
 
+/// A failure that is not repeated ends after this time, as when its alert is over or another node sends it.
+const WEBHOOK_FAILURE_KEPT: std::time::Duration = std::time::Duration::from_secs(600);
+
 /// The `degraded` values that webhooks receive. Most others accompany `node_down` or a rollout.
 const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Store, AlertKind::Store),
@@ -144,6 +147,26 @@ impl AdminContext {
         health
     }
 
+    fn webhook_conditions(&self) -> Vec<Condition> {
+        let (live, now) = (self.state.live.load(), self.state.clock.now());
+        let mut failing = self.state.conditions.failing_webhooks.lock();
+        failing.retain(|name, it| {
+            now < it.retry_at.plus(WEBHOOK_FAILURE_KEPT)
+                && live.alerts.iter().any(|channel| *channel.name == **name)
+        });
+        let conditions = failing.iter().map(|(name, failure)| {
+            let text = format!("Alerts do not reach '{name}': {}.", failure.error);
+            Condition::new(
+                AlertKind::Node,
+                "webhook_failing",
+                name,
+                format!("webhook {name}"),
+                text,
+            )
+        });
+        conditions.collect()
+    }
+
     pub(super) fn node_conditions(&self, health: &ClusterResponse) -> Vec<Condition> {
         let problems = health.detail.iter().chain(&health.warnings);
         let mut conditions: Vec<_> = problems
@@ -157,6 +180,7 @@ impl AdminContext {
             node.starts_with("site/") || health.members.iter().any(|it| it.node == *node)
         });
         conditions.extend(holders.into_iter().map(stranded_leases));
+        conditions.extend(self.webhook_conditions());
         if let Some(cluster) = &self.state.cluster {
             let view = cluster.view();
             let down = view

@@ -20,6 +20,7 @@ mod limits;
 mod my_keys;
 mod overview;
 mod page;
+mod people;
 mod playground;
 mod requests;
 mod runbook;
@@ -68,6 +69,8 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
         .route("/limits/watchlist", get(limits::watchlist))
         .route("/limits/one", get(limits::show).post(limits::change))
         .route("/me", get(my_keys::show))
+        .route("/people", get(people::list).post(people::change))
+        .route("/people/one", get(people::show))
         .route("/playground", get(playground::show))
         .route("/runbook", get(runbook::show))
         .route("/explain", get(explain::show).post(explain::run))

@@ -30,6 +30,7 @@ const MENU: [(&str, &[&str]); 6] = [
         "Access",
         &[
             "/config/virtual-keys",
+            "/people",
             "/config/teams",
             "/config/customers",
             "/config/access-profiles",
@@ -37,12 +38,15 @@ const MENU: [(&str, &[&str]); 6] = [
             "/config/global-limits",
             "/config/model-limits",
             "/config/limit-overrides",
+            "/config/end-users",
+            "/config/token-issuers",
         ],
     ),
     (
         "Routing",
         &[
             "/config/providers",
+            "/config/provider-pauses",
             "/config/models",
             "/config/routing-rules",
             "/playground",
@@ -67,6 +71,7 @@ const MENU: [(&str, &[&str]); 6] = [
             "/config/sites",
             "/config/admin-tokens",
             "/config/roles",
+            "/config/alerts",
             "/history",
             "/audit",
         ],
@@ -83,6 +88,9 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
         // Without their health, the reader gets the list of their settings.
         "sites" => (title(name), me.may("sites:read") && !me.may("cluster:read")),
         "global-limits" | "model-limits" => (title(name), me.may_everywhere("limits:read")),
+        "alerts" | "end-users" | "token-issuers" => (title(name), me.may("providers:read")),
+        "provider-pauses" => (title(name), me.may("routing-rules:read")),
+        "people" => (title(name), me.may("virtual-keys:read")),
         "requests" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),

@@ -18,9 +18,27 @@ use crate::usage_report::{Report, ReportRow};
 /// Most rows of the table.
 const ROWS_MAX: usize = 1_000;
 
-const GROUPS: [&str; 6] = ["team", "customer", "key", "user", "model", "provider"];
-const FILTERS: [&str; 8] = [
-    "team", "customer", "key", "user", "model", "provider", "tag", "site",
+const GROUPS: [&str; 8] = [
+    "team",
+    "customer",
+    "person",
+    "key",
+    "user",
+    "model",
+    "requested_model",
+    "provider",
+];
+const FILTERS: [&str; 10] = [
+    "team",
+    "customer",
+    "person",
+    "key",
+    "user",
+    "model",
+    "requested_model",
+    "provider",
+    "tag",
+    "site",
 ];
 const PERIODS: [(&str, &str); 4] = [
     ("", "One sum"),
@@ -167,7 +185,7 @@ fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
             div.filters {
                 (range.fields(api))
                 @for name in GROUPS {
-                    @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {name}"), name, "text")) }
+                    @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {}", name.replace('_', " ")), name, "text")) }
                 }
                 @if super::sites::is_filterable(api) { (filter(api, "Only site", "site", "text")) }
                 label { "Only tag" input name="tag" value=(api.parameter("tag")) placeholder="project=search"; }
@@ -204,6 +222,12 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
         "#Output tokens",
         "#Cost",
     ]);
+    let has_latency = report.compares_models();
+    columns.extend(
+        ["#Mean first byte", "#Mean duration"]
+            .into_iter()
+            .filter(|_| has_latency),
+    );
     let cells =
         |ReportRow {
              from,
@@ -219,7 +243,7 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
             cells.extend(report.group_by.iter().map(|name| {
                 match (name.as_str(), group.get(name)) {
                     ("key", Some(Some(value))) => link(api, "virtual-keys", value),
-                    ("team" | "customer" | "provider", Some(Some(value))) => {
+                    ("team" | "customer" | "provider" | "person", Some(Some(value))) => {
                         link(api, &format!("{name}s"), value)
                     }
                     (_, Some(Some(value))) => html! { (value) },
@@ -235,6 +259,9 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
                 count(totals.output_tokens),
                 money(totals.cost_nano_usd)
             ]);
+            if has_latency {
+                cells.extend(totals.latencies().map(|it| html! { (it) }));
+            }
             cells
         };
     table(

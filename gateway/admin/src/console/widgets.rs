@@ -85,7 +85,13 @@ pub(super) fn entity_url(kind: &str, name: &str) -> String {
 
 /// The name of an entity, as a link if the reader may open its kind.
 pub(super) fn link(api: &Api, kind: &str, name: &str) -> Markup {
-    match !name.is_empty() && api.me.may(&format!("{kind}:read")) {
+    if kind == "persons" && api.me.may("virtual-keys:read") {
+        let person = name.split('/').next().unwrap_or(name);
+        return html! { a href=(url("/people/one", [("name", person)])) { (name) } };
+    }
+    let resource =
+        gateway_config::EntityKind::from_path(kind).map_or(kind, |it| it.resource().as_str());
+    match !name.is_empty() && api.me.may(&format!("{resource}:read")) {
         true => html! { a href=(entity_url(kind, name)) { (name) } },
         false => name.render(),
     }

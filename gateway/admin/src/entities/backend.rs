@@ -7,7 +7,7 @@ use std::time::Duration;
 use gateway_config::live::LiveConfig;
 use gateway_entities::EntityService;
 use gateway_entities::{
-    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyOffer, Revoked, SiteRotation,
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyRequest, Revoked, SiteRotation,
     WriteOutcome,
 };
 use policy::{Charge, NanoUsd, Timestamp};
@@ -72,7 +72,7 @@ pub trait EntityBackend: Send + Sync {
     /// Creates or renews the key of a login.
     fn issue_personal_key(
         &self,
-        offer: &KeyOffer,
+        request: &KeyRequest,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
     /// Refuses a virtual key in memory, here and on all reachable nodes. Returns
@@ -219,10 +219,10 @@ impl EntityBackend for EntityService {
 
     fn issue_personal_key(
         &self,
-        offer: &KeyOffer,
+        request: &KeyRequest,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
-        EntityService::issue_personal_key(self, offer, actor)
+        EntityService::issue_personal_key(self, request, actor)
     }
 
     fn refuse(&self, name: &str, actor: &Actor) -> Vec<String> {

@@ -45,11 +45,11 @@ pub(crate) struct KeyListQuery {
 
 /// The recent usage of a virtual key.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct KeyUsage {
+pub(crate) struct KeyUsage {
     /// Its cost on the last 30 UTC days, including today.
-    cost_nano_usd: u64,
+    pub(crate) cost_nano_usd: u64,
     /// When its newest admitted request began; null if the store has no record of one.
-    last_used_at: Option<String>,
+    pub(crate) last_used_at: Option<String>,
 }
 
 pub(crate) async fn list_keys(
@@ -71,8 +71,15 @@ pub(crate) async fn list_keys(
     let mut page = json!({"next": next});
     if query.usage {
         let scope = usage_scope(&shared, &caller)?;
-        if let Ok(Ok(usage)) =
-            tokio::time::timeout(USAGE_TIMEOUT, usage_of(&shared, &scope, &keys)).await
+        if let Ok(Ok(usage)) = tokio::time::timeout(
+            USAGE_TIMEOUT,
+            usage_of(
+                &shared,
+                &scope,
+                keys.iter().map(|key| key.name.clone()).collect(),
+            ),
+        )
+        .await
         {
             page["usage"] = json!(usage);
         }
@@ -179,12 +186,11 @@ fn recent_spend(shared: &AdminContext) -> KeyMeasure {
     KeyMeasure::SpendSince(Timestamp(today.saturating_sub(SPEND_DAYS - 1) * DAY_MS))
 }
 
-async fn usage_of(
+pub(crate) async fn usage_of(
     shared: &AdminContext,
     scope: &AccessScope,
-    keys: &[EntityView],
+    mut names: Vec<String>,
 ) -> Result<BTreeMap<String, KeyUsage>, ApiError> {
-    let mut names = Vec::from_iter(keys.iter().map(|key| key.name.clone()));
     names.retain(|name| scope.has_key_named(&shared.state.live.load().policy, name));
     let spend = read_measure(shared, scope, recent_spend(shared), names.clone()).await?;
     let last_use = read_measure(shared, scope, KeyMeasure::LastUse, names.clone()).await?;

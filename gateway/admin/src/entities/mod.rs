@@ -32,7 +32,7 @@ pub(crate) use gateway_entities::{
 use gateway_protocol::percent_encoded;
 use gateway_proxy::limit_status::LimitStanding;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-pub(crate) use key_list::list_keys;
+pub(crate) use key_list::{list_keys, usage_of};
 use policy::{Snapshot, Timestamp};
 use precondition::Precondition;
 pub(crate) use schemas::shapes;
@@ -55,7 +55,10 @@ use crate::{AdminContext, limit_status, opening_balance, run_blocking};
 /// slashes, which need no encoding there.
 pub(crate) fn path_of_one(kind: EntityKind) -> String {
     match kind {
-        EntityKind::Model | EntityKind::ModelLimits | EntityKind::LimitOverride => {
+        EntityKind::Model
+        | EntityKind::ModelLimits
+        | EntityKind::LimitOverride
+        | EntityKind::ProviderPause => {
             format!("/{}/{{*name}}", kind.path())
         }
         _ => format!("/{}/{{name}}", kind.path()),
@@ -301,6 +304,7 @@ async fn effect_warnings(
         EntityKind::VirtualKey if written.created => return warnings,
         EntityKind::VirtualKey => ChangedPart::Key(name.clone()),
         EntityKind::AccessProfile => ChangedPart::All,
+        EntityKind::Team if written.shown.body.get("members").is_some() => ChangedPart::All,
         _ => ChangedPart::Base,
     };
     warnings.extend(opening_balance::count_new_budgets(shared, before, part).await);
@@ -393,6 +397,22 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
 fn state(live: &LiveConfig, shown: &EntityView, now: Timestamp) -> Option<String> {
     let state = match shown.kind {
         EntityKind::VirtualKey => return Some(gateway_proxy::key_state(live, &shown.name, now)),
+        EntityKind::Provider
+            if live
+                .policy
+                .pauses()
+                .iter()
+                .any(|it| *it.provider == *shown.name && it.model.is_none() && now < it.until) =>
+        {
+            "paused"
+        }
+        EntityKind::ProviderPause => match shown.body["until"]
+            .as_str()
+            .and_then(Timestamp::from_rfc3339)?
+        {
+            until if now < until => "paused",
+            _ => "ended",
+        },
         EntityKind::Provider => crate::provider_health::state_of(live, &shown.name, now)?.0,
         EntityKind::Guardrail if !live.uses_guardrail(&shown.name) => "unused",
         EntityKind::AdminToken => match live.admin.token(&shown.name)? {

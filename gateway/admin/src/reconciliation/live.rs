@@ -54,7 +54,13 @@ pub(super) fn usage(
     }
     let key = match filter {
         CounterFilter::Key(name) => Some(name.clone()),
-        CounterFilter::Limit(id) => key_of_limit(&id.to_string()),
+        CounterFilter::Limit(id) => match id.person() {
+            Some(person) => snapshot
+                .keys_of_person(person)
+                .next()
+                .map(|key| key.name.to_string()),
+            None => key_of_limit(&id.to_string()),
+        },
         CounterFilter::All | CounterFilter::Team(_) => None,
     };
     let one = key.and_then(|name| snapshot.seen_key(&name));

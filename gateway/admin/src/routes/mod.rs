@@ -23,8 +23,8 @@ use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
     AdminContext, apply, audit, choices, cluster, configuration, content, explain, form_choices,
-    health, identity, limits, lockouts, mcp_health, opening_balance, plan, playground, prices,
-    provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
+    health, identity, limits, lockouts, mcp_health, opening_balance, people, plan, playground,
+    prices, provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
 };
 
 /// One operation of the API.
@@ -77,7 +77,7 @@ pub(crate) fn table() -> Vec<ApiRoute> {
     }
     table.extend(apply_routes());
     table.extend(key_routes());
-    table.extend(lockout_routes());
+    table.extend(people_routes());
     table.extend(limit_routes());
     table.extend(node_routes());
     table.extend(record_routes());
@@ -246,10 +246,21 @@ fn key_routes() -> impl IntoIterator<Item = ApiRoute> {
     ]
 }
 
-fn lockout_routes() -> impl IntoIterator<Item = ApiRoute> {
+fn people_routes() -> impl IntoIterator<Item = ApiRoute> {
     let tokens = AdminResource::AdminTokens;
     let (all, one) = ("/lockouts", "/lockouts/{*owner}");
     [
+        ApiRoute::new(Method::GET, "/people", people::list)
+            .scoped(AdminResource::VirtualKeys, Read)
+            .with_summary("The members of teams who have signed in, a page at a time.")
+            .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &PEOPLE_OF_TEAM])
+            .with_response(200, schema_of::<people::PeoplePage>)
+            .with_errors(&[400]),
+        ApiRoute::new(Method::GET, "/people/{name}", people::show)
+            .scoped(AdminResource::VirtualKeys, Read)
+            .with_summary("A person with their team, machines, limits and spend.")
+            .with_response(200, schema_of::<people::PersonView>)
+            .with_errors(&[400, 404]),
         ApiRoute::new(Method::GET, all, lockouts::list)
             .needs(tokens, Read)
             .with_summary("Who is locked out, a page at a time.")
@@ -436,6 +447,8 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
                 &ONLY_USER,
                 &ONLY_MODEL,
                 &ONLY_PROVIDER,
+                &ONLY_PERSON,
+                &ONLY_REQUESTED_MODEL,
                 &ONLY_TAG,
                 &ONLY_SITE,
             ])
@@ -492,7 +505,7 @@ fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_summary(
                 "The teams, customers, providers and models that the caller's keys can have.",
             )
-            .with_parameters(&[&MODELS_OF_KEY])
+            .with_parameters(&[&MODELS_OF_KEY, &PROVIDERS_OF_TEAM])
             .with_response(200, schema_of::<choices::KeyChoices>)
             .with_errors(&[400, 404]),
         ApiRoute::new(Method::GET, "/form-choices", form_choices::show)

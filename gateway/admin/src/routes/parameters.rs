@@ -30,7 +30,7 @@ pub(super) const SOURCE: Parameter = text("source", "Only the entities of this s
 pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
 pub(super) const GROUP_BY: Parameter = text(
     "group_by",
-    "Some of key, team, customer, user, model, provider, credential and tag:NAME, with commas.",
+    "Some of key, person, team, customer, user, model, requested-model, provider, credential and tag:NAME, with commas.",
 );
 pub(super) const EVERY: Parameter = text(
     "every",
@@ -60,6 +60,17 @@ pub(super) const ONLY_CUSTOMER: Parameter = text("customer", "Only requests of t
 pub(super) const ONLY_USER: Parameter = text("user", "Only requests of this user.");
 pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this model.");
 pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");
+pub(super) const ONLY_PERSON: Parameter = text(
+    "person",
+    "Only requests with this person's keys of `tyr login`.",
+);
+pub(super) const ONLY_REQUESTED_MODEL: Parameter = text(
+    "requested_model",
+    "Only requests that asked for this name, such as an alias.",
+);
+pub(super) const PEOPLE_OF_TEAM: Parameter = text("team", "Only the members of this team.");
+pub(super) const PROVIDERS_OF_TEAM: Parameter =
+    text("team", "Only the providers that this team allows.");
 pub(super) const ONLY_SITE: Parameter =
     text("site", "Only requests that this edge site has served.");
 pub(super) const ONLY_TAG: Parameter = text("tag", "Only requests with this tag: `name=value`.");

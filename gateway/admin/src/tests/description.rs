@@ -23,6 +23,7 @@ const NEED_A_DATA_PLANE: &[&str] = &[
     "/content/erase",
     "/requests/{request_id}/content",
     "/model-tests",
+    "/people/{name}",
     "/providers/{name}/test",
     "/virtual-keys/{name}/chat",
 ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gateway_config::live::LiveConfig;
 use gateway_entities::{
-    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyOffer,
+    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyRequest,
     PointerProblem, Revoked, WriteOutcome,
 };
 use gateway_net::upstream::Secret;
@@ -221,7 +221,7 @@ impl EntityBackend for Ledger {
 
     fn issue_personal_key(
         &self,
-        _: &KeyOffer,
+        _: &KeyRequest,
         _: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         Err(EntityWriteError::NotFound)

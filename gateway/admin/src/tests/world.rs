@@ -552,6 +552,7 @@ fn key(name: &str, value: &str, models: AllowList, weight: u32) -> VirtualKey {
         tags: Tags::new(),
         active: name != "zeta",
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
     }

@@ -50,7 +50,7 @@ impl ReportCoverage {
             .map(text)
         {
             let counted = if reads_only_records {
-                "no usage by credential counts"
+                "no usage by credential or requested model counts"
             } else {
                 "only whole UTC days count"
             };

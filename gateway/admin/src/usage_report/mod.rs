@@ -109,7 +109,22 @@ pub struct ReportTotals {
     pub cached_input_ratio: Option<f64>,
 }
 
+impl Report {
+    /// Returns true if its rows are models or providers, whose latency is worth comparing.
+    pub fn compares_models(&self) -> bool {
+        self.group_by
+            .iter()
+            .any(|it| matches!(&**it, "model" | "requested_model" | "provider"))
+    }
+}
+
 impl ReportTotals {
+    /// The mean time to the first byte and the mean duration, as texts.
+    pub fn latencies(&self) -> [String; 2] {
+        [self.mean_first_byte_ms, self.mean_duration_ms]
+            .map(|it| it.map(crate::display::duration).unwrap_or_default())
+    }
+
     /// `cached_input_ratio` for people, such as `97 %`; empty without prompts.
     pub fn cached_percent(&self) -> String {
         let ratio = self.cached_input_ratio;

@@ -48,6 +48,8 @@ pub(crate) struct ReportQuery {
     pub customer: Option<String>,
     pub user: Option<String>,
     pub model: Option<String>,
+    pub requested_model: Option<String>,
+    pub person: Option<String>,
     pub provider: Option<String>,
     /// `name=value`.
     pub tag: Option<String>,
@@ -58,7 +60,7 @@ pub(crate) struct ReportQuery {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReportError {
     #[error(
-        "group_by has '{0}'; use key, team, customer, user, model, provider, credential or tag:NAME, separated by commas"
+        "group_by has '{0}'; use key, person, team, customer, user, model, requested-model, provider, credential or tag:NAME, separated by commas"
     )]
     Group(String),
     #[error(
@@ -130,6 +132,8 @@ impl ReportQuery {
             (UsageGroup::Customer, &self.customer),
             (UsageGroup::User, &self.user),
             (UsageGroup::Model, &self.model),
+            (UsageGroup::RequestedModel, &self.requested_model),
+            (UsageGroup::Person, &self.person),
             (UsageGroup::Provider, &self.provider),
         ];
         let fields = fields
@@ -210,6 +214,8 @@ fn group(name: &str) -> Result<UsageGroup, ReportError> {
         "model" => UsageGroup::Model,
         "provider" => UsageGroup::Provider,
         "credential" => UsageGroup::Credential,
+        "person" => UsageGroup::Person,
+        "requested-model" | "requested_model" => UsageGroup::RequestedModel,
         _ => match name.strip_prefix("tag:") {
             Some(tag) if gateway_telemetry::tags::checked(tag, "x").is_ok() => {
                 UsageGroup::Tag(tag.to_lowercase())
@@ -229,6 +235,8 @@ pub(super) fn group_name(group: &UsageGroup) -> String {
         UsageGroup::Model => "model".to_owned(),
         UsageGroup::Provider => "provider".to_owned(),
         UsageGroup::Credential => "credential".to_owned(),
+        UsageGroup::Person => "person".to_owned(),
+        UsageGroup::RequestedModel => "requested_model".to_owned(),
         UsageGroup::Tag(tag) => format!("tag:{tag}"),
     }
 }

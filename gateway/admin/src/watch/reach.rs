@@ -56,7 +56,7 @@ impl ChangeReach {
         };
         let name = &change.name;
         let owner = match kind {
-            EntityKind::AdminToken | EntityKind::Role => return,
+            EntityKind::AdminToken | EntityKind::Role | EntityKind::Alert => return,
             EntityKind::VirtualKey => format!("key {name}"),
             EntityKind::Team => format!("team {name}"),
             EntityKind::Customer => format!("customer {name}"),
@@ -185,6 +185,14 @@ fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
             Effect::Routing,
             Effect::Validity,
         ],
+        (EntityKind::ModelLimits, "only_teams") => &[Effect::Acceptance, Effect::Routing],
+        (_, "members") => &[
+            Effect::Limits,
+            Effect::Acceptance,
+            Effect::Routing,
+            Effect::Validity,
+        ],
+        (EntityKind::TokenIssuer, _) => &[Effect::Validity, Effect::Acceptance],
         (EntityKind::LimitOverride | EntityKind::GlobalLimits | EntityKind::ModelLimits, _)
         | (_, "rate_limits" | "budgets" | "price" | "price_multiplier" | "weight") => {
             &[Effect::Limits]

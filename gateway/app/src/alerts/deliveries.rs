@@ -91,7 +91,7 @@ impl DeliveryLog {
         let previous = self.0.get(&key(channel, &condition.key()));
         let announced = previous.filter(|delivery| delivery.announced.is_some());
         let (status, prefix) = match (incident.state, announced) {
-            (IncidentState::Firing, None) if channel.on.contains(&condition.kind) => {
+            (IncidentState::Firing, None) if super::webhook::receives(channel, condition) => {
                 // The end of an incident may reach this node later than the message about it.
                 if previous.is_some_and(|delivery| incident.last_failure.0 <= delivery.sent_at) {
                     return None;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use cluster::{Outcome, Task, TaskScope};
 use gateway_admin::AdminState;
 use gateway_admin::conditions::{Condition, NODE_DOWN, NodeConditions, by_cause};
+use gateway_config::file::AlertKind;
 use gateway_config::live::AlertChannel;
 use gateway_entities::cluster_events::{TaskCommand, TaskCommands};
 use policy::Timestamp;
@@ -123,7 +124,10 @@ impl AlertTask {
             scanned
                 .iter()
                 .filter(|condition| !condition.is_silent)
-                .cloned(),
+                .map(|condition| Condition {
+                    team: team_of(&live.policy, condition),
+                    ..condition.clone()
+                }),
         );
         let now = self.state.clock.now();
         let groups = sent.new_ones(&live.alerts, &current, now);
@@ -142,7 +146,7 @@ impl AlertTask {
                 deduplication_key: condition.id.clone(),
             });
         let messages = Vec::from_iter(messages);
-        let delivered = webhook::deliver(&live.alerts, &messages, &self.state.node, now).await;
+        let delivered = webhook::deliver(&live.alerts, &messages, &self.state, now).await;
         for ((channel, group), message) in groups.iter().zip(&messages) {
             if delivered.iter().any(|it| std::ptr::eq(*it, message)) {
                 sent.record(channel, group, now);
@@ -150,6 +154,15 @@ impl AlertTask {
         }
         !delivered.is_empty()
     }
+}
+
+fn team_of(policy: &policy::Snapshot, condition: &Condition) -> Option<String> {
+    let team = match condition.kind {
+        AlertKind::Budget => policy.team_of_limit(&condition.subject.parse().ok()?),
+        AlertKind::Key => policy.seen_key(&condition.subject)?.team.clone(),
+        _ => None,
+    };
+    team.as_deref().map(str::to_owned)
 }
 
 pub(super) fn key(channel: &AlertChannel, id: &str) -> String {
@@ -188,7 +201,7 @@ impl SentAlerts {
         let mut new = Vec::new();
         for channel in channels {
             let mut unsent = Vec::new();
-            for alert in current.iter().filter(|it| channel.on.contains(&it.kind)) {
+            for alert in current.iter().filter(|it| webhook::receives(channel, it)) {
                 // A budget at 80 % is past 50 %, too, so nothing is sent if its limit is raised.
                 let own = Some(key(channel, &alert.id)).filter(|key| self.0.contains_key(key));
                 let mut beyond = alert.included_in.iter();

@@ -76,7 +76,7 @@ impl IncidentReporter {
             if messages.is_empty() || joined.elapsed() < JOIN_DELAY {
                 continue;
             }
-            for message in webhook::deliver(&channels, &messages, &self.state.node, now).await {
+            for message in webhook::deliver(&channels, &messages, &self.state, now).await {
                 log.record(message, now);
             }
             self.peers.send(&log.0);

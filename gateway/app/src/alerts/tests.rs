@@ -15,6 +15,8 @@ fn channel(on: &[AlertKind]) -> AlertChannel {
         name: "ops".into(),
         url: http::Uri::from_static("http://a.example/"),
         secret: None,
+        format: gateway_config::file::AlertFormat::Json,
+        teams: None,
         on: on.iter().copied().collect::<BTreeSet<_>>(),
         allow_private: false,
     }

@@ -1,7 +1,6 @@
 //! Sends messages to webhooks.
 //!
-//! The body suits Slack and compatible chats, which show `text`. Signatures are those of the Standard
-//! Webhooks specification.
+//! Signatures are those of the Standard Webhooks specification.
 
 use std::time::Duration;
 
@@ -9,7 +8,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use gateway_admin::conditions::Condition;
+use gateway_admin::AdminState;
+use gateway_admin::conditions::{Condition, WebhookFailure};
+use gateway_config::file::AlertFormat;
 use gateway_config::live::AlertChannel;
 use gateway_net::upstream::{ClientPool, Secret, SendError, UpstreamError};
 use http::{HeaderValue, Method, Request, header};
@@ -22,6 +23,10 @@ use sha2::{Digest, Sha256};
 
 /// Maximum time for one message.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The wait after a 429 without `Retry-After`, and the longest one.
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
 /// One message for one webhook.
 pub(super) struct Message<'a> {
@@ -52,21 +57,35 @@ enum WebhookError {
     /// The response took too long.
     #[error("the webhook did not respond within {TIMEOUT:?}")]
     TimedOut,
+    /// It asks Tyr to wait so long.
+    #[error("the webhook returned 429")]
+    Throttled(Duration),
     /// Another status than success.
     #[error("the webhook returned {0}")]
     Status(u16),
+}
+
+/// Returns true if a webhook wants to know of a condition.
+pub(super) fn receives(channel: &AlertChannel, condition: &Condition) -> bool {
+    let is_of_team = |teams: &Vec<String>| {
+        condition
+            .team
+            .as_ref()
+            .is_some_and(|team| teams.contains(team))
+    };
+    channel.on.contains(&condition.kind) && channel.teams.as_ref().is_none_or(is_of_team)
 }
 
 /// Returns the messages that were accepted. A webhook that hangs does not delay the others.
 pub(super) async fn deliver<'a>(
     channels: &[AlertChannel],
     messages: &'a [Message<'a>],
-    node: &str,
+    state: &AdminState,
     now: Timestamp,
 ) -> Vec<&'a Message<'a>> {
     let mut deliveries = Vec::new();
     for channel in channels {
-        deliveries.push(deliver_to(&channel.name, messages, node, now));
+        deliveries.push(deliver_to(&channel.name, messages, state, now));
     }
     join_all(deliveries).await.concat()
 }
@@ -74,24 +93,44 @@ pub(super) async fn deliver<'a>(
 async fn deliver_to<'a>(
     channel: &str,
     messages: &'a [Message<'a>],
-    node: &str,
+    state: &AdminState,
     now: Timestamp,
 ) -> Vec<&'a Message<'a>> {
     let mut delivered = Vec::new();
+    let failing = &state.conditions.failing_webhooks;
+    if failing
+        .lock()
+        .get(channel)
+        .is_some_and(|it| now < it.retry_at)
+    {
+        return delivered;
+    }
     for message in messages {
         if *message.channel.name != *channel {
             continue;
         }
         let alert = message.condition.id.as_str();
-        match send(message, node, now).await {
+        match send(message, &state.node, now).await {
             Ok(()) => {
                 let resolved = message.status == AlertStatus::Resolved;
                 tracing::info!(%channel, alert, resolved, "alert sent");
+                failing.lock().remove(channel);
                 delivered.push(message);
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::warn!(%channel, alert, %error, cause, "cannot send an alert; it is sent again soon");
+                let retry_at = match error {
+                    WebhookError::Throttled(wait) => state.clock.now().plus(wait),
+                    _ => now,
+                };
+                failing.lock().insert(
+                    channel.to_owned(),
+                    WebhookFailure {
+                        error: error.to_string(),
+                        retry_at,
+                    },
+                );
                 // Without a response, each further alert would wait for the timeout, too.
                 if !matches!(error, WebhookError::Status(_)) {
                     break;
@@ -109,35 +148,75 @@ async fn send(message: &Message<'_>, node: &str, now: Timestamp) -> Result<(), W
     let mut request = request(message, node, now);
     *request.uri_mut() = channel.url.clone();
     let sent = tokio::time::timeout(TIMEOUT, endpoint.send(request)).await;
-    let status = sent.map_err(|_| WebhookError::TimedOut)??.status();
-    match status.is_success() {
-        true => Ok(()),
-        false => Err(WebhookError::Status(status.as_u16())),
+    let response = sent.map_err(|_| WebhookError::TimedOut)??;
+    match response.status().as_u16() {
+        200..300 => Ok(()),
+        429 => {
+            let seconds = response
+                .headers()
+                .get(header::RETRY_AFTER)
+                .and_then(|it| it.to_str().ok()?.trim().parse().ok());
+            Err(WebhookError::Throttled(
+                seconds
+                    .map_or(DEFAULT_WAIT, Duration::from_secs)
+                    .min(LONGEST_WAIT),
+            ))
+        }
+        status => Err(WebhookError::Status(status)),
     }
 }
 
+fn body(message: &Message<'_>, node: &str, now: Timestamp) -> serde_json::Value {
+    let condition = message.condition;
+    // Team leads choose the names of keys, and chats read `<…>` as a mention or a link.
+    let text = message.text.replace('<', "‹").replace('>', "›");
+    match message.channel.format {
+        AlertFormat::Text => json!({"text": without_markup(&text)}),
+        // Unlike a `TextBlock`, a `TextRun` has no Markdown.
+        AlertFormat::Card => json!({"type": "message", "attachments": [{
+            "contentType": "application/vnd.microsoft.card.adaptive",
+            "content": {
+                "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+                "type": "AdaptiveCard",
+                "version": "1.2",
+                "body": [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]}],
+            },
+        }]}),
+        AlertFormat::Json => json!({
+            "text": text,
+            "type": condition.kind.as_str(),
+            "id": condition.id,
+            "status": message.status,
+            "reason": condition.reason,
+            "subject": condition.subject,
+            "team": condition.team,
+            "since": condition.since,
+            "error": condition.error,
+            "part": condition.part,
+            "region": condition.named_region(),
+            "nodes": condition.nodes,
+            "sites": condition.sites,
+            "at": now.to_rfc3339(),
+            "node": node,
+        }),
+    }
+}
+
+/// Mattermost reads `@all` as a mention, and `[…](…)` as a link. A word joiner breaks both invisibly. An
+/// address gets none, because readers copy it into commands.
+fn without_markup(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    for character in text.replace("](", "]\u{2060}(").chars() {
+        let is_mention =
+            character == '@' && !plain.ends_with(|last: char| last.is_ascii_alphanumeric());
+        plain.push(character);
+        plain.extend(is_mention.then_some('\u{2060}'));
+    }
+    plain
+}
+
 fn request(message: &Message<'_>, node: &str, now: Timestamp) -> Request<Full<Bytes>> {
-    let Message {
-        channel, condition, ..
-    } = message;
-    let body = json!({
-        // Team leads choose the names of keys, and chats read `<…>` as a mention or a link.
-        "text": message.text.replace('<', "‹").replace('>', "›"),
-        "type": condition.kind.as_str(),
-        "id": condition.id,
-        "status": message.status,
-        "reason": condition.reason,
-        "subject": condition.subject,
-        "since": condition.since,
-        "error": condition.error,
-        "part": condition.part,
-        "region": condition.named_region(),
-        "nodes": condition.nodes,
-        "sites": condition.sites,
-        "at": now.to_rfc3339(),
-        "node": node,
-    });
-    let body = body.to_string();
+    let (channel, body) = (message.channel, body(message, node, now).to_string());
     let id = format!(
         "msg_{}",
         hex::encode(&Sha256::digest(&message.deduplication_key)[..12])
@@ -180,6 +259,12 @@ fn signatures(secret: &str, message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_neither_mention_nor_link() {
+        let plain = without_markup("key/@all [a](b) ann@example.com");
+        assert_eq!(plain, "key/@\u{2060}all [a]\u{2060}(b) ann@example.com");
+    }
 
     #[test]
     fn a_secret_in_the_form_of_the_specification_is_decoded() {

@@ -1,10 +1,120 @@
-//! `tyr audit verify --conf PATH`.
+//! `tyr audit list` and `verify`.
 
 use std::path::Path;
 
 use cluster_store::audit::{AuditKey, VerifyError};
 
+use gateway_admin::{AuditedChange, display};
+use serde_json::Value;
+
+use super::node::{NodeArgs, query, table};
 use super::{CommandError, OpenedStore, open_existing};
+
+/// A row names at most this many of the entities of an apply.
+const ENTITIES_NAMED: usize = 3;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AuditListArgs {
+    /// Only changes of entities whose name contains this text, also by an apply, rollback or reload.
+    #[arg(long, visible_alias = "name")]
+    search: Option<String>,
+    /// Only changes of this kind of entity, such as team.
+    #[arg(long)]
+    kind: Option<String>,
+    /// Only changes by a token or person whose name contains this text.
+    #[arg(long)]
+    actor: Option<String>,
+    /// Only this action, such as apply or revoke.
+    #[arg(long)]
+    action: Option<String>,
+    /// A day, a time, or a duration before now such as 7d.
+    #[arg(long, visible_alias = "since")]
+    from: Option<String>,
+    /// The same for the end, which is exclusive.
+    #[arg(long)]
+    to: Option<String>,
+    /// The number of changes.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    limit: u16,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(crate) fn list_audit(arguments: &AuditListArgs) -> Result<String, CommandError> {
+    let AuditListArgs {
+        search,
+        kind,
+        actor,
+        action,
+        from,
+        to,
+        limit,
+        node,
+    } = arguments;
+    let (node, order, mut before) = (node.client()?, Some("newest".to_owned()), None);
+    let mut rows = Vec::new();
+    // A node searches for a limited time, so a page may be short or empty although more rows follow.
+    while rows.len() < usize::from(*limit) {
+        let left = Some((usize::from(*limit) - rows.len()).to_string());
+        let parameters = [
+            ("search", search),
+            ("kind", kind),
+            ("actor", actor),
+            ("action", action),
+            ("from", from),
+            ("to", to),
+            ("order", &order),
+            ("limit", &left),
+            ("before", &before),
+        ];
+        let mut page: Value = node.api.get(&query("/api/audit", &parameters))?;
+        rows.extend(
+            page["data"]
+                .as_array_mut()
+                .into_iter()
+                .flat_map(std::mem::take),
+        );
+        before = page["next"].as_str().map(str::to_owned);
+        if before.is_none() {
+            break;
+        }
+    }
+    node.format(rows.into(), |rows: Vec<AuditedChange>| {
+        let rows = rows.iter().map(|it| {
+            [
+                display::time(&it.at),
+                it.actor.clone(),
+                it.action.clone(),
+                it.kind.clone(),
+                it.name.clone(),
+                changed_entities(it, search.as_deref()),
+            ]
+        });
+        table(["TIME", "BY", "ACTION", "KIND", "NAME", "CHANGES"], rows)
+    })
+}
+
+/// Those that match the search come first.
+fn changed_entities(change: &AuditedChange, search: Option<&str>) -> String {
+    let search = search.unwrap_or_default().to_lowercase();
+    let all = change.entities().map(|(kind, name)| {
+        (
+            !name.to_lowercase().contains(&search),
+            format!("{}/{name}", kind.path()),
+        )
+    });
+    let all = std::collections::BTreeSet::from_iter(all);
+    let named = Vec::from_iter(
+        all.iter()
+            .take(ENTITIES_NAMED)
+            .map(|(_, name)| name.as_str()),
+    )
+    .join(", ");
+    match all.len().saturating_sub(ENTITIES_NAMED) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
 
 /// Verifies the hash chain of the audit log.
 pub(crate) fn verify_audit(conf: &Path) -> Result<String, CommandError> {

@@ -171,7 +171,7 @@ fn share_table(limits: Vec<LimitShares>) -> String {
     )
 }
 
-fn as_table(limits: Vec<LimitStanding>) -> String {
+pub(super) fn as_table(limits: Vec<LimitStanding>) -> String {
     let heads = [
         "ID",
         "USED",

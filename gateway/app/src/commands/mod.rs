@@ -20,6 +20,7 @@ mod login;
 mod migrate;
 mod node;
 mod opening_balances;
+mod people;
 mod plan;
 pub(crate) mod prompts;
 mod providers;
@@ -41,7 +42,7 @@ use gateway_admin::client::AdminClientError;
 use gateway_config::encryption::KeyRing;
 use gateway_config::{Environment, Problem};
 
-pub(crate) use self::audit::verify_audit;
+pub(crate) use self::audit::{AuditListArgs, list_audit, verify_audit};
 pub(crate) use self::backup::{BackupArgs, RestoreArgs, backup, restore};
 pub(crate) use self::broker::broker;
 pub(crate) use self::check::check;
@@ -98,6 +99,13 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
+    /// List people with their teams, machines and spend, and lock them out.
+    People {
+        #[command(subcommand)]
+        command: people::PeopleCommand,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// List, raise and reset limits and budgets.
     Limits {
         #[command(subcommand)]
@@ -126,7 +134,7 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Test the connections to providers.
+    /// Test, pause and resume providers.
     Providers {
         #[command(subcommand)]
         command: providers::ProvidersCommand,
@@ -144,6 +152,7 @@ impl AdminCommand {
             Self::Export { source, node } => apply::export(source, &node.client()?),
             Self::Status { node } => status::run(&node.client()?),
             Self::Keys { command, node } => keys::run(command, &node.client()?),
+            Self::People { command, node } => people::run(command, &node.client()?),
             Self::Limits { command, node } => limits::run(command, &node.client()?),
             Self::Usage { arguments, node } => usage::usage(arguments, &node.client()?),
             Self::Requests { arguments, node } => usage::requests(arguments, &node.client()?),

@@ -1,4 +1,4 @@
-//! `tyr providers test`.
+//! `tyr providers test`, `pause` and `resume`.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use gateway_admin::model_test::{DEFAULT_MAX_COST, ModelTestEvent};
 use gateway_protocol::percent_encoded;
 use gateway_proxy::connection_test::{ConnectionResult, ConnectionTest};
 use gateway_proxy::model_test::CheckResult;
+use http::Method;
 use serde_json::json;
 
 use super::node::{NodeClient, printable, table};
@@ -25,21 +26,85 @@ pub(crate) enum ProvidersCommand {
         #[arg(long, value_name = "USD", default_value = DEFAULT_MAX_COST, requires = "model")]
         max_cost: String,
     },
+    /// Send no new requests to a provider for a time. Its other choices serve them.
+    Pause {
+        #[command(flatten)]
+        target: PauseTarget,
+        /// How long, such as 2h, or until which day or time.
+        #[arg(long = "for", value_name = "DURATION", value_parser = super::limits::future_time)]
+        until: String,
+        /// Why, for other operators and the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// End a pause early.
+    Resume {
+        #[command(flatten)]
+        target: PauseTarget,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct PauseTarget {
+    /// The provider.
+    name: String,
+    /// Only this model of the provider.
+    #[arg(long)]
+    model: Option<String>,
+}
+
+impl PauseTarget {
+    /// Returns the name of the pause, and its path in the admin API.
+    fn name_and_path(&self) -> (String, String) {
+        let name = self.model.as_ref().map_or_else(
+            || self.name.clone(),
+            |model| format!("{}/{model}", self.name),
+        );
+        let path = format!("/api/provider-pauses/{}", percent_encoded(&name));
+        (name, path)
+    }
 }
 
 type Results = BTreeMap<String, Vec<ConnectionTest>>;
 
 pub(super) fn run(
-    ProvidersCommand::Test {
-        names,
-        model,
-        max_cost,
-    }: &ProvidersCommand,
+    command: &ProvidersCommand,
     node: &NodeClient<'_>,
 ) -> Result<String, CommandError> {
-    match model {
-        Some(model) => test_model(model, max_cost, node),
-        None => test_connections(names, node),
+    match command {
+        ProvidersCommand::Test {
+            model: Some(model),
+            max_cost,
+            ..
+        } => test_model(model, max_cost, node),
+        ProvidersCommand::Test { names, .. } => test_connections(names, node),
+        ProvidersCommand::Pause {
+            target,
+            until,
+            reason,
+        } => {
+            let (name, path) = target.name_and_path();
+            let paused = node.api.send(
+                Method::PUT,
+                &path,
+                Some(&json!({"name": name, "until": until, "reason": reason})),
+            )?;
+            node.format(paused, |paused: serde_json::Value| {
+                super::print_warnings(&paused["warnings"]);
+                let nodes = paused["applied_on"].as_str().unwrap_or("all");
+                format!(
+                    "'{name}' is paused on {nodes} nodes until {} UTC\n",
+                    display::time(until)
+                )
+            })
+        }
+        ProvidersCommand::Resume { target } => {
+            let (name, path) = target.name_and_path();
+            node.api.send(Method::DELETE, &path, None)?;
+            node.format(json!({}), |_: serde_json::Value| {
+                format!("the pause of '{name}' has ended\n")
+            })
+        }
     }
 }
 

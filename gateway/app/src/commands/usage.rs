@@ -56,7 +56,7 @@ impl Filters {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UsageArgs {
-    /// Some of key, team, customer, user, model, provider, credential and tag:NAME, with commas.
+    /// Some of key, person, team, customer, user, model, requested-model, provider, credential and tag:NAME, with commas.
     #[arg(long, default_value = "team")]
     by: Option<String>,
     /// One row for each period, such as 1d, 1w or 1M.
@@ -65,6 +65,12 @@ pub(crate) struct UsageArgs {
     /// The IANA time zone in which days begin.
     #[arg(long)]
     timezone: Option<String>,
+    /// Only this person.
+    #[arg(long)]
+    person: Option<String>,
+    /// Only requests that asked for this name, such as an alias.
+    #[arg(long)]
+    requested_model: Option<String>,
     #[command(flatten)]
     filters: Filters,
     /// Print all rows as CSV.
@@ -103,6 +109,8 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
         by,
         every,
         timezone,
+        person,
+        requested_model,
         filters,
         csv,
     } = arguments;
@@ -113,6 +121,8 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
             ("group_by", by),
             ("every", every),
             ("timezone", timezone),
+            ("person", person),
+            ("requested_model", requested_model),
             ("format", &format),
         ]),
     );
@@ -127,6 +137,7 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
             warn_incomplete(report.coverage.explanation().as_deref());
         }
         let row = |from: &str, name: String, it: &ReportTotals| {
+            let [first_byte, duration] = it.latencies();
             [
                 display::time(from),
                 name,
@@ -136,6 +147,8 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
                 count(it.output_tokens),
                 money(it.cost_nano_usd),
                 it.cached_percent(),
+                first_byte,
+                duration,
             ]
         };
         let rows = report.data.iter().map(|it| {
@@ -156,6 +169,8 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
             "OUTPUT",
             "COST",
             "CACHED",
+            "FIRST BYTE",
+            "DURATION",
         ];
         table(
             heads,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
-use gateway_config::sso::personal_key;
 use gateway_net::edge::TlsIdentity;
 use policy::{Snapshot, Timestamp};
 
@@ -53,9 +52,7 @@ pub(super) fn keys(policy: &Snapshot, now: Timestamp) -> Vec<Condition> {
         else {
             continue;
         };
-        if key.active
-            && !policy.is_revoked(&key.hash)
-            && personal_key::person_of(&key.name).is_none()
+        if key.active && !policy.is_revoked(&key.hash) && policy::person_of_key(&key.name).is_none()
         {
             soonest.insert((end, Arc::clone(&key.name)));
         }

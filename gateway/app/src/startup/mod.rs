@@ -477,8 +477,8 @@ fn start_node(
     let live = started.live.load_full();
     let prices = live.pricing.source.as_ref();
     let prices = prices.map(|prices| gateway_entities::price_sync::task(prices));
-    let alerts = (!live.alerts.is_empty()).then(crate::alerts::task);
-    let tasks: Vec<_> = prices.into_iter().chain(alerts).collect();
+    // An apply can add the first webhook at any time.
+    let tasks: Vec<_> = prices.into_iter().chain([crate::alerts::task()]).collect();
     let cluster = settings.map(|settings| cluster_config(settings, &startup.node_id, tasks));
     let node = ::cluster::start(
         NodeConfig {

@@ -39,6 +39,8 @@ const SEALED: &[(&str, &[SecretPathStep])] = &[
     ("provider", &[Field("headers"), Fields]),
     ("model", &[Field("headers"), Fields]),
     ("guardrail", &[Field("api_key")]),
+    ("alert", &[Field("webhook")]),
+    ("alert", &[Field("secret")]),
     ("provider", &[Field("tls"), Field("key")]),
     ("mcp_server", &[Field("tls"), Field("key")]),
     ("mcp_server", &[Field("headers"), Fields]),
@@ -63,8 +65,8 @@ const MASKED: &[(&str, &[SecretPathStep])] = &[
 ];
 
 /// The top-level fields of stored entities that may hold a secret or the hash of a credential.
-pub const SECRET_FIELDS: [&str; 7] = [
-    "sha256", "keys", "auth", "api_key", "headers", "proxy", "tls",
+pub const SECRET_FIELDS: [&str; 9] = [
+    "webhook", "secret", "sha256", "keys", "auth", "api_key", "headers", "proxy", "tls",
 ];
 
 /// The location of a secret in an entity.

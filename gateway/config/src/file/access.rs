@@ -45,6 +45,16 @@ pub struct Team {
     /// The customer it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub customer: Option<String>,
+    /// The people who get a key of this team from `tyr login`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<Members>,
+    /// The people who manage its keys and prompts, and see its usage and limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leads: Option<Leads>,
+    /// Labels of its requests in usage records and reports, such as a cost centre. They replace those
+    /// of its keys. No client of any team can set a tag with one of these names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
     /// Its share of limits with `fair`, relative to other teams; default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
@@ -69,6 +79,31 @@ pub struct Team {
     pub log_content: bool,
 }
 
+/// The members of a team. Someone who matches several teams belongs to the first by name.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Members {
+    /// Their groups at the issuer.
+    pub groups: Vec<String>,
+    /// One of `admin.oidc`. Required if there are several.
+    pub issuer: Option<String>,
+    /// What they may use. Its limits count per person, across all their machines. Default: all models
+    /// of the issuer's `providers`, within the limits of the team.
+    pub access_profile: Option<String>,
+}
+
+/// The leads of a team.
+#[serde_with::skip_serializing_none]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Leads {
+    /// Their groups at the issuer.
+    pub groups: Vec<String>,
+    /// One of `admin.oidc`. Required if there are several.
+    pub issuer: Option<String>,
+}
+
 /// A provider that the keys of a team or customer may use.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -76,7 +111,7 @@ pub struct AllowedProvider {
     /// The provider's name.
     #[schemars(regex(pattern = PROVIDER_NAME))]
     pub name: String,
-    /// Its allowed models, by `name`: `["*"]` is all, `[]` none.
+    /// Its allowed models, by `name` or a pattern such as `gpt-5*`: `["*"]` is all, `[]` none.
     #[serde(default = "everything")]
     pub models: Vec<String>,
 }
@@ -178,7 +213,8 @@ pub enum LockedField {
     LogContent,
 }
 
-/// Settings for all keys that name this profile. Each key has its own count of the limits.
+/// Settings for all keys that name this profile. Each key has its own count of the limits, and so has each
+/// member of a team that names it.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -54,8 +54,8 @@ pub struct OidcIssuer {
     /// The role on the admin API, by group. A person has the permissions of all their groups.
     #[serde(default)]
     pub roles: BTreeMap<String, String>,
-    /// The team of personal virtual keys, by group. If several match, the first in alphabetical
-    /// order applies.
+    /// The team of personal virtual keys, by group. If several groups match, the first in alphabetical
+    /// order applies. A team's `members` does the same, and can also limit each person.
     #[serde(default)]
     pub teams: BTreeMap<String, String>,
     /// The customer of personal virtual keys of people without a team, by group.

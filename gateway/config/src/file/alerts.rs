@@ -5,15 +5,18 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{NAME, SecretText};
 
-/// A webhook that receives alerts. The first one in a cluster needs a restart of the nodes.
+/// A webhook that receives alerts.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AlertWebhook {
     /// Its name in logs.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Its URL, which often contains a secret. Slack and compatible chats work.
+    /// Its URL, which often contains a secret.
     pub webhook: SecretText,
+    /// The form of its messages.
+    #[serde(default)]
+    pub format: AlertFormat,
     /// Signs the messages according to the Standard Webhooks specification; 16 or more characters.
     /// For its libraries, write `whsec_` followed by a key in base64. `webhook-signature` then has
     /// two signatures: one with the text of the secret as the key, and one with the decoded key.
@@ -22,9 +25,26 @@ pub struct AlertWebhook {
     /// The alerts that it receives.
     #[serde(default = "all")]
     pub on: Vec<AlertKind>,
+    /// If set, it receives only the alerts about the budgets and keys of these teams and their members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub teams: Option<Vec<String>>,
     /// If true, the URL may have a loopback or private address.
     #[serde(default)]
     pub allow_private_addresses: bool,
+}
+
+/// The body of a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum AlertFormat {
+    /// All fields of the alert, for programs. Slack accepts it too.
+    #[default]
+    Json,
+    /// Only `text`, for Slack, Mattermost and Google Chat.
+    Text,
+    /// An Adaptive Card, for a workflow of Microsoft Teams.
+    Card,
 }
 
 /// A kind of problem.

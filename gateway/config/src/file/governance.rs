@@ -82,6 +82,15 @@ pub struct GlobalLimits {
 impl GlobalLimits {
     /// Its name, also in the ids of its limits.
     pub const NAME: &str = "all";
+
+    /// Returns the entity of a section, unless that is empty.
+    pub(crate) fn of(limits: &Limits) -> Option<Self> {
+        (!limits.is_empty()).then(|| Self {
+            name: Self::NAME.to_owned(),
+            rate_limits: limits.rate_limits.clone(),
+            budgets: limits.budgets.clone(),
+        })
+    }
 }
 
 impl From<GlobalLimits> for Limits {
@@ -93,13 +102,30 @@ impl From<GlobalLimits> for Limits {
     }
 }
 
-impl From<Limits> for GlobalLimits {
-    fn from(limits: Limits) -> Self {
-        Self {
-            name: Self::NAME.to_owned(),
-            rate_limits: limits.rate_limits,
-            budgets: limits.budgets,
-        }
+/// `governance.users` as an entity.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EndUsers {
+    /// Always `all`.
+    #[schemars(extend("const" = GlobalLimits::NAME))]
+    pub name: String,
+    #[serde(flatten)]
+    pub settings: Users,
+}
+
+impl EndUsers {
+    /// Returns the entity of a section, unless that is absent.
+    pub(crate) fn of(users: &Option<Users>) -> Option<Self> {
+        Some(Self {
+            name: GlobalLimits::NAME.to_owned(),
+            settings: users.clone()?,
+        })
+    }
+}
+
+impl From<EndUsers> for Option<Users> {
+    fn from(entity: EndUsers) -> Self {
+        Some(entity.settings)
     }
 }
 
@@ -107,9 +133,13 @@ impl From<Limits> for GlobalLimits {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelLimits {
-    /// The model's name in Tyr or at its maker, without provider.
+    /// The model's name in Tyr or at its maker, without provider. In an entry without limits, it may be a
+    /// pattern such as `claude-opus-*`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub name: String,
+    /// The only teams whose keys may use it, also through aliases, rules and failover. Default: all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_teams: Option<Vec<String>>,
     /// Limits on requests, tokens or concurrency.
     #[serde(default)]
     pub rate_limits: Vec<RateLimit>,

@@ -15,6 +15,7 @@ mod content;
 mod governance;
 mod mcp;
 mod mcp_access;
+mod pause;
 mod price;
 mod prompt;
 mod provider;
@@ -28,14 +29,15 @@ pub mod text;
 
 pub use access::{
     AccessProfile, AllowedProvider, Budget, Customer, Enforcement, Grant, Identity, KeyMaterial,
-    LockedField, OnTight, Queue, RateLimit, Retiring, Team, TokenCount, VirtualKey, Window,
+    Leads, LockedField, Members, OnTight, Queue, RateLimit, Retiring, Team, TokenCount, VirtualKey,
+    Window,
 };
 pub use adjustment::LimitOverride;
 pub use admin::{
     Admin, AdminTokenEntry, OidcIssuer, Permission, PermissionOperation, PermissionResource,
     RoleEntry,
 };
-pub use alerts::{AlertKind, AlertWebhook};
+pub use alerts::{AlertFormat, AlertKind, AlertWebhook};
 pub use auth::{AuthType, ProviderAuth};
 pub use catalogue::PriceCatalogue;
 pub use cluster::{
@@ -43,9 +45,12 @@ pub use cluster::{
     Partition, StrictFallback,
 };
 pub use content::{Cache, Guardrail, GuardrailAction, GuardrailPattern, GuardrailType, Parameters};
-pub use governance::{GlobalLimits, Governance, Jwt, Limits, ModelLimits, TokenIssuer, Users};
+pub use governance::{
+    EndUsers, GlobalLimits, Governance, Jwt, Limits, ModelLimits, TokenIssuer, Users,
+};
 pub use mcp::{Mcp, McpAuth, McpAuthType, McpServer, McpToolGroup, McpTransport};
 pub use mcp_access::{McpAccess, McpApproval, McpChat, McpRedact};
+pub use pause::ProviderPause;
 pub use price::{LongPromptPrice, PriceTable, TierPrice};
 pub use prompt::{
     DeployedVersion, Prompt, PromptDeployment, PromptMessage, PromptParameters, PromptRole,

@@ -16,7 +16,7 @@ use crate::live::LiveConfig;
 use crate::prices::PriceList;
 
 /// The kinds that only the hub changes. It also sends revocations, to which a site may add its own.
-pub const HUB_KINDS: [RecordKind; 17] = [
+pub const HUB_KINDS: [RecordKind; 18] = [
     RecordKind::Entity(EntityKind::Provider),
     RecordKind::Entity(EntityKind::Model),
     RecordKind::Entity(EntityKind::Guardrail),
@@ -28,6 +28,7 @@ pub const HUB_KINDS: [RecordKind; 17] = [
     RecordKind::Entity(EntityKind::LimitOverride),
     RecordKind::LimitReset,
     RecordKind::KeyGenerations,
+    RecordKind::Login,
     RecordKind::CachePurge,
     RecordKind::UserErasure,
     RecordKind::HubPrompt,
@@ -51,6 +52,12 @@ pub struct HubSettings {
     /// `governance.issuers`. `jwks` has a URL, or the content of the hub's file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<TokenIssuer>,
+    /// The pauses of the site's providers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pauses: Vec<file::ProviderPause>,
+    /// The names of the tags of all teams, which no client can set.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub team_tag_names: BTreeSet<String>,
 }
 
 impl EntityKind {

@@ -50,11 +50,20 @@ impl LiveConfig {
 
     /// Returns the accounts of the person whose key of `tyr login` this is; none for other keys.
     pub fn persons_of_key(&self, name: &str) -> Vec<String> {
-        let Some(person) = personal_key::person_of(name) else {
+        let Some(person) = policy::person_of_key(name) else {
             return Vec::new();
         };
         let mut accounts = self.holders(EntityKind::VirtualKey, name);
         accounts.retain(|account| personal_key::is_of(name, account));
+        let record = self
+            .entries
+            .member(name)
+            .and_then(|it| self.entries.person(&it.person));
+        for account in record.iter().flat_map(super::PersonRecord::accounts) {
+            if !has_account(&accounts, &account) {
+                accounts.push(account);
+            }
+        }
         if accounts.is_empty() {
             // Version 0.2 recorded no holders, and the key's name lacks the issuer.
             let issuers = self.admin.issuers.iter();

@@ -58,6 +58,8 @@ impl KeyCounters {
     pub fn of(key: &VirtualKey) -> Self {
         let limits = key
             .scopes()
+            // The limits of a person outlast each of their keys.
+            .filter(|scope| scope.kind != policy::ScopeKind::Person)
             .flat_map(|scope| scope.limits.iter())
             .filter(|limit| limit.id.unit != Unit::Concurrent)
             .map(|limit| limit.id.without_generation().to_string());

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use self::RebuildScope::{Base, Limit, Nothing, Refusal};
+use self::RebuildScope::{Base, Key, Limit, Nothing, Person, Refusal};
 use crate::entity_kinds;
 use crate::file::{self, ConfigFile};
 use crate::permissions::AdminResource;
@@ -27,7 +27,9 @@ pub enum RebuildScope {
     Base,
     /// The virtual key of its name.
     Key,
-    /// The virtual key whose limit it names, else the base.
+    /// The virtual keys of the person of its name.
+    Person,
+    /// The virtual keys whose limit it names, else the base.
     Limit,
     /// Nothing: a key's hash is refused.
     Refusal,
@@ -112,10 +114,7 @@ macro_rules! section {
                 Ok(())
             },
             remove: |file, _| file.$($name).+ = Default::default(),
-            bodies: |file| {
-                let entity = Some(&file.$($name).+).filter(|entity| !entity.is_empty());
-                Vec::from_iter(entity.map(|entity| to_json(&<$type>::from(entity.clone()))))
-            },
+            bodies: |file| <$type>::of(&file.$($name).+).iter().map(to_json).collect(),
         })
     };
     ($type:ty, $($name:ident).+) => {
@@ -181,7 +180,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 }
 
 /// What callers never see, by position after the kinds.
-static HIDDEN: [(RecordKind, StorageDescriptor); 19] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 20] = [
     hidden(RecordKind::LimitReset, "limit_reset", Limit),
     hidden(RecordKind::Revocation, cluster::REVOCATION_KIND, Refusal),
     hidden(RecordKind::Holders, "holders", Nothing),
@@ -196,7 +195,7 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 19] = [
         cluster::site::UserErasure::KIND,
         Nothing,
     ),
-    hidden(RecordKind::Login, "login", Nothing),
+    hidden(RecordKind::Login, "login", Key),
     hidden(RecordKind::HubPrompt, "hub_prompt", Base),
     hidden(
         RecordKind::HubPromptDeployment,
@@ -210,6 +209,7 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 19] = [
     hidden(RecordKind::Apply, "apply", Nothing),
     // A node accepts or rejects an apply as a whole, even one that has only keys.
     hidden(RecordKind::ApplyUndo, "apply_undo", Base),
+    hidden(RecordKind::Person, "person", Person),
 ];
 
 const fn hidden(
@@ -318,7 +318,7 @@ impl EntityKind {
         section.is_some_and(|section| section.is_single)
     }
 
-    /// Returns true for the limits of `governance`. Sites receive them with the rest of that section.
+    /// Returns true for the parts of `governance`. Sites receive them with the rest of that section.
     pub fn is_governance(self) -> bool {
         matches!(self.section(), Some(["governance", ..]))
     }
@@ -402,7 +402,7 @@ pub enum RecordKind {
     CachePurge,
     /// The erasure of an end user, which edge sites repeat.
     UserErasure,
-    /// The edits of a personal key that the next login keeps.
+    /// Whether a key of `tyr login` follows its person, and the edits that the next login keeps.
     Login,
     /// At a site: a version of a prompt of its hub.
     HubPrompt,
@@ -420,6 +420,8 @@ pub enum RecordKind {
     Apply,
     /// The bodies before and after an apply.
     ApplyUndo,
+    /// Someone who has signed in, with their groups.
+    Person,
 }
 
 impl RecordKind {
@@ -472,6 +474,7 @@ impl RecordKind {
             RecordKind::Ownership => EntityKind::ALL.len() + 16,
             RecordKind::Apply => EntityKind::ALL.len() + 17,
             RecordKind::ApplyUndo => EntityKind::ALL.len() + 18,
+            RecordKind::Person => EntityKind::ALL.len() + 19,
         }
     }
 }

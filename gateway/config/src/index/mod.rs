@@ -13,6 +13,7 @@ mod invalidations;
 mod key_generations;
 mod kind;
 mod ownership;
+mod people;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +33,7 @@ pub use self::key_generations::{
 };
 pub use self::kind::{EntityKind, RebuildScope, RecordKind, SideEffect};
 pub use self::ownership::{Ownership, label};
+pub use self::people::{Assignment, LoginRecord, Member, PersonRecord};
 use crate::load::Document;
 use crate::resolve::EntityNames;
 
@@ -182,6 +184,16 @@ impl EntityIndex {
         kind: EntityKind,
     ) -> impl Iterator<Item = (&Arc<str>, &FileEntity)> {
         self.file.kinds[kind as usize].iter()
+    }
+
+    /// The pauses of this node's API and, at an edge site, those of its hub.
+    pub fn pauses(&self) -> Vec<crate::file::ProviderPause> {
+        let kind = RecordKind::from(EntityKind::ProviderPause);
+        let own = self
+            .all_stored(kind)
+            .filter_map(|(name, _)| self.record(kind, name));
+        own.chain(self.bundle.settings.pauses.iter().cloned())
+            .collect()
     }
 
     /// Returns true if the API has any entity of this kind.

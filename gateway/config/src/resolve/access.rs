@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gateway_telemetry::tags::TeamTags;
 use policy::{ModelRestriction, ScopeKind, ToolList};
 
 use super::Checks;
@@ -11,6 +12,7 @@ use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
 use super::provider::allow_list;
 use crate::file::{AllowedProvider, ConfigFile};
+use crate::index::EntityIndex;
 use crate::problem::FieldPath;
 
 /// A team without its counters.
@@ -79,6 +81,34 @@ pub(super) fn teams(
     plans
 }
 
+/// `api` has the names of the tags of those teams that an edge site does not serve.
+pub(super) fn team_tags(
+    checks: &mut Checks<'_>,
+    file: &ConfigFile,
+    api: Option<&EntityIndex>,
+) -> TeamTags {
+    let mut all = TeamTags::default();
+    all.names.extend(
+        api.iter()
+            .flat_map(|api| api.bundle().settings.team_tag_names.iter().cloned()),
+    );
+    for (index, team) in file
+        .teams
+        .iter()
+        .enumerate()
+        .filter(|(_, team)| !team.tags.is_empty())
+    {
+        let tags = super::key::tags(
+            checks,
+            &FieldPath::root().key("teams").index(index),
+            &team.tags,
+        );
+        all.names.extend(tags.keys().cloned());
+        all.by_team.insert(team.name.clone(), tags);
+    }
+    all
+}
+
 fn model_restriction(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -96,7 +126,7 @@ fn model_restriction(
     ModelRestriction(providers.map(|all| all.iter().enumerate().map(resolve).collect()))
 }
 
-/// Checks the field `teams` of a role or a prompt.
+/// Checks the field `teams` of a role, a prompt or a webhook.
 pub(super) fn check_teams(
     checks: &mut Checks<'_>,
     names: &EntityNames,

@@ -14,6 +14,7 @@ use super::limit::{LimitFields, check_models, scope};
 use super::mcp_access::tool_list;
 use super::{Checks, EntityNames, unknown};
 use crate::file::ConfigFile;
+use crate::index::Member;
 use crate::live::LiveConfig;
 use crate::problem::FieldPath;
 
@@ -22,7 +23,13 @@ pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &Con
     for (index, profile) in file.access_profiles.iter().enumerate() {
         let at = FieldPath::root().key("access_profiles").index(index);
         checks.once(&mut seen, "access profile", &profile.name, &at.key("name"));
-        grants(checks, names, &at, &profile.name, &profile.providers);
+        grants(
+            checks,
+            names,
+            &at,
+            (ScopeKind::VirtualKeyProvider, &profile.name),
+            &profile.providers,
+        );
         let limits = LimitFields(&profile.rate_limits, &profile.budgets);
         check_models(checks, names, &at, limits);
         tool_list(checks, names, &at, profile.mcp.as_ref());
@@ -30,30 +37,72 @@ pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &Con
     }
 }
 
-/// Adds the providers, tools and limits of a profile that the key does not have itself.
+/// Adds the providers, tools and limits of a key's profile that it does not have itself. The limits of the
+/// profile of its person count for that person, even if an operator has given the key another profile.
 pub(super) fn inherit(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     at: &FieldPath,
-    profile: &str,
+    member: Option<&Member>,
     key: &mut KeyPlan,
 ) {
-    let Some(profile) = names.access_profiles.get(profile) else {
-        // Never tolerated, because the key would escape the limits.
-        return checks.problem(
-            &at.key("access_profile"),
-            unknown("access profile", profile, names.access_profiles.keys()),
-        );
+    let mut find = |name: &str| {
+        let profile = names.access_profiles.get(name);
+        if profile.is_none() {
+            // Never tolerated, because the key would escape the limits.
+            checks.problem(
+                &at.key("access_profile"),
+                unknown("access profile", name, names.access_profiles.keys()),
+            );
+        }
+        profile
     };
+    let of_key = key
+        .options
+        .as_ref()
+        .and_then(|it| find(it.access_profile.as_deref()?));
+    let of_person = member.and_then(|member| {
+        let assignment = member.assignment.as_ref()?;
+        Some((
+            member.person.as_str(),
+            assignment,
+            find(assignment.access_profile.as_deref()?)?,
+        ))
+    });
+    if of_key.is_none() && of_person.is_none() {
+        return;
+    }
     // The problems of a profile are reported once, at the profile.
     let quiet = &mut Checks::new(checks.source, checks.references, checks.ring);
-    let mut inherited = grants(quiet, names, at, &key.name, &profile.providers);
-    inherited.retain(|grant| key.grants.iter().all(|own| own.provider != grant.provider));
+    if let Some((person, _, profile)) = of_person {
+        key.person_scope = Some(scope(
+            quiet,
+            at,
+            ScopeKind::Person,
+            person,
+            LimitFields(&profile.rate_limits, &profile.budgets),
+        ));
+    }
+    let Some(profile) = of_key else {
+        return;
+    };
+    let shared = of_person.filter(|(.., theirs)| theirs.name == profile.name);
+    let owner = shared.map_or(
+        (ScopeKind::VirtualKeyProvider, &*key.name),
+        |(person, ..)| (ScopeKind::Person, person),
+    );
+    let mut inherited = grants(quiet, names, at, owner, &profile.providers);
+    inherited.retain(|grant| {
+        key.grants.iter().all(|own| own.provider != grant.provider)
+            && shared.is_none_or(|(_, assignment, _)| assignment.allows(&grant.provider))
+    });
     key.grants.extend(inherited);
-    let written = LimitFields(&profile.rate_limits, &profile.budgets);
-    let mut limits = scope(quiet, at, ScopeKind::VirtualKey, &key.name, written).limits;
-    limits.retain(|limit| key.scope.limits.iter().all(|own| own.id != limit.id));
-    key.scope.limits.extend(limits);
+    if shared.is_none() {
+        let written = LimitFields(&profile.rate_limits, &profile.budgets);
+        let mut limits = scope(quiet, at, ScopeKind::VirtualKey, &key.name, written).limits;
+        limits.retain(|limit| key.scope.limits.iter().all(|own| own.id != limit.id));
+        key.scope.limits.extend(limits);
+    }
     if key.tools.is_none() {
         key.tools = tool_list(quiet, names, at, profile.mcp.as_ref()).map(Arc::new);
     }
@@ -65,7 +114,7 @@ impl LiveConfig {
     }
 }
 
-/// Returns the keys whose profile has changed. It visits the keys only if one has.
+/// Returns the keys whose profile or membership may have changed. It visits the keys only if one has.
 pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<str>> {
     let now = &live.entries.names().access_profiles;
     let changed = before
@@ -73,11 +122,16 @@ pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<
         .iter()
         .filter(|(name, old)| json!(now.get(*name)) != json!(old));
     let changed = BTreeSet::from_iter(changed.map(|(name, _)| &**name));
-    let keys = (!changed.is_empty())
+    let affects_people = live.entries.has_stored(crate::index::RecordKind::Login)
+        && (!changed.is_empty() || before.memberships != live.entries.names().memberships);
+    let keys = (affects_people || !changed.is_empty())
         .then(|| live.policy.keys())
         .into_iter()
         .flatten();
-    keys.filter(|key| key.access_profile().is_some_and(|it| changed.contains(it)))
-        .map(|key| key.name.clone())
-        .collect()
+    keys.filter(|key| {
+        affects_people && key.person().is_some()
+            || key.access_profile().is_some_and(|it| changed.contains(it))
+    })
+    .map(|key| key.name.clone())
+    .collect()
 }

@@ -95,7 +95,14 @@ fn issuer(
     let (mut rights, mut scoped_roles) = (BTreeMap::new(), BTreeMap::new());
     for (group, role) in &entry.roles {
         let at = at.key("roles").key(group);
-        let role = find_role(checks, &at, role, roles);
+        // The file is checked before the store is read, so a role that it lacks may be a stored one.
+        let role = known_role(role, roles).unwrap_or_else(|| {
+            checks.warning(
+                &at,
+                unknown("role", role, BUILT_IN.iter().chain(roles.keys())),
+            );
+            Role::default()
+        });
         rights.insert(group.clone(), role.rights);
         scoped_roles.extend(role.scoped.map(|it| (group.clone(), it)));
     }
@@ -104,12 +111,6 @@ fn issuer(
             let message = unknown("provider", provider, names.provider_names());
             checks.problem(&at.key("providers").index(index), message);
         }
-    }
-    if entry.roles.is_empty() && entry.teams.is_empty() && entry.customers.is_empty() {
-        checks.warning(
-            at,
-            "has no `roles`, `teams` or `customers`, so every sign-in is refused",
-        );
     }
     let secret = entry.client_secret.as_ref();
     Issuer {
@@ -122,29 +123,15 @@ fn issuer(
         allow_private: entry.allow_private_addresses,
         roles: rights,
         scoped_roles,
-        teams: entry.teams.clone(),
-        customers: entry.customers.clone(),
-        providers: entry.providers.clone(),
     }
 }
 
-fn find_role(
-    checks: &mut Checks<'_>,
-    at: &FieldPath,
-    role: &str,
-    roles: &BTreeMap<&str, Role>,
-) -> Role {
+fn known_role(role: &str, roles: &BTreeMap<&str, Role>) -> Option<Role> {
     let built_in = Permissions::built_in(role).map(|rights| Role {
         rights,
         scoped: None,
     });
-    built_in
-        .or_else(|| roles.get(role).cloned())
-        .unwrap_or_else(|| {
-            let known = BUILT_IN.iter().chain(roles.keys());
-            checks.missing_name(at, "role", role, known);
-            Role::default()
-        })
+    built_in.or_else(|| roles.get(role).cloned())
 }
 
 fn roles<'f>(
@@ -223,7 +210,15 @@ fn role_of_token(
     entry: &AdminTokenEntry,
     roles: &BTreeMap<&str, Role>,
 ) -> Role {
-    let mut role = find_role(checks, &at.key("role"), &entry.role, roles);
+    let mut role = known_role(&entry.role, roles).unwrap_or_else(|| {
+        checks.missing_name(
+            &at.key("role"),
+            "role",
+            &entry.role,
+            BUILT_IN.iter().chain(roles.keys()),
+        );
+        Role::default()
+    });
     if let Some(ceiling) = &entry.ceiling {
         let ceiling =
             Permissions::parse_all(ceiling.iter().map(String::as_str)).unwrap_or_else(|error| {

@@ -6,25 +6,48 @@ use http::Uri;
 
 use super::Checks;
 use super::url::parse_url;
+use crate::encryption::SecretContext;
 use crate::file::{AlertWebhook, ConfigFile};
 use crate::live::AlertChannel;
 use crate::problem::FieldPath;
 
+/// The fewest characters of the secret that signs messages.
+const LEAST_SECRET: usize = 16;
+
 /// The webhooks. Those whose URL was not read are left out.
-pub(super) fn alerts(checks: &mut Checks<'_>, file: &ConfigFile) -> Vec<AlertChannel> {
+pub(super) fn alerts(
+    checks: &mut Checks<'_>,
+    names: &super::EntityNames,
+    file: &ConfigFile,
+) -> Vec<AlertChannel> {
     let all = FieldPath::root().key("alerts");
     let mut seen = BTreeMap::new();
     let mut channels = Vec::with_capacity(file.alerts.len());
     for (index, entry) in file.alerts.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "alert", &entry.name, &at.key("name"));
+        super::access::check_teams(checks, names, &at, entry.teams.as_deref());
         let url = url(checks, &at.key("webhook"), entry);
         let secret = entry.secret.as_ref();
-        let secret = secret.map(|it| checks.secret(&at.key("secret"), &it.0, 16));
+        let secret = secret.map(|it| {
+            let (at, context) = (
+                at.key("secret"),
+                SecretContext::new("alert", &entry.name, "secret"),
+            );
+            match checks.is_of_api(&at) {
+                true => {
+                    let stored = checks.credential(&at, &it.0, &context);
+                    checks.secret(&at, stored.expose(), LEAST_SECRET)
+                }
+                false => checks.secret(&at, &it.0, LEAST_SECRET),
+            }
+        });
         channels.extend(url.map(|url| AlertChannel {
             name: entry.name.as_str().into(),
             url,
             secret,
+            format: entry.format,
+            teams: entry.teams.clone(),
             on: entry.on.iter().copied().collect(),
             allow_private: entry.allow_private_addresses,
         }));
@@ -33,7 +56,17 @@ pub(super) fn alerts(checks: &mut Checks<'_>, file: &ConfigFile) -> Vec<AlertCha
 }
 
 fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<Uri> {
-    let text = checks.read(at, &entry.webhook.0)?;
+    let text = match checks.is_of_api(at) {
+        true => checks
+            .credential(
+                at,
+                &entry.webhook.0,
+                &SecretContext::new("alert", &entry.name, "webhook"),
+            )
+            .expose()
+            .to_owned(),
+        false => checks.read(at, &entry.webhook.0)?,
+    };
     // Chats put their secret into the query, which URLs of providers cannot have.
     let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
     checks.ok_or_report(at, parse_url(base, entry.allow_private_addresses))?;

@@ -135,6 +135,12 @@ pub(super) fn policy_base(
         region: region(&document.file.cluster.region),
         aliases: plan.aliases,
         closed_providers: closed_providers(&document.file, entries),
+        pauses: entries
+            .pauses()
+            .iter()
+            .filter_map(crate::file::ProviderPause::resolve)
+            .collect(),
+        reserved: governance.reserved,
         providers,
         models,
     };
@@ -227,6 +233,7 @@ pub fn build_key(plan: KeyPlan, into: &ResolveContext<'_>, entries: &EntityIndex
         grants: grants.collect(),
         tools: plan.tools,
         scope: builder.scope(plan.scope),
+        person_scope: plan.person_scope.and_then(|scope| builder.scope(scope)),
         name: plan.name,
         hash: plan.hash,
         retiring: plan.retiring,

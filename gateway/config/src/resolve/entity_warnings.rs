@@ -37,7 +37,9 @@ pub fn base_warnings(
 /// Returns the warnings about one stored key.
 pub fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
     let stored = live.entries.stored(EntityKind::VirtualKey, name);
-    let Some(Ok(stored)) = stored.map(|stored| serde_json::from_str(&stored.body)) else {
+    let Some(Ok((stored, member))) =
+        stored.map(|stored| super::whole::stored_key(name, &stored.body, &live.entries))
+    else {
         return Vec::new();
     };
     let place = api_place(EntityKind::VirtualKey.path(), name);
@@ -48,6 +50,7 @@ pub fn key_warnings(live: &LiveConfig, name: &str) -> Vec<Problem> {
         live.entries.names(),
         &FieldPath::root(),
         &stored,
+        member.as_ref(),
     );
     identity::check_overlaps(&mut checks, &live.policy, &plan);
     in_order(checks.warnings)

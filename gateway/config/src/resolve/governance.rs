@@ -25,6 +25,7 @@ const EACH: &str = "";
 pub(super) struct GovernancePlan {
     pub(super) global: ScopePlan,
     pub(super) models: Vec<ScopePlan>,
+    pub(super) reserved: Vec<policy::ReservedModels>,
     pub(super) users: Option<UsersPlan>,
     pub(super) issuers: Vec<IssuerPlan>,
 }
@@ -87,6 +88,7 @@ pub(super) fn governance(
         global,
         issuers: issuers(checks, &at.key("issuers"), &governance.issuers),
         models: models(checks, names, &at.key("models"), file),
+        reserved: reserved(checks, names, &at.key("models"), file),
         users: governance
             .users
             .as_ref()
@@ -110,7 +112,18 @@ fn models(
             &model.name,
             &at.key("name"),
         );
-        if !names.has_bare(&model.name) && !names.has_identity(&model.name) && !names.is_site {
+        if model.name.contains('*') {
+            if !model.rate_limits.is_empty() || !model.budgets.is_empty() {
+                let message = "a pattern takes only `only_teams`: to limit several models together, give a limit in `governance.global` a list of `models`";
+                checks.problem(&at.key("name"), message);
+            } else if !names.has_match(&model.name) && !names.is_site {
+                checks.warning(
+                    &at.key("name"),
+                    format!("'{}' matches no model", model.name),
+                );
+            }
+        } else if !names.has_bare(&model.name) && !names.has_identity(&model.name) && !names.is_site
+        {
             let message = if names.has_alias(&model.name) {
                 format!("'{}' is an alias: limit its models instead", model.name)
             } else {
@@ -122,6 +135,38 @@ fn models(
         plans.push(scope(checks, &at, ScopeKind::Model, &model.name, limits));
     }
     plans
+}
+
+fn reserved(
+    checks: &mut Checks<'_>,
+    names: &EntityNames,
+    all: &FieldPath,
+    file: &ConfigFile,
+) -> Vec<policy::ReservedModels> {
+    let mut reserved = Vec::new();
+    for (index, model) in file.governance.models.iter().enumerate() {
+        let Some(teams) = &model.only_teams else {
+            continue;
+        };
+        // An edge site has only some of the teams.
+        for (position, team) in teams
+            .iter()
+            .enumerate()
+            .filter(|(_, team)| !names.has_team(team) && !names.is_site)
+        {
+            checks.missing_name(
+                &all.index(index).key("only_teams").index(position),
+                "team",
+                team,
+                names.teams.iter(),
+            );
+        }
+        reserved.push(policy::ReservedModels {
+            pattern: model.name.as_str().into(),
+            teams: teams.iter().map(|team| team.as_str().into()).collect(),
+        });
+    }
+    reserved
 }
 
 fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
@@ -247,8 +292,8 @@ pub(super) fn signing_keys(
     let Some(text) = checks.read(at, &jwks.0) else {
         return KeysPlan::Unread;
     };
-    // A hub sends the content of its file.
-    if in_file || checks.is_site && text.trim_start().starts_with('{') {
+    // A hub and an apply send the content of their file.
+    if in_file || (checks.is_site || checks.is_of_api(at)) && text.trim_start().starts_with('{') {
         return match JwksCache::from_text(&text) {
             Ok(keys) => KeysPlan::Known(Arc::new(keys)),
             Err(error) => {

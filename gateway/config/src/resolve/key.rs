@@ -15,6 +15,7 @@ use super::names::EntityNames;
 use super::provider::allow_list;
 use super::{Checks, Dangling, unknown};
 use crate::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
+use crate::index::Member;
 use crate::problem::FieldPath;
 
 /// A virtual key without its counters.
@@ -28,6 +29,7 @@ pub struct KeyPlan {
     pub(super) grants: Vec<GrantPlan>,
     pub(super) tools: Option<Arc<ToolList>>,
     pub(super) scope: ScopePlan,
+    pub(super) person_scope: Option<ScopePlan>,
     pub(super) options: Option<Arc<KeyOptions>>,
     pub(super) tags: Tags,
     pub(super) active: bool,
@@ -78,7 +80,7 @@ pub(super) fn keys(
     for (index, key) in file.virtual_keys.iter().enumerate() {
         let at = all.index(index);
         checks.once(&mut seen, "virtual key", &key.name, &at.key("name"));
-        let plan = plan(checks, names, &at, key);
+        let plan = plan(checks, names, &at, key, None);
         if key.material().is_some()
             && let Some(twin) = hashes.insert(plan.hash, &key.name)
         {
@@ -105,6 +107,7 @@ pub(crate) fn plan(
     names: &EntityNames,
     at: &FieldPath,
     key: &VirtualKey,
+    member: Option<&Member>,
 ) -> KeyPlan {
     let hash = hash(checks, at, key);
     let limits = LimitFields(&key.rate_limits, &key.budgets);
@@ -118,7 +121,8 @@ pub(crate) fn plan(
     {
         checks.problem(&at.key("expires_at"), "must be later than `not_before`");
     }
-    if key.providers.is_empty() && key.active && key.mcp.is_none() && key.access_profile.is_none() {
+    let active = key.active && member.is_none_or(|it| it.assignment.is_some());
+    if key.providers.is_empty() && active && key.mcp.is_none() && key.access_profile.is_none() {
         checks.warning(
             at,
             format!(
@@ -130,6 +134,7 @@ pub(crate) fn plan(
     let options = KeyOptions {
         identities: identities(checks, names, at, &key.identities),
         access_profile: key.access_profile.as_deref().map(Arc::from),
+        person: member.map(|it| it.person.as_str().into()),
         content: settings(
             checks,
             names,
@@ -144,18 +149,23 @@ pub(crate) fn plan(
         retiring: retiring(checks, at, &key.retiring),
         team: key.team.as_deref().map(Arc::from),
         customer: key.customer.as_deref().map(Arc::from),
-        grants: grants(checks, names, at, &key.name, &key.providers),
+        grants: grants(
+            checks,
+            names,
+            at,
+            (ScopeKind::VirtualKeyProvider, &key.name),
+            &key.providers,
+        ),
         tools: tool_list(checks, names, at, key.mcp.as_ref()).map(Arc::new),
         scope,
-        tags: tags(checks, at, key),
-        active: key.active,
+        tags: tags(checks, at, &key.tags),
+        active,
+        person_scope: None,
         not_before,
         expires_at,
         dangling: std::mem::take(&mut checks.dangling),
     };
-    if let Some(profile) = &key.access_profile {
-        super::access_profile::inherit(checks, names, at, profile, &mut plan);
-    }
+    super::access_profile::inherit(checks, names, at, member, &mut plan);
     if plan.active && !names.exposures.is_empty() {
         let exposures = names.exposures.of_key(&KeyAccess {
             name: &key.name,
@@ -214,10 +224,14 @@ pub(super) fn retiring(
     all
 }
 
-fn tags(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Tags {
+pub(super) fn tags(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    written: &BTreeMap<String, String>,
+) -> Tags {
     let at = at.key("tags");
     let mut tags = Tags::new();
-    for (name, value) in &key.tags {
+    for (name, value) in written {
         let problem = match gateway_telemetry::tags::checked(name, value) {
             Ok(name) if tags.contains_key(&name) => TagError::Twice(name),
             Ok(name) => {
@@ -228,7 +242,7 @@ fn tags(checks: &mut Checks<'_>, at: &FieldPath, key: &VirtualKey) -> Tags {
         };
         checks.problem(&at.key(name), problem.to_string());
     }
-    if key.tags.len() > gateway_telemetry::tags::MOST {
+    if written.len() > gateway_telemetry::tags::MOST {
         checks.problem(&at, TagError::TooMany.to_string());
     }
     tags
@@ -271,11 +285,12 @@ fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key
     }
 }
 
+/// `kind` and `owner` say who has the limits of each provider.
 pub(super) fn grants(
     checks: &mut Checks<'_>,
     names: &EntityNames,
     at: &FieldPath,
-    key: &str,
+    (kind, owner): (ScopeKind, &str),
     providers: &[crate::file::Grant],
 ) -> Vec<GrantPlan> {
     let all = at.key("providers");
@@ -286,14 +301,14 @@ pub(super) fn grants(
         checks.once(&mut seen, "provider", &grant.name, &at.key("name"));
         let models = allow_list(checks, names, &at.key("models"), &grant.name, &grant.models);
         checks.check_provider(names, &at.key("name"), &grant.name);
-        let entity = format!("{key}/{}", grant.name);
+        let entity = format!("{owner}/{}", grant.name);
         let limits = LimitFields(&grant.rate_limits, &grant.budgets);
         check_models(checks, names, &at, limits);
         grants.push(GrantPlan {
             provider: grant.name.as_str().into(),
             models,
             weight: grant.weight,
-            scope: scope(checks, &at, ScopeKind::VirtualKeyProvider, &entity, limits),
+            scope: scope(checks, &at, kind, &entity, limits),
         });
     }
     grants

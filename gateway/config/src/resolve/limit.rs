@@ -160,7 +160,7 @@ fn rate_limit(
     };
     let has_one_caller = matches!(
         scope.kind,
-        ScopeKind::VirtualKey | ScopeKind::VirtualKeyProvider | ScopeKind::User
+        ScopeKind::VirtualKey | ScopeKind::VirtualKeyProvider | ScopeKind::Person | ScopeKind::User
     );
     if limit.fair && has_one_caller {
         let message = "needs a shared limit, such as that of a provider, a model or a team";

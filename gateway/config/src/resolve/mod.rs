@@ -31,6 +31,7 @@ mod limit;
 mod lint;
 mod mcp;
 mod mcp_access;
+mod membership;
 mod memory;
 mod merge;
 mod model;
@@ -168,8 +169,6 @@ pub struct StartupConfig {
     pub memory: MemoryBudget,
     /// The OpenTelemetry collector.
     pub otlp: Option<OtlpSettings>,
-    /// True if there are webhooks. A cluster registers its leader tasks at the start.
-    pub has_alerts: bool,
     /// The same for a source of prices.
     pub has_catalogue: bool,
     /// The cluster to join; `None` for a single node. Its secrets may change while
@@ -233,7 +232,6 @@ impl StartupConfig {
             ("store", self.store != other.store),
             ("retention", self.retention != other.retention),
             ("telemetry.otlp", self.otlp != other.otlp),
-            ("alerts", in_cluster && !self.has_alerts && other.has_alerts),
             (
                 "catalogue",
                 in_cluster && self.has_catalogue != other.has_catalogue,
@@ -405,6 +403,8 @@ fn base_plan(
     let vendors = provider::vendors(checks, file, api);
     let mut names = names::names(checks, file);
     names.has_bundle = names.is_site && api.is_some();
+    names.memberships = membership::memberships(checks, &names, file);
+    names.team_tags = access::team_tags(checks, file, api);
     let served = served::served(checks, &mut names, file, &vendors, in_use);
     let mut models = model::models(checks, &names, file, &vendors, in_use);
     models.extend(served);
@@ -415,7 +415,7 @@ fn base_plan(
         content: content::content(checks, &names, file, &models, &private),
         bounds: server::bounds(checks, file),
         admin: admin::admin(checks, &names, file),
-        alerts: alerts::alerts(checks, file),
+        alerts: alerts::alerts(checks, &names, file),
         sites: site::sites(checks, &names, file),
         mcp: mcp::mcp(checks, &names, file, &private),
         tool_servers: mcp_access::servers(checks, file),

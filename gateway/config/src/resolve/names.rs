@@ -33,6 +33,8 @@ pub struct EntityNames {
     pub(super) guardrails: BTreeSet<Arc<str>>,
     pub(super) exposures: super::exposure::Exposures,
     pub(super) access_profiles: BTreeMap<Arc<str>, crate::file::AccessProfile>,
+    pub memberships: super::membership::Memberships,
+    pub team_tags: gateway_telemetry::tags::TeamTags,
     pub(super) teams: BTreeSet<Arc<str>>,
     pub(super) customers: BTreeSet<Arc<str>>,
     pub(super) mcp_servers: BTreeSet<Arc<str>>,

@@ -344,8 +344,22 @@ pub(super) fn allow_list(
     models: &[String],
 ) -> AllowList {
     for (index, model) in models.iter().enumerate() {
+        if model.contains('*') {
+            let mut served = names.models_of(provider);
+            if model != "*"
+                && names.has_provider(provider)
+                && !names.has(provider, model)
+                && !served.any(|name| policy::name_matches(model, name))
+            {
+                checks.warning(
+                    &at.index(index),
+                    format!("'{model}' matches no model of provider '{provider}'"),
+                );
+            }
+            continue;
+        }
         // An unknown provider is reported where it is named.
-        let known = model == "*" || !names.has_provider(provider) || names.has(provider, model);
+        let known = !names.has_provider(provider) || names.has(provider, model);
         if !known {
             let what = format!("model of provider '{provider}' called");
             checks.missing_name(&at.index(index), &what, model, names.models_of(provider));

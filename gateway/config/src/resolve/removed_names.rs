@@ -12,9 +12,6 @@ use crate::problem::Problem;
 /// Maximum number of keys that are reported individually.
 const TOLD: usize = 20;
 
-/// A name that no model has. Only a list that allows everything allows it.
-const NOBODY: &str = "*";
-
 /// The names of the previous base that a new one lacks.
 #[derive(Default)]
 struct RemovedNames {
@@ -67,7 +64,7 @@ pub fn keys_losing_a_reference<'a>(
         if previous.unresolved.contains_key(&key.name) {
             return None;
         }
-        // What the key has from its access profile is checked there.
+        // What the key has from its access profile is checked there, and what it has from its person follows the change.
         let body = &entries.stored(EntityKind::VirtualKey, &key.name)?.body;
         let written: crate::file::VirtualKey = serde_json::from_str(body).ok()?;
         let mut own = policy::VirtualKey::clone(&key);
@@ -77,6 +74,13 @@ pub fn keys_losing_a_reference<'a>(
                 .iter()
                 .any(|it| *it.name == *grant.provider)
         });
+        own.team.take_if(|_| written.team.is_none());
+        own.customer.take_if(|_| written.customer.is_none());
+        if let Some(options) = &mut own.options
+            && written.access_profile.is_none()
+        {
+            Arc::make_mut(options).access_profile = None;
+        }
         own.tools.take_if(|_| written.mcp.is_none());
         let (pointer, message) = lost.named_by(&own)?;
         let problem = key_problem(&key.name, pointer, &message);
@@ -158,11 +162,10 @@ impl RemovedNames {
                 let message = format!("would lose its provider '{}'", grant.provider);
                 return Some(("/providers", message));
             }
-            let model = self.models.iter().find(|(provider, model)| {
-                *provider == grant.provider
-                    && grant.models.allows(model)
-                    && !grant.models.allows(NOBODY)
-            });
+            let model = self
+                .models
+                .iter()
+                .find(|(provider, model)| *provider == grant.provider && grant.models.names(model));
             if let Some((provider, model)) = model {
                 let message = format!("would lose its model '{model}' of provider '{provider}'");
                 return Some(("/providers", message));

@@ -72,7 +72,6 @@ pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConf
             .map(|socket| path(checks, &at.key("upgrade_socket"), socket)),
         store: store::store(checks, file, true),
         retention: store::retention(checks, file, &node_id(file)),
-        has_alerts: !file.alerts.is_empty(),
         has_catalogue: file.catalogue.is_some(),
         threads: server.threads.map(usize::from),
         header_timeout: checks.positive(&at.key("header_timeout"), &server.header_timeout),

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::encryption::KeyRing;
 use crate::file::{self, ConfigFile};
-use crate::index::{EntityIndex, EntityKind};
+use crate::index::{EntityIndex, EntityKind, Member};
 use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
 use crate::load::Document;
 use crate::problem::{FieldPath, Problem, api_place};
@@ -321,6 +321,7 @@ pub fn base_tolerating(
         workloads: built.workloads,
         pricing: built.pricing,
         admin: Arc::new(rest.admin),
+        alerts: rest.alerts.into(),
         prompts: Arc::new(rest.prompts),
         sites: Arc::new(rest.sites.present),
         former_site_tokens: Arc::new(rest.sites.former),
@@ -351,10 +352,10 @@ fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
 pub fn plan_stored_key(
     name: &str,
     body: &str,
-    names: &EntityNames,
+    entries: &EntityIndex,
     tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
-    let key: file::VirtualKey = serde_json::from_str(body)
+    let (key, member) = stored_key(name, body, entries)
         .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
     // The snapshot knows a key by the name in its body, so a deletion would miss this one.
     if key.name != name {
@@ -366,10 +367,22 @@ pub fn plan_stored_key(
         CheckSubject::Api(&place),
         References::Skip,
         &FieldPath::root(),
-        &key,
-        names,
+        (&key, member.as_ref()),
+        entries.names(),
         tolerate,
     )
+}
+
+/// Parses a key of the API, and adds what it gets from its person.
+pub(super) fn stored_key(
+    name: &str,
+    body: &str,
+    entries: &EntityIndex,
+) -> serde_json::Result<(file::VirtualKey, Option<Member>)> {
+    Ok(match entries.completed_key(name, body) {
+        Some((body, member)) => (serde_json::from_value(body)?, Some(member)),
+        None => (serde_json::from_str(body)?, None),
+    })
 }
 
 /// Returns a problem of a key of the API.
@@ -398,7 +411,7 @@ pub fn plan_file_key(
         CheckSubject::Document(document),
         references,
         &at,
-        key,
+        (key, None),
         names,
         Tolerate::NONE,
     )
@@ -408,7 +421,7 @@ fn check_key(
     source: CheckSubject<'_>,
     references: References<'_>,
     at: &FieldPath,
-    key: &file::VirtualKey,
+    (key, member): (&file::VirtualKey, Option<&Member>),
     names: &EntityNames,
     tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
@@ -416,7 +429,7 @@ fn check_key(
     let mut checks = Checks::new(source, references, &nothing);
     checks.tolerate = tolerate;
     checks.is_site = names.is_site;
-    let plan = plan_one(&mut checks, names, at, key);
+    let plan = plan_one(&mut checks, names, at, key, member);
     checks.finish().map(|_| plan)
 }
 
@@ -544,7 +557,7 @@ pub fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
 }
 
 /// Records the dangling references of a new base, and resolves the keys again that lacked something
-/// or whose access profile has changed.
+/// or whose access profile or membership has changed.
 fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
     live.dangling.set_base(in_base);
     let waiting = live.unresolved.keys().chain(live.dangling.key_names());
@@ -561,8 +574,7 @@ fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &Resol
             live.unresolved.remove_mut(&name);
             continue;
         };
-        if let Ok(plan) = plan_stored_key(&name, &stored.body, live.entries.names(), Tolerate::All)
-        {
+        if let Ok(plan) = plan_stored_key(&name, &stored.body, &live.entries, Tolerate::All) {
             live.dangling.set_key(&name, &plan.dangling);
             let key = build_key(plan, into, &live.entries);
             live.policy.put_key(into.revision, key);

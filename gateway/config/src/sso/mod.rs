@@ -27,6 +27,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
 use crate::permissions::{Permissions, ScopedPermissions};
+use crate::resolve::EntityNames;
 use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
 
 /// Maximum time for one call of the issuer.
@@ -57,12 +58,6 @@ pub struct Issuer {
     pub roles: BTreeMap<String, Permissions>,
     /// The roles that are limited to teams or customers, by group.
     pub scoped_roles: BTreeMap<String, ScopedPermissions>,
-    /// The team of personal keys, by group.
-    pub teams: BTreeMap<String, String>,
-    /// The customer of personal keys without a team, by group.
-    pub customers: BTreeMap<String, String>,
-    /// The providers that personal keys may use; `None`: all.
-    pub providers: Option<Vec<String>>,
 }
 
 /// What the browser must bring back from the issuer.
@@ -94,7 +89,7 @@ pub struct Person {
     pub subject: String,
     /// For logs and pages: the e-mail address if there is one.
     pub name: String,
-    /// Those groups that the configuration knows.
+    /// Their groups. A session has only those that the configuration knows.
     pub groups: Vec<String>,
 }
 
@@ -153,7 +148,9 @@ pub enum SsoError {
     #[error("the token belongs to another sign-in or client")]
     OtherSignIn,
     /// None of the groups is in the configuration.
-    #[error("'{name}' has no group that `admin.oidc` names; the claim '{claim}' has: {groups}")]
+    #[error(
+        "'{name}' has no group that `admin.oidc` or a team names; the claim '{claim}' has: {groups}"
+    )]
     NoGroup {
         /// The person.
         name: String,
@@ -279,15 +276,21 @@ impl Issuer {
         rights.fold(Permissions::NONE, |all, more| all.union(*more))
     }
 
-    /// The field and the name of the team or customer of a person's keys.
-    pub fn owner<'a>(&'a self, groups: &[String]) -> Option<(&'static str, &'a str)> {
-        let find = |by_group: &'a BTreeMap<String, String>| {
-            let mut all = by_group.iter();
-            let found = all.find(|(group, _)| groups.contains(group));
-            found.map(|(_, name)| name.as_str())
-        };
-        let team = find(&self.teams).map(|name| ("team", name));
-        team.or_else(|| find(&self.customers).map(|name| ("customer", name)))
+    /// Keeps the groups that the configuration knows, so that a session fits into a cookie. Fails if there
+    /// is none.
+    pub fn admit(&self, mut person: Person, names: &EntityNames) -> Result<Person, SsoError> {
+        let all = shortened(&person.groups.join(", "));
+        person.groups.retain(|group| {
+            self.roles.contains_key(group) || names.memberships.knows(&self.name, group)
+        });
+        if person.groups.is_empty() {
+            return Err(SsoError::NoGroup {
+                name: person.name,
+                claim: self.groups_claim.clone(),
+                groups: all,
+            });
+        }
+        Ok(person)
     }
 
     fn person(&self, claims: &Map<String, Value>) -> Result<Person, SsoError> {
@@ -296,25 +299,16 @@ impl Issuer {
         let name = ["email", "preferred_username", "name"];
         let name = name.iter().find_map(|claim| text(claim));
         let name = name.unwrap_or(&subject).to_owned();
-        let all = groups(claims, &self.groups_claim).unwrap_or_default();
-        let is_known = |group: &&String| {
-            self.roles.contains_key(*group)
-                || self.teams.contains_key(*group)
-                || self.customers.contains_key(*group)
-        };
-        let known: Vec<String> = all.iter().filter(is_known).cloned().collect();
-        if known.is_empty() || subject.is_empty() {
-            return Err(SsoError::NoGroup {
-                name,
-                claim: self.groups_claim.clone(),
-                groups: shortened(&all.join(", ")),
-            });
+        if subject.is_empty() {
+            return Err(SsoError::Document("the token".to_owned()));
         }
+        let mut groups = groups(claims, &self.groups_claim).unwrap_or_default();
+        groups.sort();
         Ok(Person {
             issuer_url: Some(self.url.clone()),
             subject,
             name,
-            groups: known,
+            groups,
         })
     }
 

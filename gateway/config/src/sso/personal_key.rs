@@ -1,9 +1,11 @@
 //! The names of the virtual keys of `tyr login`: `PERSON DEVICE-HASH`.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest, Sha256};
 
 use super::Person;
-use crate::index::EntityKind;
+use crate::index::{EntityIndex, EntityKind, RecordKind};
 use crate::live::LiveConfig;
 
 /// Maximum number of characters of the person and of the device.
@@ -11,26 +13,50 @@ const PERSON_MAX: usize = 70;
 const DEVICE_MAX: usize = 40;
 const HASH_BYTES: usize = 4;
 
-/// Returns the name of a person's key for one machine. It ends with a part of a hash, because two
-/// accounts can have the same name.
-pub fn name(issuer: &str, person: &Person, device: &str) -> String {
-    let identity = [issuer, &person.subject, device].join("\0");
-    let hash = hex::encode(&Sha256::digest(identity)[..HASH_BYTES]);
-    let person = printable(&person.name, PERSON_MAX);
-    format!("{person} {}-{hash}", printable(device, DEVICE_MAX))
+/// Returns the name under which a person is recorded: the one of their first sign-in. It ends with a part
+/// of a hash if another account has the same one.
+pub fn person_name(entries: &EntityIndex, issuer: &str, person: &Person) -> String {
+    if let Some((name, _)) = entries.find_person(issuer, &person.subject) {
+        return name.to_owned();
+    }
+    // A slash would be taken for the beginning of a provider in the ids of their limits.
+    let name = printable(&person.name, PERSON_MAX).replace('/', "_");
+    if !name.is_empty() && entries.stored(RecordKind::Person, &name).is_none() {
+        return name;
+    }
+    format!(
+        "{}~{}",
+        printable(&name, PERSON_MAX - 2 * HASH_BYTES - 1),
+        hash(&[issuer, &person.subject])
+    )
+}
+
+/// Returns the name of a person's key for one machine. `recorded` is their [`person_name`].
+pub fn name(issuer: &str, person: &Person, recorded: &str, device: &str) -> String {
+    format!(
+        "{recorded} {}-{}",
+        printable(device, DEVICE_MAX),
+        hash(&[issuer, &person.subject, device])
+    )
+}
+
+fn hash(parts: &[&str]) -> String {
+    hex::encode(&Sha256::digest(parts.join("\0"))[..HASH_BYTES])
 }
 
 /// Returns the names of a person's keys.
 pub fn all_of(live: &LiveConfig, issuer: &str, person: &Person) -> Vec<String> {
-    let prefix = format!("{} ", printable(&person.name, PERSON_MAX));
     let [_, by_subject] = person.accounts(issuer);
-    let names = live
-        .policy
-        .keys_after(Some(&prefix))
-        .map(|key| key.name.to_string());
+    let prefixes = BTreeSet::from([
+        printable(&person.name, PERSON_MAX),
+        person_name(&live.entries, issuer, person),
+    ]);
+    let names = prefixes
+        .iter()
+        .flat_map(|prefix| live.entries.keys_named_after(prefix))
+        .map(|name| name.to_string());
     // The name alone proves nothing: two people can have the same one.
     names
-        .take_while(|name| name.starts_with(&prefix))
         .filter(|name| {
             live.holders(EntityKind::VirtualKey, name)
                 .contains(&by_subject)
@@ -38,17 +64,9 @@ pub fn all_of(live: &LiveConfig, issuer: &str, person: &Person) -> Vec<String> {
         .collect()
 }
 
-/// Returns the person in the name of a key; `None` if the name has another form.
-pub fn person_of(key: &str) -> Option<&str> {
-    let (person, rest) = key.split_once(' ')?;
-    let (device, hash) = rest.rsplit_once('-')?;
-    let is_hash = hex::decode_to_slice(hash, &mut [0; HASH_BYTES]).is_ok();
-    (is_hash && !device.contains(' ')).then_some(person)
-}
-
 /// Returns true if the key is named after the account `issuer/name`.
 pub fn is_of(key: &str, account: &str) -> bool {
-    let names = person_of(key).zip(account.split_once('/'));
+    let names = policy::person_of_key(key).zip(account.split_once('/'));
     names.is_some_and(|(person, (_, name))| person == printable(name, PERSON_MAX))
 }
 

@@ -4,7 +4,6 @@ use super::*;
 use crate::permissions::{AdminOperation, AdminResource};
 
 fn issuer() -> Issuer {
-    let one = |group: &str, name: &str| BTreeMap::from([(group.to_owned(), name.to_owned())]);
     let read = Permissions::one(AdminResource::Usage, AdminOperation::Read);
     Issuer {
         name: "corp".into(),
@@ -13,8 +12,6 @@ fn issuer() -> Issuer {
             ("sre".to_owned(), Permissions::ALL),
             ("fin".to_owned(), read),
         ]),
-        teams: one("search-devs", "search"),
-        customers: one("guests", "acme"),
         ..Issuer::default()
     }
 }
@@ -24,20 +21,22 @@ fn claims(value: Value) -> Map<String, Value> {
 }
 
 #[test]
-fn groups_decide_rights_team_and_customer() {
+fn known_groups_decide_the_rights() {
     let issuer = issuer();
     let of = |groups: Value| {
         let all = json!({"sub": "1", "email": "a@b", "groups": groups});
-        issuer.person(&claims(all)).ok()
+        issuer
+            .admit(issuer.person(&claims(all)).ok()?, &EntityNames::default())
+            .ok()
     };
-    let person = of(json!(["search-devs", "fin", "others"])).expect("known groups");
-    assert_eq!((person.name.as_str(), person.groups.len()), ("a@b", 2));
+    let person = of(json!(["fin", "others"])).expect("a known group");
+    assert_eq!((person.name.as_str(), person.groups.len()), ("a@b", 1));
     assert!(!issuer.rights(&person.groups).is_within(Permissions::NONE));
     assert!(issuer.rights(&person.groups) != Permissions::ALL);
-    assert_eq!(issuer.owner(&person.groups), Some(("team", "search")));
-    let guest = of(json!("guests")).expect("one group");
-    assert_eq!(issuer.owner(&guest.groups), Some(("customer", "acme")));
-    assert_eq!(issuer.rights(&guest.groups), Permissions::NONE);
+    assert_eq!(
+        issuer.rights(&of(json!("sre")).expect("one group").groups),
+        Permissions::ALL
+    );
     for unknown in [json!(["others"]), json!([]), json!(7), Value::Null] {
         assert_eq!(of(unknown.clone()), None, "{unknown}");
     }

@@ -29,14 +29,6 @@ impl SourceFiles {
     /// Reads a file, or the `*.yaml` files of a directory.
     pub fn load(path: &Path) -> Result<Self, Vec<Problem>> {
         let document = load_partial(&[path.to_owned()])?;
-        // A skipped setting leaves that of the nodes in force. A skipped limit would just not hold.
-        let users = document.file.governance.users.as_ref();
-        if users.is_some_and(|users| !users.budgets.is_empty() || !users.rate_limits.is_empty()) {
-            let message =
-                "an apply cannot store the limits of end users; move them to each node's file";
-            let field = FieldPath::root().key("governance").key("users");
-            return Err(vec![document.problem(&field, message)]);
-        }
         let mut items = Vec::new();
         for kind in EntityKind::ALL {
             let count = kind

@@ -18,7 +18,7 @@ use crate::body::{reference_fields, remove_field};
 use gateway_config::file::{self, ConfigFile};
 use gateway_config::index::HubPrices;
 use gateway_config::index::HubSettings;
-use gateway_config::index::RecordKind;
+use gateway_config::index::{LoginRecord, RecordKind};
 use gateway_config::live::LiveConfig;
 use gateway_config::reference::{Environment, TextSource, text_source};
 use gateway_config::resolve::price_vendors;
@@ -49,6 +49,8 @@ pub(super) struct CatalogKey {
     pub(super) entity: Arc<BundleEntity>,
     /// True if an administrator has locked its guardrails, and so approved those that a lead chose.
     pub(super) has_locked_guardrails: bool,
+    /// The access profile of its person, and the record that makes a site count its limits per person.
+    pub(super) person: Option<(Arc<str>, Arc<BundleEntity>)>,
 }
 
 pub(super) fn bundle_entity(
@@ -134,13 +136,37 @@ impl Catalog {
 
     fn add_key(&mut self, name: &str, body: &str) {
         let key = self.live.policy.seen_key(name);
-        let Some(keys) = key.and_then(|key| self.keys.get_mut(key.team.as_deref()?)) else {
+        let Some(keys) = key
+            .as_ref()
+            .and_then(|key| self.keys.get_mut(key.team.as_deref()?))
+        else {
             return;
         };
-        let mut body: Value = serde_json::from_str(body).unwrap_or_default();
+        let (completed, member) = self.live.entries.completed_key(name, body).unzip();
+        let mut body = completed.unwrap_or_else(|| serde_json::from_str(body).unwrap_or_default());
+        if member.as_ref().is_some_and(|it| it.assignment.is_none()) {
+            body["active"] = false.into();
+        }
+        let person = member.and_then(|member| {
+            let profile = member
+                .assignment
+                .as_ref()?
+                .access_profile
+                .as_deref()?
+                .into();
+            let record = LoginRecord {
+                member: Some(member),
+                ..LoginRecord::default()
+            };
+            Some((
+                profile,
+                bundle_entity(RecordKind::Login, name, &json!(record).to_string()),
+            ))
+        });
         // Nobody edits keys at a site.
         let locked = remove_field(&mut body, "locked");
         let key = CatalogKey {
+            person,
             entity: bundle_entity(EntityKind::VirtualKey, name, &body.to_string()),
             has_locked_guardrails: locked
                 .as_array()
@@ -175,6 +201,26 @@ impl Catalog {
             }
         }
         outdated.extend(old_keys.map(|(name, _)| name));
+        // The keys of a person change with their groups.
+        let has_changed = |name: &str, stored| {
+            before.is_some_and(|it| {
+                it.entries
+                    .stored(RecordKind::Person, name)
+                    .is_none_or(|old| !Arc::ptr_eq(old, stored))
+            })
+        };
+        let people = live
+            .entries
+            .all_stored(RecordKind::Person)
+            .filter(|(name, stored)| has_changed(name, *stored));
+        let of_people =
+            Vec::from_iter(people.flat_map(|(name, _)| live.entries.keys_named_after(name)));
+        outdated.extend(&of_people);
+        added.extend(
+            of_people.iter().filter_map(|name| {
+                Some((name, live.entries.stored(EntityKind::VirtualKey, name)?))
+            }),
+        );
         for keys in self.keys.values_mut() {
             keys.retain(|name, _| !outdated.contains(name));
         }
@@ -188,7 +234,9 @@ impl BaseEntity {
     fn new(kind: EntityKind, body: Value) -> Self {
         let name = kind.name_of(&body);
         let mut sent = body.clone();
-        remove_field(&mut sent, "site_local");
+        for field in ["site_local", "members", "leads"] {
+            remove_field(&mut sent, field);
+        }
         if let (EntityKind::RoutingRule, Some(user)) = (kind, body["subject"].as_str())
             && body["scope"] == "user"
         {
@@ -255,19 +303,41 @@ fn with_secrets(
     Ok(body)
 }
 
-fn with_stored_limits(mut governance: file::Governance, live: &LiveConfig) -> file::Governance {
+fn with_stored_parts(mut governance: file::Governance, live: &LiveConfig) -> file::Governance {
     let entries = &live.entries;
     let global = entries.record(EntityKind::GlobalLimits.into(), file::GlobalLimits::NAME);
     governance.global = global.map_or(governance.global, file::GlobalLimits::into);
-    let kind = EntityKind::ModelLimits;
+    let users = entries.record(EntityKind::EndUsers.into(), file::GlobalLimits::NAME);
+    governance.users = users.map_or(governance.users, file::EndUsers::into);
+    add_stored(
+        &mut governance.models,
+        live,
+        EntityKind::ModelLimits,
+        |it| &it.name,
+    );
+    add_stored(
+        &mut governance.issuers,
+        live,
+        EntityKind::TokenIssuer,
+        |it| &it.name,
+    );
     governance
-        .models
-        .retain(|limits| !entries.replaces_file(kind, &limits.name));
-    let stored = entries.all_stored(kind);
-    governance
-        .models
-        .extend(stored.filter_map(|(name, _)| entries.record(kind.into(), name)));
-    governance
+}
+
+/// Adds the stored entities of a kind to those of the file, which they may replace.
+fn add_stored<T: serde::de::DeserializeOwned>(
+    list: &mut Vec<T>,
+    live: &LiveConfig,
+    kind: EntityKind,
+    name: fn(&T) -> &str,
+) {
+    let entries = &live.entries;
+    list.retain(|entity| !entries.replaces_file(kind, name(entity)));
+    list.extend(
+        entries
+            .all_stored(kind)
+            .filter_map(|(name, _)| entries.record(kind.into(), name)),
+    );
 }
 
 fn governance_and_settings(
@@ -281,9 +351,11 @@ fn governance_and_settings(
             .iter()
             .flat_map(|hub| hub.local_providers.clone())
             .collect(),
+        pauses: live.entries.pauses(),
+        team_tag_names: live.entries.names().team_tags.names.clone(),
         ..HubSettings::default()
     };
-    let mut governance = with_stored_limits(file.governance.clone(), live);
+    let mut governance = with_stored_parts(file.governance.clone(), live);
     settings.issuers = std::mem::take(&mut governance.issuers);
     for issuer in &mut settings.issuers {
         issuer.jwks.0 = environment.secret(&issuer.jwks.0).unwrap_or_default();
@@ -291,7 +363,8 @@ fn governance_and_settings(
     if let Some(users) = &mut governance.users
         && let Some(mut jwt) = users.jwt.take()
     {
-        let is_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)));
+        let is_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)))
+            || jwt.jwks.0.trim_start().starts_with('{');
         // The running configuration has read the same value.
         jwt.jwks.0 = environment.secret(&jwt.jwks.0).unwrap_or_default();
         if is_file {

@@ -248,6 +248,10 @@ fn select_for_team(
                 "{}",
             ));
         }
+        if let Some((profile, record)) = &listed.person {
+            references.insert((EntityKind::AccessProfile, Arc::clone(profile)));
+            entities.push(Arc::clone(record));
+        }
         if let Some(profile) = key.access_profile() {
             references.insert((EntityKind::AccessProfile, profile.into()));
         }
@@ -282,6 +286,11 @@ fn select_for_site(
     let live = &*catalog.live;
     let mut selection = Selection::default();
     let mut settings = catalog.settings.clone();
+    settings.pauses.retain(|pause| {
+        pause
+            .resolve()
+            .is_some_and(|it| site.providers.contains(&*it.provider))
+    });
     for entity in &catalog.base {
         let id = (entity.kind, Arc::clone(&entity.name));
         if is_in_scope(entity, site, live) || teams.iter().any(|team| team.references.contains(&id))

@@ -1,132 +1,143 @@
-//! Creates and renews the keys of `tyr login`.
-//!
-//! Both logins and administrators set the owner, providers and expiry of such a key. A record
-//! distinguishes their changes, so that a key follows the issuer's settings until somebody edits it.
+//! Records people at their sign-in, and creates and renews their keys of `tyr login`.
 
 use std::collections::BTreeSet;
 
 use policy::Timestamp;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::RecordWrite;
+use crate::body::remove_field;
 use crate::write::{PendingChange, writable};
 use crate::{Actor, EntityService, EntityWriteError, KeyRestriction, WriteOutcome};
 use gateway_config::file::TimestampText;
-use gateway_config::index::{EntityKind, RecordKind};
+use gateway_config::index::{EntityIndex, EntityKind, LoginRecord, PersonRecord, RecordKind};
 use gateway_config::live::LiveConfig;
-use gateway_config::sso::personal_key;
+use gateway_config::sso::{Person, personal_key};
 
-/// The key that an issuer's settings give to a person.
+/// The fields that a key gets from its person's groups.
+const ACCESS_FIELDS: [&str; 4] = ["team", "customer", "access_profile", "providers"];
+
+/// A person's request for a key.
 #[derive(Clone, Debug)]
-pub struct KeyOffer {
-    pub name: String,
-    /// The field `team` or `customer`, with its value.
-    pub owner: (&'static str, String),
-    pub providers: Vec<String>,
+pub struct KeyRequest {
+    pub issuer: String,
+    pub person: Person,
+    pub device: String,
     pub expires_at: Timestamp,
 }
 
-/// The record of one key.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-struct LoginRecord {
-    /// The providers of the last offer, and those that were taken off the key. `None` for a key from
-    /// version 0.3 or earlier.
-    offered: Option<BTreeSet<String>>,
-    is_owner_edited: bool,
-    is_expiry_edited: bool,
-}
-
-impl LoginRecord {
-    fn stored(live: &LiveConfig, name: &str) -> Self {
-        live.entries
-            .record(RecordKind::Login, name)
-            .unwrap_or_default()
-    }
-
-    /// Applies an offer to the body of a key, and removes its values.
-    fn renew(
-        &mut self,
-        key: &mut Value,
-        offer: &KeyOffer,
-        now: Timestamp,
-    ) -> Result<(), KeyRestriction> {
-        if key["active"] == false {
-            return Err(KeyRestriction::Inactive);
-        }
-        let expiry = key["expires_at"].as_str().and_then(Timestamp::from_rfc3339);
-        self.is_expiry_edited &= expiry.is_some();
-        if !self.is_expiry_edited {
-            key["expires_at"] = json!(TimestampText::from_timestamp(offer.expires_at).0);
-        } else if expiry.is_some_and(|end| end <= now) {
-            return Err(KeyRestriction::Expired);
-        }
-        let grants = key["providers"].as_array().cloned().unwrap_or_default();
-        key["providers"] = self.renew_grants(grants, &offer.providers).into();
-        let (owner_field, owner) = &offer.owner;
-        self.is_owner_edited &= key[*owner_field] != *owner;
-        if let Some(fields) = key.as_object_mut() {
-            fields.remove("sha256");
-            if !self.is_owner_edited {
-                fields.remove("team");
-                fields.remove("customer");
-                fields.insert((*owner_field).to_owned(), json!(owner));
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the providers that the issuer has withdrawn. Adds its new ones, unless an administrator
-    /// has restricted the key to fewer providers.
-    fn renew_grants(&mut self, mut grants: Vec<Value>, offer: &[String]) -> Vec<Value> {
-        let granted: BTreeSet<String> = grants
-            .iter()
-            .filter_map(|grant| Some(grant["name"].as_str()?.to_owned()))
-            .collect();
-        let offered: BTreeSet<String> = offer.iter().cloned().collect();
-        // Without a record, this assumption gives the least access.
-        let earlier = self.offered.take().unwrap_or_else(|| &granted | &offered);
-        for withdrawn in earlier.difference(&offered) {
-            grants.retain(|grant| grant["name"] != *withdrawn);
-        }
-        let removed = &earlier - &granted;
-        if removed.is_empty() {
-            let added = offer.iter().filter(|name| !granted.contains(*name));
-            grants.extend(added.map(|name| json!({"name": name})));
-        }
-        self.offered = Some(&offered | &removed);
-        grants
-    }
+/// Returns the name and the record of a person who has signed in, unless the store has them already.
+/// Someone who has never had a team is not recorded.
+pub fn changed_person(
+    entries: &EntityIndex,
+    issuer: &str,
+    person: &Person,
+) -> Option<(String, PersonRecord)> {
+    let record = PersonRecord {
+        issuer: issuer.to_owned(),
+        subject: person.subject.clone(),
+        name: person.name.clone(),
+        groups: person.groups.clone(),
+        by_issuer: entries
+            .names()
+            .memberships
+            .by_issuer(issuer, &person.groups)?,
+    };
+    let name = personal_key::person_name(entries, issuer, person);
+    let is_changed = entries.person(&name).map_or_else(
+        || entries.assignment(&record).is_some(),
+        |stored| stored != record,
+    );
+    is_changed.then_some((name, record))
 }
 
 impl EntityService {
+    /// Stores the groups of a sign-in, which all the person's keys then follow. Returns the revision of
+    /// the change; 0 if there was none.
+    pub fn record_person(
+        &self,
+        issuer: &str,
+        person: &Person,
+        actor: &Actor,
+    ) -> Result<u64, EntityWriteError> {
+        // Another node may have recorded them a moment ago.
+        self.poll();
+        let mut state = self.running.lock();
+        let live = self.running.live.load_full();
+        let Some((name, record)) = changed_person(&live.entries, issuer, person) else {
+            return Ok(0);
+        };
+        let step = PendingChange {
+            class: RecordKind::Person,
+            name: &name,
+            owner: None,
+            body: Some(json!(record).to_string()),
+            action: "sign_in",
+            actor,
+        };
+        self.write(&mut state, &live, step)
+    }
+
     /// Creates a personal key, or renews it with a new value. Its former values end at once.
     pub fn issue_personal_key(
         &self,
-        offer: &KeyOffer,
+        request: &KeyRequest,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
+        let KeyRequest {
+            issuer,
+            person,
+            device,
+            expires_at,
+        } = request;
+        // The store may have been unavailable at the sign-in.
+        if self
+            .running
+            .live
+            .load()
+            .entries
+            .find_person(issuer, &person.subject)
+            .is_none()
+        {
+            self.record_person(issuer, person, actor)?;
+        }
         let kind = EntityKind::VirtualKey;
-        let name = offer.name.as_str();
         let mut state = self.running.lock();
         let live = self.running.live.load_full();
+        let (recorded, found) = live
+            .entries
+            .find_person(issuer, &person.subject)
+            .ok_or(KeyRestriction::NoTeam)?;
+        let assignment = live
+            .entries
+            .assignment(&found)
+            .ok_or(KeyRestriction::NoTeam)?;
+        let name = &personal_key::name(issuer, person, recorded, device);
         let stored = match writable(&live, kind, name) {
             Err(EntityWriteError::NotFound) => None,
             found => Some(found?.value()),
         };
         let created = stored.is_none();
         let mut record = if created {
-            LoginRecord {
-                offered: Some(BTreeSet::new()),
-                ..LoginRecord::default()
-            }
+            LoginRecord::default()
         } else {
-            LoginRecord::stored(&live, name)
+            stored_record(&live, name)
         };
         let mut key = stored.unwrap_or_else(|| json!({"name": name}));
-        record.renew(&mut key, offer, self.running.parts.clock.now())?;
-        let draft = self.draft(&state, &live, kind, key, None)?;
+        renew(
+            &mut record,
+            &mut key,
+            *expires_at,
+            self.running.parts.clock.now(),
+        )?;
+        let mut draft = self.draft(&state, &live, kind, key, None)?;
+        // Version 0.5 knows no people, so its nodes need the team and the providers in the key.
+        record.follows_person = self.nodes_of_last_release().is_empty();
+        let has_own_providers = draft.body.get("providers").is_some();
+        if !record.follows_person {
+            live.entries.complete_key(&mut draft.body, &assignment);
+        }
+        record.offered = (!has_own_providers).then(|| provider_names(&draft.body));
         let step = PendingChange {
             class: kind.into(),
             name,
@@ -145,51 +156,102 @@ impl EntityService {
     }
 }
 
+fn stored_record(live: &LiveConfig, name: &str) -> LoginRecord {
+    live.entries
+        .record(RecordKind::Login, name)
+        .unwrap_or_default()
+}
+
+fn provider_names(key: &Value) -> BTreeSet<String> {
+    let grants = key["providers"].as_array().into_iter().flatten();
+    grants
+        .filter_map(|grant| grant["name"].as_str().map(str::to_owned))
+        .collect()
+}
+
+fn with_defaults(key: &Value) -> Value {
+    EntityKind::VirtualKey
+        .with_defaults(&key.to_string())
+        .unwrap_or_default()
+}
+
+/// Prolongs a key. Removes its values, and whatever an earlier login has copied into it.
+fn renew(
+    record: &mut LoginRecord,
+    key: &mut Value,
+    expires_at: Timestamp,
+    now: Timestamp,
+) -> Result<(), KeyRestriction> {
+    if key["active"] == false {
+        return Err(KeyRestriction::Inactive);
+    }
+    let expiry = key["expires_at"].as_str().and_then(Timestamp::from_rfc3339);
+    record.is_expiry_edited &= expiry.is_some();
+    if !record.is_expiry_edited {
+        key["expires_at"] = json!(TimestampText::from_timestamp(expires_at).0);
+    } else if expiry.is_some_and(|end| end <= now) {
+        return Err(KeyRestriction::Expired);
+    }
+    remove_field(key, "sha256");
+    if record.follows_person {
+        return Ok(());
+    }
+    if !record.is_owner_edited {
+        remove_field(key, "team");
+        remove_field(key, "customer");
+    }
+    let plain = key["providers"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|grant| json!({"name": grant["name"]}));
+    let plain = json!({"name": key["name"], "providers": Value::from_iter(plain)});
+    if record.offered == Some(provider_names(key))
+        && with_defaults(key)["providers"] == with_defaults(&plain)["providers"]
+    {
+        remove_field(key, "providers");
+    }
+    Ok(())
+}
+
+/// Removes the fields of a written key that only repeat what its person has, so that they go on following
+/// the person's groups. A read shows these fields, and most clients write back what they have read.
+pub(crate) fn without_assigned_fields(entries: &EntityIndex, name: &str, key: &mut Value) {
+    let Some((assigned, _)) = entries.completed_key(name, &json!({"name": name}).to_string())
+    else {
+        return;
+    };
+    let [assigned, written] = [&assigned, &*key].map(with_defaults);
+    for field in ACCESS_FIELDS
+        .into_iter()
+        .filter(|field| assigned[field] == written[field])
+    {
+        remove_field(key, field);
+    }
+}
+
 /// Returns the record after an edit or the deletion of a key, if it differs.
 pub(super) fn after_edit(live: &LiveConfig, next: &LiveConfig, name: &str) -> Option<RecordWrite> {
-    personal_key::person_of(name)?;
+    policy::person_of_key(name)?;
     let Some(new) = next.policy.seen_key(name) else {
         live.entries.stored(RecordKind::Login, name)?;
         return Some(RecordWrite::delete(RecordKind::Login, name));
     };
     let old = live.policy.seen_key(name)?;
-    let stored = LoginRecord::stored(live, name);
+    let stored = stored_record(live, name);
     let mut record = stored.clone();
     record.is_owner_edited |= old.team != new.team || old.customer != new.customer;
+    if record.follows_person {
+        let has_own_providers = next
+            .entries
+            .stored(EntityKind::VirtualKey, name)?
+            .value()
+            .get("providers")
+            .is_some();
+        record.offered = (!has_own_providers).then(BTreeSet::new);
+    }
     // Some clients drop the fraction of a second when they write a key back.
     let seconds = |time: Timestamp| time.millis() / 1_000;
     record.is_expiry_edited |= old.expires_at.map(seconds) != new.expires_at.map(seconds);
     (record != stored).then(|| RecordWrite::put(RecordKind::Login, name, &record))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn providers_follow_the_issuer_until_they_are_edited() {
-        // Each letter is a provider: the last offer, the key, further offers, and the result.
-        let cases: [(Option<&str>, &str, &[&str], &str); 7] = [
-            (Some("ab"), "ab", &["bc"], "bc"),
-            (Some("ab"), "a", &["abc", "abc"], "a"),
-            (Some("ab"), "", &["ab"], ""),
-            (Some("ab"), "a", &["a", "ab"], "a"),
-            (Some("a"), "ax", &["ab", "b"], "xb"),
-            (None, "ax", &["ab"], "a"),
-            (None, "a", &["a", "ab"], "ab"),
-        ];
-        let names = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
-        let grants =
-            |letters: &str| Vec::from_iter(letters.chars().map(|name| json!({"name": name})));
-        for (offered, key, offers, expected) in cases {
-            let mut record = LoginRecord {
-                offered: offered.map(names).map(BTreeSet::from_iter),
-                ..LoginRecord::default()
-            };
-            let renewed = offers.iter().fold(grants(key), |key, offer| {
-                record.renew_grants(key, &names(offer))
-            });
-            assert_eq!(renewed, grants(expected), "{offered:?} {key} {offers:?}");
-        }
-    }
 }

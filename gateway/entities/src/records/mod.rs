@@ -1,6 +1,6 @@
 //! Records that Tyr keeps for itself beside the entities.
 //!
-//! They are stored, replicated and restored like entities, but a change of one resolves nothing.
+//! They are stored, replicated and restored like entities, but a change of most resolves nothing.
 //! Nodes of earlier versions skip a record of an unknown kind, whereas they refuse an entity with an
 //! unknown field. A deleted record leaves a tombstone, so each is named after something lasting,
 //! such as an account, and never after an event.
@@ -22,7 +22,8 @@ use cluster_store::WriteError;
 pub(crate) use file_keys::FileKeys;
 use gateway_config::index::{KeyCounters, holders_record};
 pub(crate) use lead_choices::is_chosen_by_lead;
-pub use logins::KeyOffer;
+pub(crate) use logins::without_assigned_fields;
+pub use logins::{KeyRequest, changed_person};
 use serde::Serialize;
 use serde_json::json;
 pub use sessions::has_session_ended;

@@ -103,6 +103,16 @@ fn cases() -> Vec<Case> {
             r#"{"name":"gpt","rate_limits":[{"requests":1,"every":"1m"}]}"#,
             r#"{"name":"gpt","rate_limits":[{"requests":2,"every":"1m"}]}"#,
         ], |live| live.policy.bare_model_scope("gpt").is_some()),
+        of(RecordKind::Entity(EntityKind::EndUsers), "all", [r#"{"name":"all","trusted_from":["*"]}"#, r#"{"name":"all","trusted_from":["::1"]}"#], |live| live.policy.users().is_some()),
+        of(EntityKind::TokenIssuer.into(), "i", [
+            r#"{"name":"i","issuer":"i","audience":"a","jwks":"https://id.example/keys"}"#,
+            r#"{"name":"i","issuer":"i","audience":"b","jwks":"https://id.example/keys"}"#,
+        ], |live| !live.token_keys().is_empty()),
+        of(EntityKind::Alert.into(), "a", [r#"{"name":"a","webhook":"https://a.example"}"#, r#"{"name":"a","webhook":"https://b.example"}"#], |live| !live.alerts.is_empty()),
+        of(EntityKind::ProviderPause.into(), "openai", [
+            r#"{"name":"openai","until":"2100-01-01T00:00:00Z","reason":"a"}"#,
+            r#"{"name":"openai","until":"2100-01-01T00:00:00Z","reason":"b"}"#,
+        ], |live| !live.policy.pauses().is_empty()),
         of(RecordKind::LimitReset, LIMIT, [r#"{"generation":1}"#, r#"{"generation":2}"#],
             |live| limit_of_file(live).id.generation > 0),
         of(RecordKind::Revocation, HASH, ["{}", r#"{"by":"another"}"#], |live| {
@@ -132,6 +142,7 @@ fn cases() -> Vec<Case> {
         of(RecordKind::Ownership, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Ownership, "n").is_some()),
         of(RecordKind::Apply, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Apply, "n").is_some()),
         of(RecordKind::ApplyUndo, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::ApplyUndo, "n").is_some()),
+        of(RecordKind::Person, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Person, "n").is_some()),
     ]
 }
 

@@ -40,6 +40,19 @@ fn each_field_that_the_last_release_refuses_is_listed() {
     }
     let released: BTreeSet<&str> = include_str!("fields_0_5.txt").lines().collect();
     all.retain(|path| !released.contains(path.as_str()));
-    let path = |(kind, pointer): (EntityKind, &str)| kind.section().unwrap().join("/") + pointer;
-    assert_eq!(all, crate::new_fields::NEW_FIELDS.map(path).into());
+    // A whole kind is new if 0.5 has it only in files. A listed field includes those below it.
+    for (kind, pointer) in crate::new_fields::NEW_FIELDS {
+        let (path, before) = (
+            kind.section().unwrap_or_default().join("/") + pointer,
+            all.len(),
+        );
+        if kind.section().is_some() {
+            all.retain(|it| *it != path && !it.starts_with(&format!("{path}/")));
+        }
+        assert!(
+            pointer.is_empty() || all.len() < before,
+            "{path} is not new"
+        );
+    }
+    assert_eq!(all, BTreeSet::new());
 }

@@ -177,7 +177,7 @@ async fn the_watch_tells_of_reloads() {
 }
 
 #[test]
-fn the_first_webhook_and_price_source_of_a_cluster_need_a_restart() {
+fn the_first_price_source_of_a_cluster_needs_a_restart_and_a_webhook_none() {
     let cluster =
         "cluster: {enabled: true}\nstore: {type: postgres, url: 'postgres://tyr@127.0.0.1/tyr'}\n";
     let added = "alerts: [{name: a, webhook: 'https://a.example'}]\ncatalogue: {source: 'https://a.example'}\n";
@@ -187,8 +187,7 @@ fn the_first_webhook_and_price_source_of_a_cluster_need_a_restart() {
         let started = files.start(|_| {});
         files.write("tyr.yaml", &format!("{TEXT}{more}{added}"));
         let shown = lines(&started.reloader.reload().expect("it is right").warnings);
-        for warning in ["alerts: has changed", "catalogue: has changed"] {
-            assert_eq!(shown.contains(warning), expected, "{shown}");
-        }
+        let found = ["alerts: has changed", "catalogue: has changed"].map(|it| shown.contains(it));
+        assert_eq!(found, [false, expected], "{shown}");
     }
 }

@@ -171,7 +171,13 @@ pub(crate) fn identify(
     let user_scope = user
         .as_deref()
         .and_then(|user| live.policy.users()?.scope(user, now));
-    let tags = tags::of_request(headers, &key.tags).map_err(|error| {
+    let tags = tags::of_request(
+        headers,
+        &key.tags,
+        key.team.as_deref(),
+        &live.entries.names().team_tags,
+    )
+    .map_err(|error| {
         let message = format!("header {}: {error}", tags::HEADER);
         ErrorReply::invalid(message)
     })?;

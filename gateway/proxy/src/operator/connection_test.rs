@@ -150,13 +150,18 @@ async fn list_models(
         .await;
     let response = response.map_err(AttemptError::Send)?;
     if response.status().is_success() {
-        return Ok((
-            ConnectionResult::Passed,
-            "the provider lists its models".to_owned(),
-            model_list::read_body(response.into_body())
-                .await
-                .unwrap_or_default(),
-        ));
+        return Ok(match model_list::read_body(response.into_body()).await {
+            Some(listed) => (
+                ConnectionResult::Passed,
+                "the provider lists its models".to_owned(),
+                listed,
+            ),
+            None => (
+                ConnectionResult::Failed,
+                "the response is no list of models: check the base URL".to_owned(),
+                Value::Null,
+            ),
+        });
     }
     let source = ErrorSource {
         upstream,

@@ -290,6 +290,7 @@ pub(crate) fn is_allowed(
         return policy.grant_of(key, policy.model(known)).is_some();
     }
     has_all_models(policy, key, provider_name)
+        && !policy.is_reserved(key, name)
         && (name == ANY_MODEL || live.price_of(provider, name).is_some())
 }
 
@@ -306,7 +307,10 @@ fn is_allowed_elsewhere(
     let mut known = policy.models().iter().filter(is_named).peekable();
     match known.peek() {
         Some(_) => known.any(|model| policy.grant_of(key, model).is_some()),
-        None => has_all_models(policy, key, &policy.provider(provider).name),
+        None => {
+            has_all_models(policy, key, &policy.provider(provider).name)
+                && !wanted.iter().any(|name| policy.is_reserved(key, name))
+        }
     }
 }
 

@@ -163,6 +163,10 @@ pub(crate) fn route_error_reply(refusal: RouteRefusal, model: &str) -> ErrorRepl
             ErrorReason::UnsupportedEndpoint,
             format!("no provider of the model '{truncated_name}' serves this endpoint"),
         ),
+        RouteRefusal::Paused => (
+            ErrorReason::NotReady,
+            format!("an operator has paused the model '{truncated_name}' or its provider"),
+        ),
         RouteRefusal::PriceUnknown => (
             ErrorReason::NotReady,
             format!("the model '{truncated_name}' is not served, because its price is not known"),

@@ -88,6 +88,7 @@ fn of_many_keys_those_that_spend_are_seen() {
         tags: BTreeMap::new(),
         active: true,
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
     };

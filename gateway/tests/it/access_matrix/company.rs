@@ -18,7 +18,7 @@ pub struct Company {
     pub personal_key: String,
     /// What each caller sends to the API, and to the console.
     credentials: BTreeMap<&'static str, [String; 2]>,
-    accounts: Accounts,
+    pub accounts: Accounts,
 }
 
 impl Company {
@@ -27,7 +27,7 @@ impl Company {
         let own = Side::Own.name();
         let mut conf = Conf::for_upstream(mock.address);
         let issuer = json!({"name": "corp", "issuer": format!("http://{}", accounts.issuer.address), "client_id": "tyr",
-            "client_secret": "s", "allow_private_addresses": true, "teams": {"devs": own}});
+            "client_secret": "s", "allow_private_addresses": true, "teams": {"devs": own, "others": Side::Foreign.name()}});
         conf.admin += &format!("  oidc: [{issuer}]\n");
         for name in Side::BOTH.map(Side::name) {
             conf.customers += &format!("  - {{name: {name}}}\n");

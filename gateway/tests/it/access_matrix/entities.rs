@@ -34,6 +34,16 @@ fn sample(company: &Company, kind: EntityKind, side: Side, version: u32) -> Valu
         EntityKind::AccessProfile | EntityKind::Customer => {
             json!({"name": name, "rate_limits": limits})
         }
+        EntityKind::Alert => {
+            json!({"name": name, "webhook": url, "allow_private_addresses": true, "on": (["site", "key"][..version as usize])})
+        }
+        EntityKind::EndUsers => {
+            json!({"name": "all", "trusted_from": ["10.0.0.0/8"], "header": name, "max_tracked": version})
+        }
+        EntityKind::TokenIssuer => {
+            json!({"name": name, "issuer": name, "audience": time, "jwks": url, "allow_private_addresses": true})
+        }
+        EntityKind::ProviderPause => json!({"name": "anthropic", "until": time, "reason": name}),
         EntityKind::AdminToken => json!({"name": name, "role": role, "expires_at": time}),
         EntityKind::Guardrail => json!({"name": name, "type": "builtin", "action": "block",
             "patterns": [{"name": "word", "regex": format!("word{version}")}]}),
@@ -267,7 +277,7 @@ fn reads() {
         for side in Side::BOTH {
             let sample = sample(&company, kind, side, 1);
             // Both sides have the same name.
-            if kind.is_governance() {
+            if kind.is_governance() || kind == EntityKind::ProviderPause {
                 let path = format!("/api/{}/{}", kind.path(), kind.name_of(&sample));
                 company.node.admin("DELETE", &path);
             }

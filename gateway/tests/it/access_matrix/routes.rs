@@ -19,6 +19,7 @@ const APPLIERS: [&str; 3] = ["lead", "reseller", "delegate"];
 fn company_with_history() -> Company {
     let company = Company::start();
     let node = &company.node;
+    company.accounts.key(node, "bob", "laptop", &["others"]);
     for (caller, side) in [
         ("developer", Side::Own),
         ("lead", Side::Own),
@@ -102,6 +103,8 @@ impl<'a> Call<'a> {
         match self.row.object {
             "key" => self.key.clone(),
             "team" => self.team.to_owned(),
+            "person" if self.team == Side::Own.name() => "ann@example.com".to_owned(),
+            "person" => "bob@example.com".to_owned(),
             "team-key" => format!("{}-key", self.team),
             "prompt" => format!("prompt of {}", self.key),
             "apply" => self.source.clone(),
@@ -138,6 +141,7 @@ impl<'a> Call<'a> {
                 assert_eq!(lock_out(node, LEAVER).status(), 200);
                 encoded(LEAVER)
             }
+            "people/{name}" => self.sign(),
             "providers/{name}/test" => "openai".to_owned(),
             "rollouts/{revision}" => "1".to_owned(),
             route if route.contains("{request_id}") => {
@@ -202,7 +206,18 @@ impl<'a> Call<'a> {
             ("GET", "applies/{id}/rollback") => {
                 Ask::get(&format!("/history/{}/rollback", self.parameter()))
             }
-            ("GET", page @ ("limits" | "limits/watchlist")) => Ask::get(&format!("/{page}")),
+            ("GET", page @ ("limits" | "limits/watchlist" | "people")) => {
+                Ask::get(&format!("/{page}"))
+            }
+            ("GET", "people/{name}") => Ask::get(&format!("/people/one?name={}", self.sign())),
+            ("POST", "lockouts") => form(
+                "/people",
+                &[
+                    ("action", "lock"),
+                    ("name", "ann@example.com"),
+                    ("account", LEAVER),
+                ],
+            ),
             ("GET", "usage/{request_id}") => Ask::get(&format!("/requests/{}", self.parameter())),
             ("GET", "requests/{request_id}/content") => {
                 Ask::get(&format!("/requests/{}?content=1", self.parameter()))

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use serde_json::json;
+
 use super::{SHOP, apply, conf, entities, run, status};
 use crate::harness::command::assert_contains;
 use crate::harness::conf::KEY;
@@ -218,4 +220,40 @@ fn values_that_cannot_be_saved_are_not_printed() {
     );
     assert_contains(&failed.stderr, &["rotate the new keys"]);
     assert!(failed.code == 1 && !(failed.stdout + &failed.stderr).contains("sk-tyr"));
+}
+
+#[test]
+fn the_limits_of_end_users_and_token_issuers_can_be_applied() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let issuer = crate::harness::issuer::Issuer::new("k1");
+    fs::write(node.folder().join("keys.json"), issuer.set().to_string()).unwrap();
+    let text = "governance:
+  users: {trusted_from: ['*'], rate_limits: [{requests: 1, every: 1d}], budgets: [{limit_usd: 2.5, every: 1d}]}
+  issuers: [{name: ci, issuer: ci, audience: tyr, jwks: file.keys.json}]
+virtual_keys: [{name: job, identities: [{issuer: ci, claims: {sub: build}}], providers: [{name: openai}]}]";
+    apply(&node, "", text);
+    let token =
+        issuer.sign(&json!({"iss": "ci", "aud": "tyr", "sub": "build", "exp": 4_102_444_800_u64}));
+    let request = crate::harness::Ask::post(
+        "/v1/chat/completions",
+        &crate::harness::api::chat("gpt-4o-mini", 5),
+    )
+    .bearer(&token)
+    .header("x-tyr-user", "ann");
+    assert_eq!([(); 2].map(|()| node.ask(&request).status()), [200, 429]);
+    assert_contains(&node.printed("export"), &["trusted_from", "issuers"]);
+    apply(
+        &node,
+        "--source default",
+        &text.replace("requests: 1", "requests: 2"),
+    );
+    assert_eq!(node.ask(&request).status(), 200);
+    node.printed("rollback --yes");
+    assert_eq!(node.ask(&request).status(), 429);
+    let misspelt = json!({"name": "all", "trusted_from": ["*"], "budget": []});
+    assert_eq!(
+        node.call("PUT", "/api/end-users/all", &misspelt).status(),
+        400
+    );
 }

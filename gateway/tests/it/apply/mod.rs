@@ -382,7 +382,7 @@ fn check_accepts_the_files_of_an_apply() {
             "apply --yes",
             "governance: {users: {budgets: [{limit_usd: 1, every: 1d}]}}".to_owned(),
             1,
-            "cannot store",
+            "fleet.yaml:1: governance.users: no client can identify",
         ),
     ] {
         let Finished {

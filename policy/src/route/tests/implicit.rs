@@ -37,10 +37,10 @@ fn caller() -> VirtualKey {
 }
 
 #[test]
-fn a_pattern_changes_no_other_name() {
+fn a_pattern_takes_no_name_from_another_model() {
     let (snapshot, caller) = (snapshot(), caller());
     for (name, expected) in [
-        ("gpt", &[0][..]),
+        ("gpt", &[0, 1][..]),
         ("openai/gpt", &[1]),
         ("router/openai/gpt", &[5]),
         ("mini", &[2, 4]),
@@ -74,7 +74,6 @@ fn each_model_is_shown_once_by_a_name_that_means_it() {
             "meta/llama",
             "mini",
             "openai/fast",
-            "openai/gpt",
             "router/openai/gpt"
         ]
     );

@@ -95,6 +95,7 @@ fn key(grants: &[(u16, &[&str], u32)]) -> VirtualKey {
         tags: Default::default(),
         active: true,
         not_before: None,
+        person_scope: None,
         options: None,
         expires_at: None,
     }

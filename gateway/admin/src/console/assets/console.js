@@ -16,7 +16,7 @@ const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
  */
 function controlsOf(part) {
   const counts = new Map();
-  return all("a, button, [tabindex], details, summary", part).map((it) => {
+  return all("a, button, select, [tabindex], details, summary", part).map((it) => {
     const name = [it.tagName, it.closest("details")?.className, ...["href", "value", "aria-label"].map((each) => it.getAttribute(each))].join();
     counts.set(name, (counts.get(name) ?? 0) + 1);
     return [`${name} ${counts.get(name)}`, it];
@@ -34,7 +34,7 @@ async function load(part, url, options) {
   const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(part.id);
   if (!fresh) return false;
   const states = new Map(
-    controlsOf(part).map(([name, it]) => [name, { hasFocus: it === document.activeElement, isOpen: it.hasAttribute("open"), scrollLeft: it.scrollLeft }]),
+    controlsOf(part).map(([name, it]) => [name, { hasFocus: it === document.activeElement, isOpen: it.hasAttribute("open"), scrollLeft: it.scrollLeft, old: it }]),
   );
   part.replaceChildren(...fresh.childNodes);
   for (const [name, it] of controlsOf(part)) {
@@ -42,6 +42,7 @@ async function load(part, url, options) {
     if (!state) continue;
     it.toggleAttribute("open", state.isOpen);
     it.scrollLeft = state.scrollLeft;
+    if (it instanceof HTMLSelectElement && state.old instanceof HTMLSelectElement) it.value = state.old.value;
     if (state.hasFocus) it.focus({ preventScroll: true });
   }
   return true;
@@ -98,13 +99,14 @@ async function play(form) {
   const fail = (error) => output.append(Object.assign(document.createElement("p"), { className: "problems", textContent: error.message }));
   for (const part of [output, request, explanation]) part.replaceChildren();
   section.hidden = false;
+  // First, because the request itself changes what the limits have left.
+  await load(explanation, "explain", { method: "POST", body: new URLSearchParams(fields) }).catch(() => false);
   const response = await fetch(new URL(`api/virtual-keys/${encodeURIComponent(key)}/chat`, root), {
     method: "POST",
     body: JSON.stringify({ ...chat, max_tokens: Number(chat.max_tokens) }),
   }).catch(fail);
   if (!response) return;
   await showStream(response, output).catch(fail);
-  await load(explanation, "explain", { method: "POST", body: new URLSearchParams(fields) });
   // The record reaches the database a moment later.
   const id = response.headers.get("x-request-id");
   for (let tries = 0; id && tries < 8; tries++) {
@@ -120,6 +122,18 @@ async function suggestModels(key) {
   /** @type {string[]} */
   const models = (await response.json()).models ?? [];
   all("#models")[0].replaceChildren(...models.map((it) => new Option(it)));
+}
+
+/**
+ * The page lists only the first keys, so the server searches the others.
+ * @param {HTMLInputElement} key
+ */
+async function suggestKeys(key) {
+  const search = key.value;
+  const response = await fetch(new URL(`api/virtual-keys?search=${encodeURIComponent(search)}`, root));
+  /** @type {{name: string, state: string}[]} */
+  const keys = (await response.json()).data ?? [];
+  if (key.value === search) all("#keys")[0].replaceChildren(...keys.filter((it) => it.state === "active").map((it) => new Option(it.name)));
 }
 
 /**
@@ -189,6 +203,15 @@ document.addEventListener("submit", (event) => {
     button.disabled = true;
     play(form).finally(() => button.removeAttribute("disabled"));
   }
+  // A second submission would discard the response to the first, which may have the only copy of a new key.
+  if (form.getAttribute("method") !== "post" || event.defaultPrevented) return;
+  if (form.ariaBusy) event.preventDefault();
+  form.ariaBusy = "true";
+});
+
+// The browser restores a page that the reader returns to as it was.
+addEventListener("pageshow", () => {
+  for (const form of all("form[aria-busy]")) form.ariaBusy = null;
 });
 
 document.addEventListener("click", async (event) => {
@@ -227,6 +250,7 @@ foldMenu();
 
 all("[data-live]").forEach(keepLive);
 for (const key of /** @type {HTMLInputElement[]} */ (all("input#key"))) {
+  key.addEventListener("input", () => suggestKeys(key));
   key.addEventListener("change", () => suggestModels(key));
   suggestModels(key);
 }

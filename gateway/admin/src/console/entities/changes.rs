@@ -118,7 +118,7 @@ async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
     };
     if editor.tab == Tab::Form {
         form::merge(fields::of(editor.kind), &mut editor.body, form);
-        form::remove_unused_lists(editor.kind, &mut editor.body);
+        form::remove_unused(editor.kind, &mut editor.body);
     }
     editor.tab = form
         .get("switch")
@@ -146,6 +146,17 @@ async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
     if editor.name.is_empty() {
         if editor.kind == EntityKind::Provider && editor.tab == Tab::Form {
             vendors::apply_defaults(&mut body);
+        }
+        // An earlier pause stays in the store after its end.
+        let name = editor.kind.name_of(&body);
+        if editor.kind == EntityKind::ProviderPause && !name.is_empty() {
+            return api
+                .call(
+                    Method::PUT,
+                    &api_path(editor.kind.path(), &name),
+                    Some(&body),
+                )
+                .await;
         }
         return api.post(&format!("/{}", editor.kind.path()), &body).await;
     }
@@ -190,7 +201,7 @@ pub(super) async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Resp
         return Redirect::to(&next).into_response();
     };
     let content = html! {
-        (warnings(kind, entity))
+        (warnings(api, kind, entity))
         (write_warnings(kind, entity))
         section #secret .card { h2 { "Copy the value now. It is not shown again." } (copyable("Copy", secret)) }
         @if kind == EntityKind::VirtualKey {

@@ -43,6 +43,16 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
         }
         EntityKind::GlobalLimits => "Limits on all requests together. Their name is always all.",
         EntityKind::ModelLimits => "Limits on a model across all its providers.",
+        EntityKind::EndUsers => {
+            "How end users are identified, and the limits of each. The name is always all."
+        }
+        EntityKind::TokenIssuer => {
+            "Workloads can present the tokens of these issuers in place of a key."
+        }
+        EntityKind::Alert => "Webhooks of chats and other programs that receive alerts.",
+        EntityKind::ProviderPause => {
+            "A paused provider or model gets no new requests. Delete the pause to end it early."
+        }
         EntityKind::LimitOverride => "An override replaces the amount of a limit for a time.",
     }
 }
@@ -104,7 +114,12 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
             limit,
             expires,
         ],
-        EntityKind::Team => vec![("Customer", customer), providers, limit],
+        EntityKind::Team => vec![
+            ("Customer", customer),
+            ("Members", plain("/members/groups")),
+            providers,
+            limit,
+        ],
         EntityKind::Customer => vec![providers, limit],
         EntityKind::Provider => vec![
             state,
@@ -219,7 +234,28 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
                 }),
             ),
         ],
-        EntityKind::GlobalLimits | EntityKind::ModelLimits => vec![limit],
+        EntityKind::GlobalLimits => vec![limit],
+        EntityKind::ModelLimits => {
+            vec![("Teams", or_all("only_teams", plain("/only_teams"))), limit]
+        }
+        EntityKind::EndUsers => vec![
+            ("Header", plain("/header")),
+            ("Trusted networks", plain("/trusted_from")),
+            (
+                "Budgets",
+                each("budgets", &|it| pair(it, "limit_usd", " USD per ", "every")),
+            ),
+        ],
+        EntityKind::TokenIssuer => vec![
+            ("Issuer", plain("/issuer")),
+            ("Audience", plain("/audience")),
+        ],
+        EntityKind::Alert => vec![
+            ("Format", plain("/format")),
+            ("Alerts", plain("/on")),
+            ("Teams", or_all("teams", teams)),
+        ],
+        EntityKind::ProviderPause => vec![state, until, ("Reason", plain("/reason"))],
         EntityKind::LimitOverride => vec![("Now", limit.1), until],
     }
 }

@@ -111,6 +111,7 @@ impl FormView<'_> {
             | Input::List(example)
             | Input::Money(example)
             | Input::Picked(_, example) => line("text", example),
+            Input::Secret if self.body.pointer(name).is_some() => line("password", "unchanged"),
             Input::Secret => line("password", ""),
             // A number input would refuse `1,000`, or read it by the browser's language.
             Input::Number => line("text", ""),

@@ -134,7 +134,13 @@ impl Editor<'_> {
             }
         }
         let sections = self.kind.section().unwrap_or_default().iter().rev();
-        let file = sections.fold(json!([body]), |inner, name| json!({*name: inner}));
+        let entities = if self.kind.is_single() {
+            body.as_object_mut().map(|fields| fields.remove("name"));
+            body
+        } else {
+            json!([body])
+        };
+        let file = sections.fold(entities, |inner, name| json!({*name: inner}));
         gateway_config::yaml_writer::document(&file).replace(r#""***""#, "env.SET_THIS_SECRET")
     }
 }

@@ -115,6 +115,11 @@ const GRANT: &[Field] = &[
     Field("/name", "Provider", PROVIDER),
     Field("/models", "Models", Picked(ModelsOfRow, "none")),
 ];
+const WEIGHTED_GRANT: &[Field] = &[
+    GRANT[0],
+    GRANT[1],
+    Field("/weight", "Weight; 0 is a fallback", Number),
+];
 const ENFORCEMENT: Field = Field(
     "/enforcement",
     "Enforcement",
@@ -244,7 +249,7 @@ const ACCESS_PROFILE: &[Section] = &[
             Field("/mcp/tools", "MCP tools", List("server/tool, …")),
         ],
     ),
-    section("Providers", "", GRANT).repeated("providers", "provider", "{}"),
+    section("Providers", "", WEIGHTED_GRANT).repeated("providers", "provider", "{}"),
     BUDGETS,
     RATE_LIMITS,
     CONTENT,
@@ -350,7 +355,7 @@ const KEY: &[Section] = &[
     section(
         "Providers",
         "The key can use only these, and those of its access profile. * stands for all models.",
-        GRANT,
+        WEIGHTED_GRANT,
     )
     .repeated("providers", "provider", "{}"),
     BUDGETS,
@@ -374,10 +379,33 @@ const TEAM: &[Section] = &[
             LOG_CONTENT,
         ],
     ),
+    section(
+        "People",
+        "Groups of the single sign-on. The limits of the profile count per person.",
+        &[
+            Field("/members/groups", "Groups of members", List("")),
+            Field(
+                "/members/access_profile",
+                "Profile of members",
+                Offered(Entities(EntityKind::AccessProfile)),
+            ),
+            Field("/leads/groups", "Groups of leads", List("")),
+        ],
+    ),
     BUDGETS,
     SHARED_RATE_LIMITS,
     ALLOWED,
 ];
+
+const PAUSE: &[Section] = &[section(
+    "Pause",
+    "Name a provider, or one of its models as provider/model.",
+    &[
+        NAME,
+        Field("/until", "Until (UTC)", Time),
+        Field("/reason", "Reason", Text("")),
+    ],
+)];
 const CUSTOMER_FORM: &[Section] = &[
     section("Customer", "", &[NAME, GUARDRAILS]),
     BUDGETS,
@@ -537,6 +565,7 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
         EntityKind::Guardrail => GUARDRAIL,
         EntityKind::AccessProfile => ACCESS_PROFILE,
         EntityKind::Site => SITE,
+        EntityKind::ProviderPause => PAUSE,
         EntityKind::GlobalLimits | EntityKind::ModelLimits => LIMITS,
         _ => &[],
     }
@@ -547,23 +576,33 @@ pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
     match kind {
         EntityKind::GlobalLimits => json!({"name": gateway_config::file::GlobalLimits::NAME}),
         EntityKind::VirtualKey => {
-            let choices: KeyChoices = api.get("/key-choices").await.unwrap_or_default();
+            let choices: KeyChoices = api
+                .get(&api.url_with("/key-choices", &["team"], &[]))
+                .await
+                .unwrap_or_default();
             let mut key = json!({"active": true});
             // A provider that nobody has chosen would add to what the key's access profile allows.
             if !choices.has_access_profiles {
                 key["providers"] = json!([{"name": choices.providers.first()}]);
             }
-            if let Some(team) = choices
+            let only_own = choices
                 .teams
                 .first()
-                .filter(|_| !api.me.may_everywhere("virtual-keys:create"))
-            {
+                .filter(|_| !api.me.may_everywhere("virtual-keys:create"));
+            if let Some(team) = choices.teams.get(api.parameter("team")).or(only_own) {
                 key["team"] = json!(team);
             }
             key
         }
         EntityKind::Provider => json!({"keys": [{"name": "main"}]}),
-        EntityKind::Role => json!({"permissions": [{"resource": "usage", "operations": ["read"]}]}),
+        EntityKind::Role => json!({"permissions": [
+            {"resource": "usage", "operations": ["read"]},
+            {"resource": "virtual-keys", "operations": ["read"]},
+        ]}),
+        EntityKind::ProviderPause => json!({
+            "name": api.parameter("provider"),
+            "until": gateway_config::file::TimestampText::from_timestamp(api.now.plus(std::time::Duration::from_secs(2 * 3_600))).0,
+        }),
         _ if of(kind).is_empty() => serde_json::from_str(kind.example()).unwrap_or_default(),
         _ => json!({}),
     }

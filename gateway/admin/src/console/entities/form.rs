@@ -20,6 +20,8 @@ pub(super) fn shown(body: &Value, pointer: &str, input: Input) -> String {
         // An empty field must mean "none" here too, or clearing the last tick would allow all.
         (Input::Picked(Offer::ModelsOfRow, _), None) => "*".to_owned(),
         (_, None | Some(Value::Object(_) | Value::Bool(false))) => String::new(),
+        // A secret that is pasted beside the mask would be stored with it.
+        (Input::Secret, Some(value)) if value == gateway_config::encryption::MASK => String::new(),
         (Input::Time, Some(time)) => policy::Timestamp::from_rfc3339(&text(time))
             .map(|it| it.to_rfc3339().chars().take(16).collect())
             .unwrap_or_default(),
@@ -87,8 +89,18 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
     }
 }
 
-/// Removes the empty lists that the API would refuse, where their absence allows nothing more.
-pub(super) fn remove_unused_lists(kind: EntityKind, body: &mut Value) {
+/// Removes the empty lists and the periods that the API would refuse, where their absence allows nothing more.
+pub(super) fn remove_unused(kind: EntityKind, body: &mut Value) {
+    let limits = body
+        .get_mut("rate_limits")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten();
+    for limit in limits.filter(|it| {
+        it["requests"].is_null() && it["tokens"].is_null() && !it["concurrent"].is_null()
+    }) {
+        set(limit, "every", None);
+    }
     let has_items = |field: &str| body[field].get(0).is_some();
     let field = match kind {
         EntityKind::Role if has_items("teams") => "customers",

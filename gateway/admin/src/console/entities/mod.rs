@@ -143,7 +143,7 @@ pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, Api
     };
     let new = match kind {
         EntityKind::LimitOverride => "/limits".to_owned(),
-        _ => format!("/config/{path}/one"),
+        _ => api.url_with(&format!("/config/{path}/one"), &["team"], &[]),
     };
     let actions = html! { @if may(&api, kind, "create") { a.button.primary href=(new) { "New " (kind.words()) } } };
     Ok(api.page(title(&path), content).with_actions(actions))
@@ -231,7 +231,7 @@ pub(super) async fn show(api: Api, Path(path): Path<String>) -> Result<Page, Api
         },
     );
     let state = html! {
-        (warnings(kind, &entity))
+        (warnings(&api, kind, &entity))
         @if kind == EntityKind::Provider { (provider_models::summary(&api, name).await) }
         (facts(columns::of(&api, kind, &entity).into_iter().chain([defined])))
         (limits::table(&api, "Limits", &standings(&entity)))
@@ -268,13 +268,17 @@ fn related(api: &Api, kind: EntityKind, entity: &Value, group: Option<&str>) -> 
         @if let Some(group) = group { a.button href=(url("/usage", [(group, name), ("group_by", "key,model")])) { "Usage" } }
         @if kind == EntityKind::VirtualKey && may(api, kind, "update") { a.button href=(url("/playground", [("key", name)])) { "Try it" } }
         @if kind == EntityKind::Provider { (provider_models::test_button(name)) }
+        @if kind == EntityKind::Provider && may(api, EntityKind::ProviderPause, "create") {
+            @if entity["state"] == "paused" { a.button href=(super::widgets::entity_url("provider-pauses", name)) { "Show the pause" } }
+            @else { a.button href=(url("/config/provider-pauses/one", [("provider", name)])) { "Pause" } }
+        }
         @if kind == EntityKind::Prompt && may(api, kind, "create") { a.button href=(url(&own, [("from", name)])) { "New version" } }
         @if entity["source"] == "api" && may(api, kind, "update") { a.button.primary href=(url(&own, [("name", name), ("edit", "1")])) { "Edit" } }
     }
 }
 
 /// What is valid about a key, but probably not intended.
-fn warnings(kind: EntityKind, entity: &Value) -> Markup {
+fn warnings(api: &Api, kind: EntityKind, entity: &Value) -> Markup {
     let limits = standings(entity);
     let is_capped_by = |other: &&LimitStanding| {
         let mut own = limits.iter().filter(|it| {
@@ -290,6 +294,11 @@ fn warnings(kind: EntityKind, entity: &Value) -> Markup {
         // The response to a write has its own warning about this.
         @if kind == EntityKind::VirtualKey && entity["warnings"].is_null() && entity["providers"][0].is_null() && entity["mcp"].is_null() && entity["access_profile"].is_null() {
             p.problems { "This key has no provider, so all its requests are refused." }
+        }
+        @for former in entity["retiring"].as_array().into_iter().flatten().filter(|_| entity["state"].as_str().is_none_or(|it| it == "active")) {
+            @if let Some(until) = former["until"].as_str().filter(|it| policy::Timestamp::from_rfc3339(it) > Some(api.now)) {
+                p.notice { "A former value still works until " (super::widgets::time(until)) " UTC." }
+            }
         }
         @for limit in limits.iter().filter(is_capped_by) {
             p.notice { (limits::name(&limit.id)) ": the key's own is higher than the " (display::amount(limit.limit())) " of its " (limit.scope) ", which still applies." }

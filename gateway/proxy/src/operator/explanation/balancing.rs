@@ -50,7 +50,17 @@ pub(crate) fn reasons(
     };
     let why = match (chosen, choices.len()) {
         (1.., _) => "the choices before it are over a limit",
+        (0, 1) if rule.is_none() && live.policy.models_named(&explanation.model).len() > 1 => {
+            "the key may not use the other choices, or they are ruled out"
+        }
+        (0, 1) if !explanation.skipped.is_empty() => "the other choices are ruled out",
         (0, 1) => "it is the only choice",
+        _ if choices
+            .iter()
+            .any(|it| live.policy.nearness(it.model) > live.policy.nearness(choice.model)) =>
+        {
+            "its provider is nearer to this node's region than others, which overrides the configured order"
+        }
         _ if is_weighted => by_weight,
         _ => "it is the first in the configured order",
     };

@@ -335,6 +335,7 @@ impl ModelTest {
             }],
             tools: None,
             scope: None,
+            person_scope: None,
             options: None,
             tags: Default::default(),
             active: true,

@@ -229,13 +229,11 @@ async fn try_choice(
         return Ok(Err(AttemptError::Untranslatable(error)));
     }
     if !has_alternative && let Some(cuts) = truncation::of(upstream) {
-        let (endpoint, bytes) = (outgoing.endpoint, outgoing.facts.prompt_bytes);
         let checking = Box::pin(truncation::check(
             upstream,
             cuts,
             destination.model,
-            endpoint,
-            bytes,
+            outgoing,
         ));
         if let Err(error) = until_disconnect(session, checking).await? {
             return Ok(Err(AttemptError::Untranslatable(error)));

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use gateway_net::upstream::{SendProgress, Upstream};
-use gateway_protocol::ApiOperation;
 use gateway_protocol::conversation::TranslationError;
 use gateway_protocol::vendor::Truncation;
 use policy::Model;
 use serde_json::json;
 
+use super::OutgoingRequest;
 use crate::operator::model_list;
 use crate::provider::translate::is_prompt_too_long;
 
@@ -29,9 +29,9 @@ pub(super) async fn check(
     upstream: &Upstream,
     truncation: &Truncation,
     model: &Model,
-    endpoint: ApiOperation,
-    prompt_bytes: u64,
+    outgoing: &OutgoingRequest<'_>,
 ) -> Result<(), TranslationError> {
+    let (endpoint, prompt_bytes) = (outgoing.endpoint, outgoing.facts.prompt_bytes);
     if !is_prompt_too_long(model, endpoint, prompt_bytes) || endpoint.counts_tokens() {
         return Ok(());
     }

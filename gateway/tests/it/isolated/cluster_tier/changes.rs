@@ -155,6 +155,13 @@ fn different_files_are_told_and_not_merged() {
         [limit(0), limit(1), limit(2)],
         [json!(1_000_000), json!(1_000_000), json!(5)]
     );
+    let mut thrifty = fleet.conf_of(2);
+    thrifty.more += "governance: {global: {budgets: [{limit_usd: 1, every: 1M}]}}\n";
+    fleet.nodes[2].write_conf(&thrifty);
+    eventually("a global budget is a difference too", || {
+        let cluster = fleet.nodes[0].shown("/api/cluster").to_string();
+        cluster.contains("governance.global").then_some(())
+    });
     fleet.nodes[2].write_conf(&fleet.conf_of(2));
     let answer = fleet.nodes[2].call("POST", "/api/reload", &json!({}));
     assert_eq!(answer.status(), 200, "{}", answer.text());

@@ -13,6 +13,7 @@ mod ledger;
 mod offline;
 mod online;
 mod operations;
+mod people;
 mod rejection;
 mod rotation;
 mod system_tier;

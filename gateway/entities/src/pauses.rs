@@ -1,0 +1,39 @@
+//! Checks a pause when it is written.
+//!
+//! A stored pause is never checked again, so that it cannot keep anybody from removing its provider.
+
+use gateway_config::file::ProviderPause;
+use gateway_config::live::LiveConfig;
+use policy::Timestamp;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::EntityWriteError;
+use crate::body::invalid;
+
+/// Refuses a pause that would have no effect, because its author would rely on it.
+pub(super) fn check(
+    live: &LiveConfig,
+    body: &Value,
+    now: Timestamp,
+) -> Result<(), EntityWriteError> {
+    let pause = ProviderPause::deserialize(body)
+        .ok()
+        .and_then(|it| it.resolve());
+    let Some(policy::Pause {
+        provider, model, ..
+    }) = pause.filter(|it| it.until > now)
+    else {
+        return Err(invalid("/until", "must be a time in the future"));
+    };
+    let message = match model {
+        _ if live.policy.provider_named(&provider).is_none() => {
+            format!("there is no provider '{provider}'")
+        }
+        Some(model) if live.policy.model_of(&provider, &model).is_none() => {
+            format!("provider '{provider}' has no model '{model}'")
+        }
+        _ => return Ok(()),
+    };
+    Err(invalid("/name", &message))
+}
