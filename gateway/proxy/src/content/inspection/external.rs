@@ -81,10 +81,7 @@ impl ExternalCheck<'_> {
     ) -> Result<Option<Intervention>, CheckError> {
         let call = &self.owner.call;
         if let Some(provider) = self.guardrail.provider()
-            && !call
-                .live
-                .policy
-                .may_use_provider(&call.caller.key, provider)
+            && !is_granted(&call.live.policy, &call.caller.key, provider)
         {
             return Err(CheckError::Forbidden(provider.to_owned()));
         }
@@ -260,4 +257,12 @@ fn withheld_values(
         }
     }
     WithheldValues::new(values)
+}
+
+/// Returns true if the key, its team and its customer all name the provider. It may still be closed to the
+/// key's own requests, as at an edge site that has it only for guardrails.
+fn is_granted(policy: &policy::Snapshot, key: &policy::VirtualKey, provider: &str) -> bool {
+    let mut restrictions = policy.restrictions(key.team.as_deref(), key.customer.as_deref());
+    key.grants.iter().any(|grant| *grant.provider == *provider)
+        && restrictions.all(|it| it.allows(provider, |_| true))
 }

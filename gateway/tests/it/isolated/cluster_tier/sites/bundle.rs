@@ -209,10 +209,15 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
         admin.made("guardrails", &guardrail);
     }
     let direct = new_key(admin, "direct", "--allow moderation");
+    let checked = new_key(admin, "checked", "--allow openai --allow moderation");
     let token = hub.create("");
     let site = bare_site(&hub, &token);
     assert_eq!(
         (ask(&site, KEY, "gift").status(), moderation.count()),
+        (403, 0)
+    );
+    assert_eq!(
+        (ask(&site, &checked, "gift").status(), moderation.count()),
         (200, 2),
         "the check fails over to the spare credential"
     );
@@ -242,7 +247,7 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
         (503, json!({"name": "borrower", "guardrails": ["borrowed"]})),
     ] {
         key["team"] = "factory".into();
-        key["providers"] = json!([{"name": "openai"}]);
+        key["providers"] = json!([{"name": "openai"}, {"name": "moderation", "models": []}, {"name": "anthropic", "models": []}]);
         let created = admin.call_as(
             lead["value"].as_str().unwrap(),
             "POST",
