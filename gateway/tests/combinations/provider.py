@@ -180,9 +180,12 @@ def complete(account, request, body):
         "content": f"{question} of {row_name} for {person} at {address} today",
     }
     if body.get("tools") and "note of" not in json.dumps(body):
+        # A mask without `restore` refuses a tool call with a masked value.
+        is_masked = "-guardrail-" in row_name or "-exempt_provider-" in row_name
+        recipient = "everybody" if is_masked else address
         function = {
             "name": "notes__find",
-            "arguments": json.dumps({"row": row_name, "to": address}),
+            "arguments": json.dumps({"row": row_name, "to": recipient}),
         }
         message |= {
             "content": None,

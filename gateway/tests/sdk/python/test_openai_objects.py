@@ -45,11 +45,12 @@ def test_a_background_response_is_polled_and_charged(client, stack):
         return latest if latest.status == "completed" else None
 
     assert eventually("the response is complete", completed).usage.output_tokens == 7
-    records = eventually("it is charged", lambda: len(stack.tyr.records()) == 2 and stack.tyr.records())
-    assert [record["output_tokens"] for record in records] == [0, 7]
-    assert records[1]["cost_nano_usd"] > 0
+    records = eventually("it is charged", lambda: len(stack.tyr.records()) == 3 and stack.tyr.records())
+    # The last record is the poll, which has made the key the owner of the response's items.
+    assert [record["output_tokens"] for record in records] == [0, 7, 0]
+    assert [record["cost_nano_usd"] > 0 for record in records] == [False, True, False]
     client.responses.create(model=MODEL, input="hello", background=True)
-    eventually("nobody polls it", lambda: len(stack.tyr.records()) == 4)
+    eventually("nobody polls it", lambda: len(stack.tyr.records()) == 5)
 
 
 def test_a_background_response_is_cancelled(client):

@@ -121,7 +121,7 @@ fn warnings_fail_only_a_strict_check() {
         home.path(),
         r#"
         "$TYR" init >/dev/null
-        echo 'teams: [{name: a, budgets: [{limit_usd: 5, every: 1m}]}]' >>tyr.yaml
+        echo 'routing_rules: [{name: a, when: team_id == "nobody", targets: [{provider: openai}]}]' >>tyr.yaml
         "$TYR" check
         "$TYR" check --strict && exit 1
         "$TYR" serve >tyr.log 2>&1 &
@@ -130,11 +130,7 @@ fn warnings_fail_only_a_strict_check() {
         cat tyr.log
         "#,
     );
-    assert_eq!(
-        warnings.matches("`1M` for a month").count(),
-        3,
-        "{warnings}"
-    );
+    assert_eq!(warnings.matches("there is no team 'nobody'").count(), 3, "{warnings}");
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_provider_is_reached_through_its_own_proxy() {
         provider("untrusted", &https, json!({"proxy": proxy.url()})),
         provider(
             "private",
-            &http.replace("127.0.0.1", "127.1"),
+            &https.replace("127.0.0.1", "127.1"),
             json!({"proxy": proxy.url(), "allow_private_addresses": false}),
         ),
     ]));

@@ -32,7 +32,11 @@ const OF_A_BATCH: [&str; 6] = [
 
 /// Statements that come by themselves each second: the poll with its look for a store that was put
 /// back, and the settings of a connection that is opened in place of one that was lost.
-const OF_A_SECOND: [&str; 9] = [
+const OF_A_SECOND: [&str; 12] = [
+    // Upkeep that runs on a timer: its lease, the list of nodes, and the search for lost records.
+    "INSERT INTO leader_term",
+    "SELECT node::text, boot",
+    "SELECT min(id COLLATE",
     // The periodic scan for conditions.
     "SELECT record FROM refused_request",
     "INSERT INTO refusal_summary",
