@@ -61,9 +61,12 @@ fn a_full_limit_lets_requests_wait_in_turn() {
     assert_eq!(upstream.count(), 1);
     allow.send(()).unwrap();
     assert_eq!(first.answer().status(), 200);
-    for place in [0, 2, 1] {
-        allow.send(()).unwrap();
-        assert_eq!(queue[place].answer().status(), 200, "{place}");
+    // Either key may be next, but the other key overtakes the second request of the first one.
+    for places in [&[0, 2][..], &[1]] {
+        places.iter().for_each(|_| allow.send(()).unwrap());
+        for &place in places {
+            assert_eq!(queue[place].answer().status(), 200, "{place}");
+        }
     }
     assert_eq!((upstream.count(), waiting(&node)), (4, 0.0));
 }

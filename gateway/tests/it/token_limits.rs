@@ -226,8 +226,7 @@ fn a_conversation_waits_for_its_cache_and_moves_when_the_wait_is_over() {
     let start = |body: &Value| {
         let before = upstream.count();
         let connection = send(&node, MESSAGES, body);
-        eventually("it runs", || (upstream.count() > before).then_some(()));
-        let seen = upstream.seen().pop().unwrap();
+        let seen = eventually("it runs", || upstream.seen().into_iter().nth(before));
         (connection, seen.header("x-api-key").unwrap().to_owned())
     };
     let finish = |connections: Vec<Connection>| {

@@ -130,7 +130,11 @@ fn warnings_fail_only_a_strict_check() {
         cat tyr.log
         "#,
     );
-    assert_eq!(warnings.matches("there is no team 'nobody'").count(), 3, "{warnings}");
+    assert_eq!(
+        warnings.matches("there is no team 'nobody'").count(),
+        3,
+        "{warnings}"
+    );
 }
 
 #[test]
