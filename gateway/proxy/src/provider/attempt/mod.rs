@@ -307,9 +307,7 @@ async fn try_choice(
             }
             Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
             // No client waits for another attempt.
-            Err(_) if account.is_client_gone => {
-                return Err(RequestError::ClientGone);
-            }
+            Err(_) if account.is_client_gone => return Err(RequestError::ClientGone),
             Err(failure) => {
                 targets.note_failure(next.target, &failure.outcome());
                 last = failure;

@@ -279,12 +279,8 @@ fn guardrails_bring_their_secrets_only_if_an_administrator_has_assigned_them() {
 
     admin.made_key(&json!({"name": "assigned", "team": "factory", "guardrails": ["borrowed"]}));
     let approved = json!({"name": "named", "team": "factory", "guardrails": ["foreign"], "locked": ["guardrails"]});
-    assert_eq!(
-        admin
-            .call("PUT", "/api/virtual-keys/named", &approved)
-            .status(),
-        200
-    );
+    let changed = admin.call("PUT", "/api/virtual-keys/named", &approved);
+    assert_eq!(changed.status(), 200);
     eventually("the site has both guardrails", || {
         readiness(&site).1.is_empty().then_some(())
     });
