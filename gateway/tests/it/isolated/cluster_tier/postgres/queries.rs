@@ -32,11 +32,7 @@ const OF_A_BATCH: [&str; 6] = [
 
 /// Statements that come by themselves each second: the poll with its look for a store that was put
 /// back, and the settings of a connection that is opened in place of one that was lost.
-const OF_A_SECOND: [&str; 12] = [
-    // Upkeep that runs on a timer: its lease, the list of nodes, and the search for lost records.
-    "INSERT INTO leader_term",
-    "SELECT node::text, boot",
-    "SELECT min(id COLLATE",
+const OF_A_SECOND: [&str; 9] = [
     // The periodic scan for conditions.
     "SELECT record FROM refused_request",
     "INSERT INTO refusal_summary",
@@ -47,6 +43,14 @@ const OF_A_SECOND: [&str; 12] = [
     "WITH raised AS ( UPDATE entity_revision",
     "SELECT kind, name, revision, body, changed_at_ms FROM entity",
     "SELECT set_config",
+];
+
+/// Every two seconds, a node without a cluster looks for lost records and for other nodes, and renews
+/// its lease on the database.
+const OF_A_CHECK: [&str; 3] = [
+    "SELECT min(id COLLATE",
+    "SELECT node::text, boot",
+    "INSERT INTO leader_term",
 ];
 
 fn chat() -> Value {
@@ -114,6 +118,7 @@ fn assert_bounded(sent: &BTreeMap<String, u64>, batches: u64, seconds: u64) {
         let most = match () {
             () if is_one_of(&OF_A_BATCH) => batches,
             () if is_one_of(&OF_A_SECOND) => seconds,
+            () if is_one_of(&OF_A_CHECK) => seconds.div_ceil(2),
             () => 0,
         };
         assert!(
