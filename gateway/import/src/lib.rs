@@ -65,7 +65,7 @@ pub struct Imported {
 
 /// Why a value of the source is not imported or is changed, or what the operator
 /// has to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Note {
     /// The included file that has the value.
     pub file: Option<String>,

@@ -1,5 +1,6 @@
 //! Valid and unique names for entities that the source names freely.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
@@ -83,7 +84,7 @@ impl NameAllocator {
         alphabet: Alphabet,
         accepts: impl Fn(&str) -> bool,
     ) -> String {
-        let stem = alphabet.stem(wanted);
+        let stem = LazyCell::new(|| alphabet.stem(wanted));
         let mut name = match alphabet.allows(wanted) {
             true => wanted.to_owned(),
             false => stem.clone(),
@@ -91,7 +92,7 @@ impl NameAllocator {
         let mut number = 1;
         while !accepts(&name) || !self.0.insert(name.clone()) {
             number += 1;
-            name = format!("{stem}-{number}");
+            name = format!("{}-{number}", *stem);
         }
         name
     }

@@ -1,5 +1,7 @@
 //! Writes the notes of an import, with one line for all that have the same message.
 
+use std::collections::BTreeMap;
+
 use crate::Note;
 
 /// Returns the lines in the order of their first notes.
@@ -46,17 +48,18 @@ fn without_indices(path: &str) -> String {
     parts.collect::<Vec<_>>().join("[*]")
 }
 
-fn grouped<'a, K: PartialEq>(
+fn grouped<'a, K: Ord + Clone>(
     notes: impl IntoIterator<Item = &'a Note>,
     key_of: impl Fn(&'a Note) -> K,
 ) -> Vec<(K, Vec<&'a Note>)> {
     let mut groups: Vec<(K, Vec<&Note>)> = Vec::new();
+    let mut positions = BTreeMap::new();
     for note in notes {
-        let key = key_of(note);
-        match groups.iter_mut().find(|(known, _)| *known == key) {
-            Some((_, group)) => group.push(note),
-            None => groups.push((key, vec![note])),
-        }
+        let position = *positions.entry(key_of(note)).or_insert_with_key(|key| {
+            groups.push((key.clone(), Vec::new()));
+            groups.len() - 1
+        });
+        groups[position].1.push(note);
     }
     groups
 }

@@ -95,10 +95,10 @@ impl<'a> BifrostImport<'a> {
     /// Adds limits to the virtual key in `scope_id`, or to one of its providers.
     fn key_limits(&mut self, node: &'a SourceNode, providers: &[usize], limits: plan::Limits) {
         let name = self.owner(node, "virtual_key", "scope_id");
-        let mut keys = self.plan.keys.iter_mut();
-        let Some(key) = keys.find(|key| Some(&key.name) == name.as_ref()) else {
+        let Some(index) = name.and_then(|name| self.keys.get(&name)) else {
             return;
         };
+        let key = &mut self.plan.keys[*index];
         let Some(provider) = providers
             .first()
             .map(|index| &self.plan.providers[*index].name)

@@ -1,10 +1,39 @@
 //! Budgets and rate limits, which the source stores separately from their owners.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::BifrostImport;
 use crate::period::PeriodStart;
 use crate::plan::{BudgetNode, Limits};
 use crate::source::SourceNode;
 use crate::yaml::plain;
+
+/// A list of the source whose items are looked up by a field, once for each owner.
+pub(super) struct SharedList<'a> {
+    nodes: &'a [SourceNode],
+    /// The positions of the items, by field and value. A field is indexed at its first use.
+    index: BTreeMap<&'static str, BTreeMap<&'a str, Vec<usize>>>,
+}
+
+impl<'a> SharedList<'a> {
+    pub(super) fn new(nodes: &'a [SourceNode]) -> Self {
+        let index = BTreeMap::new();
+        Self { nodes, index }
+    }
+
+    fn positions(&mut self, field: &'static str, value: &str) -> &[usize] {
+        let by_value = self.index.entry(field).or_insert_with(|| {
+            let mut by_value = BTreeMap::<_, Vec<_>>::new();
+            for (position, node) in self.nodes.iter().enumerate() {
+                if let Some(value) = node.peek(field) {
+                    by_value.entry(value).or_default().push(position);
+                }
+            }
+            by_value
+        });
+        by_value.get(value).map_or(&[], Vec::as_slice)
+    }
+}
 
 /// The owner of limits.
 #[derive(Clone, Copy)]
@@ -36,34 +65,33 @@ impl<'a> BifrostImport<'a> {
         let node = owner.node;
         let mut wanted: Vec<&str> = node.texts("budget_ids").unwrap_or_default();
         wanted.extend(node.text("budget_id"));
-        let budgets = self.budgets;
-        for id in &wanted {
-            if !budgets.iter().any(|budget| budget.peek("id") == Some(*id)) {
+        let mut positions = BTreeSet::<usize>::new();
+        for id in wanted {
+            let found = self.budgets.positions("id", id);
+            if found.is_empty() {
                 self.notes.at(
                     &node.at,
                     "refers to a budget that does not exist: this spending is not limited",
                 );
             }
+            positions.extend(found);
         }
-        for budget in budgets {
-            let by_id = budget.peek("id").is_some_and(|id| wanted.contains(&id));
-            let by_owner = budget.peek(owner.field) == Some(owner.id) && !owner.id.is_empty();
-            if by_id || by_owner {
-                budget.mark_read(&["id", owner.field]);
-                self.budget(&mut limits, budget, owner.aligned);
-            }
+        if !owner.id.is_empty() {
+            positions.extend(self.budgets.positions(owner.field, owner.id));
+        }
+        for position in positions {
+            let budget = &self.budgets.nodes[position];
+            budget.mark_read(&["id", owner.field]);
+            self.budget(&mut limits, budget, owner.aligned);
         }
         for budget in node.items("budgets").iter().chain(node.field("budget")) {
             budget.mark_read(&["id"]);
             self.budget(&mut limits, budget, owner.aligned);
         }
         if let Some(id) = node.text("rate_limit_id") {
-            let limit = self
-                .rate_limits
-                .iter()
-                .find(|limit| limit.peek("id") == Some(id));
-            match limit {
-                Some(limit) => {
+            match self.rate_limits.positions("id", id).first().copied() {
+                Some(position) => {
+                    let limit = &self.rate_limits.nodes[position];
                     limit.mark_read(&["id"]);
                     limits.append(self.rates(limit, owner.aligned));
                 }

@@ -25,6 +25,7 @@ mod virtual_key;
 
 use std::collections::BTreeMap;
 
+use limits::SharedList;
 use permissions::{ModelListOwner, Permissions};
 pub(crate) use reason::reason;
 use split::Split;
@@ -58,8 +59,10 @@ struct BifrostImport<'a> {
     splits: Vec<Split>,
     /// Names of customers, teams and virtual keys by (kind, id).
     owners: BTreeMap<(&'static str, &'a str), String>,
-    budgets: &'a [SourceNode],
-    rate_limits: &'a [SourceNode],
+    /// Indices of the plan's virtual keys by name.
+    keys: BTreeMap<String, usize>,
+    budgets: SharedList<'a>,
+    rate_limits: SharedList<'a>,
 }
 
 pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
@@ -78,8 +81,9 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
         rights: Vec::new(),
         splits: Vec::new(),
         owners: BTreeMap::new(),
-        budgets: list("budgets"),
-        rate_limits: list("rate_limits"),
+        keys: BTreeMap::new(),
+        budgets: SharedList::new(list("budgets")),
+        rate_limits: SharedList::new(list("rate_limits")),
     };
     if let Some(version) = root.field("version")
         && !matches!(root.whole("version"), Some(1 | 2))

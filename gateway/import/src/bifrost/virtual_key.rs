@@ -49,6 +49,7 @@ impl<'a> BifrostImport<'a> {
                 ..VirtualKey::default()
             };
             self.expiry(&mut key, node);
+            self.keys.insert(key.name.clone(), self.plan.keys.len());
             self.plan.keys.push(key);
             self.grants(node, owner.aligned);
         }

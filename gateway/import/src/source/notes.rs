@@ -1,5 +1,7 @@
 //! Collects the notes of an import, in source order.
 
+use std::collections::HashSet;
+
 use super::{SourceNode, SourcePosition};
 use crate::Note;
 use crate::secret::{EnvVariables, variable};
@@ -47,9 +49,7 @@ impl Notes {
                 why,
             },
         );
-        if !self.all.contains(&note) {
-            self.all.push(note);
-        }
+        self.all.push(note);
     }
 
     /// Adds a note that a value is not `what` (such as `an amount`), with the
@@ -84,7 +84,10 @@ impl Notes {
         }
     }
 
+    /// Returns each note once.
     pub(crate) fn in_order(mut self) -> Vec<Note> {
+        let mut seen = HashSet::new();
+        self.all.retain(|note| seen.insert(note.clone()));
         self.all.sort_by_key(|(order, _)| *order);
         self.all.into_iter().map(|(_, note)| note).collect()
     }
