@@ -24,10 +24,20 @@ const MAX_PAUSE: Duration = Duration::from_secs(24 * 3_600);
 /// The size of the WAL that interrupts a check. SQLite cannot truncate it while the check reads.
 const MAX_WAL_BYTES: u64 = 512 << 20;
 
-/// Reads the whole database, and compares each index with its table.
+/// Reads the whole database, and compares each index with its table. Looking up each row in each index
+/// reads a large file dozens of times, so only backups and restores do this.
 pub(super) fn verify(connection: &Connection) -> Result<(), StoreError> {
+    check(connection, "PRAGMA integrity_check(1)")
+}
+
+/// Checks the structure of each page, which reads the file less than twice.
+fn verify_pages(connection: &Connection) -> Result<(), StoreError> {
+    check(connection, "PRAGMA quick_check(1)")
+}
+
+fn check(connection: &Connection, pragma: &str) -> Result<(), StoreError> {
     let finding: String = connection
-        .query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))
+        .query_row(pragma, [], |row| row.get(0))
         .map_err(failed("check the SQLite file"))?;
     if finding == "ok" {
         return Ok(());
@@ -110,7 +120,7 @@ impl RunningCheck {
             .name("tyr-integrity".to_owned())
             .spawn(move || {
                 let began = Instant::now();
-                if let Err(error) = verify(&connection) {
+                if let Err(error) = verify_pages(&connection) {
                     log_failure(&error);
                 }
                 began.elapsed()
@@ -129,5 +139,36 @@ impl std::fmt::Debug for RunningCheck {
 fn log_failure(error: &StoreError) {
     if !matches!(error, StoreError::Damaged { .. }) {
         tracing::warn!(%error, "the integrity check of the database did not finish");
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    fn bytes_read_by_this_thread() -> u64 {
+        let io = fs::read_to_string("/proc/thread-self/io").unwrap();
+        io.split_whitespace().nth(1).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn the_check_of_a_running_node_reads_the_file_at_most_twice() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tyr.db");
+        // The index is in another order than its table, and larger than the cache.
+        let fill = "CREATE TABLE record (name); CREATE INDEX by_name ON record (name);
+            WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000)
+            INSERT INTO record SELECT randomblob(100) FROM n";
+        Connection::open(&path)
+            .unwrap()
+            .execute_batch(fill)
+            .unwrap();
+        let connection = open_existing(&path).unwrap();
+        connection.execute_batch("PRAGMA cache_size = 20").unwrap();
+        let before = bytes_read_by_this_thread();
+        verify_pages(&connection).unwrap();
+        let read = bytes_read_by_this_thread() - before;
+        assert!(read <= 2 * fs::metadata(&path).unwrap().len(), "{read}");
     }
 }
