@@ -146,15 +146,11 @@ pub(super) fn run(command: &KeysCommand, node: &NodeClient<'_>) -> Result<String
         )
     };
     match command {
-        KeysCommand::List { team, search } => node.format(
-            node.list(KEYS, &[("team", team), ("search", search)], usize::MAX)?,
-            |keys: Vec<Key>| {
-                table(
-                    ["NAME", "STATE", "BELONGS TO", "BUDGET", "EXPIRES", "SOURCE"],
-                    keys.into_iter().map(row),
-                )
-            },
-        ),
+        KeysCommand::List { team, search } => {
+            let heads = ["NAME", "STATE", "BELONGS TO", "BUDGET", "EXPIRES", "SOURCE"];
+            let filters = [("team", team), ("search", search)];
+            node.format_list(KEYS, &filters, row, |rows| table(heads, rows))
+        }
         KeysCommand::Create(new) => node.format(
             node.api.send(Method::POST, KEYS, Some(&new.body()))?,
             |key: Key| {

@@ -1,5 +1,6 @@
 //! `tyr limits list`, `shares`, `raise`, `opening-balance` and `reset`.
 
+use std::convert::identity;
 use std::path::PathBuf;
 
 use gateway_admin::client::limit_override;
@@ -86,12 +87,10 @@ pub(super) fn future_time(text: &str) -> Result<String, &'static str> {
 pub(super) fn run(command: &LimitsCommand, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let changed = match command {
         LimitsCommand::List { team, search } => {
-            return node.format(
-                node.list(
-                    "/api/limits",
-                    &[("team", team), ("search", search)],
-                    usize::MAX,
-                )?,
+            return node.format_list(
+                "/api/limits",
+                &[("team", team), ("search", search)],
+                identity,
                 |limits: Vec<LimitStanding>| {
                     let has_shares = limits.iter().any(|limit| limit.fair);
                     as_table(limits) + if has_shares { SHARES_HINT } else { "" }
@@ -100,10 +99,7 @@ pub(super) fn run(command: &LimitsCommand, node: &NodeClient<'_>) -> Result<Stri
         }
         LimitsCommand::Shares { team, search } => {
             let filters = [("team", team), ("search", search)];
-            return node.format(
-                node.list("/api/limits/shares", &filters, usize::MAX)?,
-                share_table,
-            );
+            return node.format_list("/api/limits/shares", &filters, identity, share_table);
         }
         LimitsCommand::Raise { id, amount, until } => {
             let mut body = limit_override(id, amount);

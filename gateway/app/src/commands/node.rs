@@ -2,6 +2,7 @@
 
 use gateway_admin::client::{AdminClient, AdminClientError, url};
 use gateway_config::Environment;
+use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -66,32 +67,77 @@ impl NodeClient<'_> {
         }
     }
 
-    /// Returns the first `most` entries of a list, from as many pages as that takes.
+    /// Returns a whole list as JSON, or as the text that `for_people` makes of what `keep` takes from
+    /// each entry. Parsed JSON is ten times as large as its text, so only one page is kept in that form.
+    pub(super) fn format_list<T: DeserializeOwned, K>(
+        &self,
+        path: &str,
+        parameters: &[(&str, &Option<String>)],
+        keep: impl Fn(T) -> K,
+        for_people: impl FnOnce(Vec<K>) -> String,
+    ) -> Result<String, CommandError> {
+        let (mut json, mut kept) = (String::from("["), Vec::new());
+        self.for_each(path, parameters, usize::MAX, |entry| {
+            if self.json {
+                json += &format!("\n{entry:#},").replace('\n', "\n  ");
+            } else {
+                kept.push(keep(serde_json::from_value(entry)?));
+            }
+            Ok(())
+        })?;
+        if !self.json {
+            return Ok(for_people(kept));
+        }
+        if json.ends_with(',') {
+            json.replace_range(json.len() - 1.., "\n");
+        }
+        Ok(json + "]\n")
+    }
+
+    /// Returns the first `most` entries of a list.
     pub(super) fn list(
         &self,
         path: &str,
         parameters: &[(&str, &Option<String>)],
         most: usize,
     ) -> Result<Value, CommandError> {
-        let (mut entries, mut after) = (Vec::new(), None);
-        while entries.len() < most {
-            let limit = Some(PAGE_MAX.min(most - entries.len()).to_string());
-            let mut page: Value = self.api.get(&query(
-                path,
-                &[parameters, &[("limit", &limit), ("after", &after)]].concat(),
-            ))?;
-            entries.extend(
-                page["data"]
-                    .as_array_mut()
-                    .into_iter()
-                    .flat_map(std::mem::take),
-            );
+        let mut entries = Vec::new();
+        self.for_each(path, parameters, most, |entry| {
+            entries.push(entry);
+            Ok(())
+        })?;
+        Ok(entries.into())
+    }
+
+    /// Visits the first `most` entries of a list, from as many pages as that takes.
+    fn for_each(
+        &self,
+        path: &str,
+        parameters: &[(&str, &Option<String>)],
+        mut most: usize,
+        mut visit: impl FnMut(Value) -> serde_json::Result<()>,
+    ) -> Result<(), AdminClientError> {
+        let mut after = None;
+        while most > 0 {
+            let limit = Some(PAGE_MAX.min(most).to_string());
+            let parameters = [parameters, &[("limit", &limit), ("after", &after)]].concat();
+            let mut page = self
+                .api
+                .send(Method::GET, &query(path, &parameters), None)?;
+            for entry in page["data"]
+                .as_array_mut()
+                .into_iter()
+                .flat_map(std::mem::take)
+            {
+                most = most.saturating_sub(1);
+                visit(entry).map_err(AdminClientError::Unreadable)?;
+            }
             after = page["next"].as_str().map(str::to_owned);
             if after.is_none() {
                 break;
             }
         }
-        Ok(entries.into())
+        Ok(())
     }
 }
 

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use super::node::{NodeClient, printable, table};
 use super::{CommandError, limits};
 
+const HEADS: [&str; 6] = ["NAME", "STATE", "TEAM", "PROFILE", "MACHINES", "SPEND"];
+
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum PeopleCommand {
     /// List the members of teams who have signed in, with their spend of the last 30 days.
@@ -51,12 +53,13 @@ pub(super) fn run(command: &PeopleCommand, node: &NodeClient<'_>) -> Result<Stri
     };
     match command {
         PeopleCommand::List { team, search } => {
-            let people = node.list(
+            let filters = [("team", team), ("search", search)];
+            node.format_list(
                 "/api/people",
-                &[("team", team), ("search", search)],
-                usize::MAX,
-            )?;
-            node.format(people, |people: Vec<PersonView>| overview(&people))
+                &filters,
+                |it| row(&it),
+                |rows| table(HEADS, rows),
+            )
         }
         PeopleCommand::Show { name } => node.format(read(name)?, details),
         PeopleCommand::Lock { name } => {
@@ -88,28 +91,20 @@ pub(super) fn run(command: &PeopleCommand, node: &NodeClient<'_>) -> Result<Stri
     }
 }
 
-fn overview(people: &[PersonView]) -> String {
-    let rows = people.iter().map(|it| {
-        [
-            it.name.clone(),
-            it.state.clone(),
-            it.team
-                .clone()
-                .or_else(|| it.customer.clone())
-                .unwrap_or_default(),
-            it.access_profile.clone().unwrap_or_default(),
-            it.active_machines().to_string(),
-            it.cost_nano_usd.map(display::money).unwrap_or_default(),
-        ]
-    });
-    table(
-        ["NAME", "STATE", "TEAM", "PROFILE", "MACHINES", "SPEND"],
-        rows,
-    )
+fn row(person: &PersonView) -> [String; 6] {
+    let owner = person.team.as_ref().or(person.customer.as_ref());
+    [
+        person.name.clone(),
+        person.state.clone(),
+        owner.cloned().unwrap_or_default(),
+        person.access_profile.clone().unwrap_or_default(),
+        person.active_machines().to_string(),
+        person.cost_nano_usd.map(display::money).unwrap_or_default(),
+    ]
 }
 
 fn details(person: PersonView) -> String {
-    let mut parts = vec![overview(std::slice::from_ref(&person))];
+    let mut parts = vec![table(HEADS, [row(&person)])];
     parts.extend(
         (!person.groups.is_empty())
             .then(|| printable(&format!("Groups: {}", person.groups.join(", "))) + "\n"),
