@@ -214,6 +214,7 @@ impl Purger {
         let archive = retention.archive.as_ref();
         let mut steps: Vec<Step<'_>> = vec![
             Box::new(|| purger.store.maintain_summary()),
+            Box::new(|| expiry::purge_intervals(sql)),
             Box::new(|| Ok(purger.store.expire_objects()? > 0)),
         ];
         for sweep in sweeps.iter_mut().filter(|sweep| !sweep.expired.is_empty()) {

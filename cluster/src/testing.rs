@@ -155,8 +155,12 @@ impl Store for FlakyStore {
         self.inner.reconcile(query)
     }
 
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
-        self.inner.summarise(query)
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: cluster_store::RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError> {
+        self.inner.summarise_into(query, sink)
     }
 
     fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {

@@ -5,8 +5,9 @@
 
 use policy::Timestamp;
 
-use super::statement::{SqlStore, Statement};
-use super::summary::{SummaryQuery, SummaryResolution};
+use super::resolution::DAY_MS;
+use super::statement::{SqlStore, Statement, json_rows};
+use super::summary::SummaryQuery;
 use crate::error::StoreError;
 
 /// How much of the usage of a report the store still has.
@@ -16,6 +17,8 @@ pub struct UsageCoverage {
     pub records_from: Option<Timestamp>,
     /// The same for daily sums.
     pub sums_from: Option<Timestamp>,
+    /// Rollups stand in for the records from this time on.
+    pub rollups_from: Timestamp,
     /// True if the report divides a UTC day with usage whose records were removed.
     pub lacks_records: bool,
     /// True if the report begins before `sums_from`.
@@ -33,12 +36,18 @@ pub(crate) fn of_report(
     store: &dyn SqlStore,
     query: &SummaryQuery,
 ) -> Result<UsageCoverage, StoreError> {
-    let records_from = records_from(store)?;
-    let sums_from = kept_from(store, "sums_from_ms")?;
+    let mut select = Statement::new("SELECT CAST(");
+    select.push(store.dialect().json_array);
+    select.push("(records_from_ms, sums_from_ms, rollups_from_ms) AS TEXT) FROM usage_coverage");
+    let times: Option<[u64; 3]> = json_rows(store, &select, "read the coverage")?.pop();
+    let [records_from, sums_from, rollups_from] = times
+        .unwrap_or_default()
+        .map(|millis| (millis > 0).then_some(Timestamp(millis)));
     let first_period = query.periods.first();
     Ok(UsageCoverage {
         records_from,
         sums_from,
+        rollups_from: rollups_from.max(records_from).unwrap_or_default(),
         lost_from: lost_from(store, query)?,
         lacks_records: lacks_records(store, query, records_from.unwrap_or_default())?,
         lacks_sums: first_period.is_some_and(|period| period.start < sums_from.unwrap_or_default()),
@@ -76,22 +85,24 @@ fn lacks_records(
     query: &SummaryQuery,
     records_from: Timestamp,
 ) -> Result<bool, StoreError> {
-    let day_ms = SummaryResolution::Day.length_ms();
-    let mut days: Vec<u64> = query
-        .record_ranges()
+    // Rollups do not outlive their records, so they change nothing here.
+    let periods = query.periods.iter();
+    let mut days: Vec<u64> = periods
+        .flat_map(|period| query.segments(period, Timestamp::NEVER))
+        .filter_map(|segment| segment.sums.is_none().then_some(segment.millis))
         .filter(|range| range.start < records_from.0)
-        .flat_map(|range| range.start / day_ms..range.end.min(records_from.0).div_ceil(day_ms))
+        .flat_map(|range| range.start / DAY_MS..range.end.min(records_from.0).div_ceil(DAY_MS))
         .collect();
     days.dedup();
     if days.is_empty() {
         return Ok(false);
     }
     let mut select = Statement::new("SELECT model FROM usage_summary WHERE length_ms = ");
-    select.push_number(day_ms).push(" AND began_ms IN ");
+    select.push_number(DAY_MS).push(" AND began_ms IN ");
     for (index, day) in days.into_iter().enumerate() {
         select
             .push(if index == 0 { "(" } else { ", " })
-            .push_number(day * day_ms);
+            .push_number(day * DAY_MS);
     }
     // Sums have no requested names, so any of them may include the one that is sought.
     let mut query = query.clone();

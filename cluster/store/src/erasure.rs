@@ -30,7 +30,10 @@ pub struct ErasedUser<'a> {
 impl ErasedUser<'_> {
     /// Adds the condition for the user's rows.
     fn filter(self, statement: &mut Statement) -> &mut Statement {
-        statement.push(" WHERE user_name = ").push_text(self.name);
+        // The index of the rollups has only rows that meet the first condition.
+        statement
+            .push(" WHERE user_name <> '' AND user_name = ")
+            .push_text(self.name);
         match self.scope {
             Some(ErasureScope::Team(team)) => statement.push(" AND team = ").push_text(team),
             Some(ErasureScope::Customer(customer)) => {
@@ -130,7 +133,7 @@ impl ContentStore {
             )?;
             records += ids.len() as u64;
         }
-        for table in self.existing_tables(&SUMMARY_TABLES)? {
+        for table in self.existing_tables(&[&SUMMARY_TABLES[..], &["usage_rollup"]].concat())? {
             let mut update = rename(table, user.name, pseudonym);
             update.push(store.dialect().regroup);
             store.execute(user.filter(&mut update))?;

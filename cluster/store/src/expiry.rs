@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use policy::Timestamp;
 
-use super::PURGE_BATCH;
+use super::resolution::{DAY_MS, INTERVALS_KEPT_MS, Resolution};
 use super::statement::{SqlStore, Statement};
-use super::summary::{SUMMARY_TABLES, SummaryResolution};
+use super::summary::SUMMARY_TABLES;
+use super::{PURGE_BATCH, coverage};
 use crate::error::StoreError;
 
 /// The kinds of rows that have a retention.
@@ -91,10 +92,53 @@ pub fn purge_sums(store: &dyn SqlStore, end: Timestamp) -> Result<(), StoreError
         delete.push(table).push(" WHERE (").push(key);
         delete.push(") IN (SELECT ").push(key).push(" FROM ");
         delete.push(table).push(" WHERE length_ms = ");
-        delete.push_number(SummaryResolution::Day.length_ms());
+        delete.push_number(DAY_MS);
         delete.push(" AND began_ms < ").push_number(end.0);
         delete.push(" LIMIT ").push_number(PURGE_BATCH.into());
         store.execute(delete.push(")"))?;
     }
     Ok(())
+}
+
+/// Removes the expired sums of five minutes, and a batch of the rollups that have expired or whose
+/// records were removed. Returns true if there may be more.
+pub fn purge_intervals(store: &dyn SqlStore) -> Result<bool, StoreError> {
+    let expired = cutoff(store, Duration::from_millis(INTERVALS_KEPT_MS))?;
+    let end = expired.max(coverage::records_from(store)?.unwrap_or_default());
+    // With a condition for each resolution, the database searches only the start of its rows.
+    let push_expired = |statement: &mut Statement, columns: &'static str, limit: u64| {
+        let rollups = Resolution::ALL.into_iter().filter(|sums| sums.is_rollup);
+        for (index, sums) in rollups.enumerate() {
+            statement.push(if index == 0 { "" } else { " UNION ALL " });
+            statement.push("SELECT * FROM (SELECT ").push(columns);
+            statement.push(" FROM usage_rollup WHERE detail = ");
+            statement.push_number(sums.detail as u64);
+            statement
+                .push(" AND length_ms = ")
+                .push_number(sums.length_ms);
+            statement.push(" AND began_ms < ").push_number(end.0);
+            statement
+                .push(" ORDER BY began_ms LIMIT ")
+                .push_number(limit);
+            statement.push(") AS expired");
+        }
+    };
+    let mut select = Statement::new("");
+    push_expired(&mut select, "model", 1);
+    let has_more = !store.texts(&select)?.is_empty();
+    if has_more {
+        let key = store.dialect().rollup_key;
+        let mut delete = Statement::new("DELETE FROM usage_rollup WHERE (");
+        // SQLite would scan the table for a union that is not in a subquery of its own.
+        delete.push(key).push(") IN (SELECT * FROM (");
+        push_expired(&mut delete, key, PURGE_BATCH.into());
+        store.execute(delete.push(") AS batch)"))?;
+    }
+    for table in SUMMARY_TABLES {
+        let mut delete = Statement::new("DELETE FROM ");
+        delete.push(table).push(" WHERE length_ms = ");
+        delete.push_number(Resolution::FIVE_MINUTES.length_ms);
+        store.execute(delete.push(" AND began_ms < ").push_number(expired.0))?;
+    }
+    Ok(has_more)
 }

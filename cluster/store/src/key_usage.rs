@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use policy::Timestamp;
 
 use super::UsageGroup;
+use super::resolution::DAY_MS;
 use super::statement::{SqlStore, Statement};
-use super::summary::SummaryResolution;
 use crate::error::StoreError;
 
 /// The most names in one statement.
@@ -62,7 +62,7 @@ fn spend(keys: &[String], since: Timestamp) -> Statement {
         Statement::new("SELECT sum(cost_nano_usd) || ' ' || virtual_key FROM usage_summary");
     select
         .push(" WHERE length_ms = ")
-        .push_number(SummaryResolution::Day.length_ms())
+        .push_number(DAY_MS)
         .push(" AND began_ms >= ")
         .push_number(since.0);
     // The sums have no index by key, so each further batch would read them all again.

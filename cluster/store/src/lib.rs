@@ -36,6 +36,7 @@ mod record;
 mod refusal_log;
 mod refusal_summary;
 mod refusals;
+mod resolution;
 mod retention;
 mod search;
 pub mod site;
@@ -100,7 +101,7 @@ pub use self::sqlite::{
 pub use self::statement::{SqlDialect, SqlStore, Statement};
 pub use self::stored_objects::StoredObjects;
 pub use self::summary::{
-    SummaryOrder, SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals,
+    RowSink, SummaryOrder, SummaryQuery, SummaryRow, UsageGroup, UsageSummary, UsageTotals,
 };
 pub use self::traffic::{Traffic, TrafficResult, TrafficRow};
 pub use self::usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
@@ -243,10 +244,22 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError>;
 
     /// Adds up usage for a report, as of one moment. Does not block writers.
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError>;
+    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
+        let mut rows = Vec::new();
+        let summary = self.summarise_into(query, &mut |row| rows.push(row))?;
+        Ok(UsageSummary { rows, ..summary })
+    }
 
-    /// Removes old sums, and adds some records that a version without reports has written. Returns
-    /// true if there are more of these.
+    /// Like [`Store::summarise`], but passes the rows to `sink` and keeps none in memory. The sink must
+    /// not wait for long, because it holds up a connection.
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError>;
+
+    /// Adds some records that a version without reports has written to the sums. Returns true if there
+    /// are more of these.
     fn maintain_summary(&self) -> Result<bool, StoreError> {
         Ok(false)
     }

@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use policy::Timestamp;
 
+use super::resolution::INTERVALS_KEPT_MS;
 use super::statement::{SqlStore, Statement, json_rows};
-use super::summary::{INTERVALS_KEPT_MS, SummaryQuery, UsageGroup};
+use super::summary::{SummaryQuery, UsageGroup};
 use super::{coverage, expiry};
 use crate::error::StoreError;
 
@@ -126,7 +127,7 @@ pub(crate) fn prune(store: &dyn SqlStore) -> Result<(), StoreError> {
     let mut delete =
         Statement::new("DELETE FROM refusal_summary WHERE by_key IN (0, 1) AND began_ms < ");
     delete.push(store.dialect().now_ms).push(" - ");
-    delete.push_number(INTERVALS_KEPT_MS.unsigned_abs());
+    delete.push_number(INTERVALS_KEPT_MS);
     delete.push(" OR by_key = 2 AND began_ms < ");
     delete.push(store.dialect().now_ms).push(" - ");
     store.execute(delete.push_number(SECONDS_KEPT_MS))
@@ -143,61 +144,66 @@ pub(crate) fn read(
     if !query.only.iter().all(|(group, _)| group.is_owner()) {
         return Ok(None);
     }
-    let expired = expiry::cutoff(
-        store,
-        Duration::from_millis(INTERVALS_KEPT_MS.unsigned_abs()),
-    )?;
+    let expired = expiry::cutoff(store, Duration::from_millis(INTERVALS_KEPT_MS))?;
     let upgraded = coverage::kept_from(store, "refusals_from_ms")?;
     let mut summary = RefusalSummary {
         counted_from: expired.max(upgraded.unwrap_or_default()),
         ..RefusalSummary::default()
     };
-    for period in query.periods.iter().filter(|period| period.end > expired) {
-        summary.periods.extend(rows(store, query, period, &[])?);
-    }
+    let kept = query
+        .periods
+        .partition_point(|period| period.end <= expired);
+    summary.periods = rows(store, query, &query.periods[kept..], &[])?;
     let owners = Vec::from_iter(query.group_by.iter().filter(|group| group.is_owner()));
     if !owners.is_empty() && !summary.periods.is_empty() {
-        summary.groups = rows(store, query, &(first.start..last.end), &owners)?;
+        summary.groups = rows(store, query, &[first.start..last.end], &owners)?;
         summary.has_more_groups = summary.groups.len() > GROUPS_MAX;
         summary.groups.truncate(GROUPS_MAX);
     }
     Ok(Some(summary))
 }
 
-/// Adds up the intervals that overlap a period. Returns the largest counts first.
+/// Adds up the intervals that overlap each period. Returns the largest counts of a period first.
 fn rows(
     store: &dyn SqlStore,
     query: &SummaryQuery,
-    period: &Range<Timestamp>,
+    periods: &[Range<Timestamp>],
     groups: &[&UsageGroup],
 ) -> Result<Vec<RefusalRow>, StoreError> {
+    if periods.is_empty() {
+        return Ok(Vec::new());
+    }
     let dialect = store.dialect();
     let needs_keys = !groups.is_empty() || !query.only.is_empty() || query.any_of.is_some();
     let mut select = Statement::new("SELECT CAST(");
     select
         .push(dialect.json_array)
-        .push("(cause, sum(requests), sum(admitted), ");
+        .push("(period, cause, sum(requests), sum(admitted), ");
     select.push(dialect.json_array).push("(");
     for (index, group) in groups.iter().enumerate() {
         select
             .push(if index == 0 { "" } else { ", " })
             .push_group(group, dialect);
     }
-    select.push(")) AS TEXT) FROM refusal_summary WHERE by_key = ");
-    select.push_number(needs_keys.into()).push(" AND ");
-    let start_ms = period.start.0 - period.start.0 % INTERVAL_MS;
-    select.push_range("began_ms", &(start_ms..period.end.0));
-    select.push_filters(query, dialect);
-    select.push(" GROUP BY cause");
+    select.push(")) AS TEXT) FROM (");
+    let overlapping =
+        |period: &Range<Timestamp>| period.start.0 - period.start.0 % INTERVAL_MS..period.end.0;
+    let ranges = Vec::from_iter(periods.iter().map(overlapping).enumerate());
+    let source = format!(
+        "SELECT * FROM refusal_summary WHERE by_key = {}",
+        u8::from(needs_keys)
+    );
+    select.push_periods(&ranges, &source, Some(query), dialect);
+    select.push(") AS counts GROUP BY period, cause");
     for group in groups {
         select.push(", ").push_group(group, dialect);
     }
     select
-        .push(" ORDER BY sum(requests) DESC, 1 LIMIT ")
-        .push_number(GROUPS_MAX as u64 + 1);
+        .push(" ORDER BY period, sum(requests) DESC, 1 LIMIT ")
+        .push_number((periods.len() * (GROUPS_MAX + 1)) as u64);
     let rows = json_rows(store, &select, "read the counts of refusals")?;
-    let row = |(cause, requests, admitted, group)| RefusalRow {
-        period: period.clone(),
+    let row = |(period, cause, requests, admitted, group): (usize, _, _, _, _)| RefusalRow {
+        period: periods[period].clone(),
         group,
         cause,
         count: RefusalCount { requests, admitted },

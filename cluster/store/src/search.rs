@@ -15,8 +15,12 @@ use crate::error::StoreError;
 use crate::record::{RequestOutcome, UsageRecord};
 
 /// The requests of a period are sampled from the first records of each of its parts.
-const SAMPLE_PARTS: u64 = 10;
-const SAMPLE_SIZE: u64 = 100;
+const SAMPLE_PARTS_MAX: u64 = 10;
+/// The most records in the sample of one period, and in those of all periods together.
+const SAMPLE_SIZE_MAX: u64 = 1_000;
+const SAMPLES_SIZE_MAX: u64 = 12_000;
+/// The most parts in one statement, which is SQLite's limit for a union.
+const UNION_PARTS_MAX: u64 = 500;
 
 /// What a request must have to be found.
 #[derive(Clone, Debug, Default)]
@@ -325,25 +329,38 @@ pub(crate) fn oldest(
     store.records(&select)
 }
 
-/// Returns up to 1,000 requests, spread over a period.
+/// Returns some requests of each period, spread over it.
 pub(crate) fn sample(
     store: &dyn SqlStore,
-    period: &Range<Timestamp>,
-) -> Result<Vec<UsageRecord>, StoreError> {
-    let start_of = |part| {
-        first_request_id(Timestamp(
-            period.start.0 + (period.end.0 - period.start.0) * part / SAMPLE_PARTS,
-        ))
-    };
-    let mut select = Statement::new("");
-    for part in 0..SAMPLE_PARTS {
-        select
-            .push(if part == 0 { "" } else { " UNION ALL " })
-            .push("SELECT * FROM (SELECT * FROM usage_record")
-            .push_ids(&(start_of(part)..start_of(part + 1)))
-            .push(" ORDER BY request_id LIMIT ")
-            .push_number(SAMPLE_SIZE)
-            .push(") AS part");
+    periods: &[Range<Timestamp>],
+) -> Result<Vec<Vec<UsageRecord>>, StoreError> {
+    let count = periods.len().max(1) as u64;
+    let parts = (UNION_PARTS_MAX / count).clamp(1, SAMPLE_PARTS_MAX);
+    let part_size = (SAMPLES_SIZE_MAX / count).min(SAMPLE_SIZE_MAX) / parts;
+    let ids = Vec::from_iter(periods.iter().flat_map(|period| {
+        let length = period.end.0 - period.start.0;
+        let start_of =
+            move |part| first_request_id(Timestamp(period.start.0 + length * part / parts));
+        (0..parts).map(move |part| start_of(part)..start_of(part + 1))
+    }));
+    let mut samples = vec![Vec::new(); periods.len()];
+    for union in ids.chunks(UNION_PARTS_MAX as usize) {
+        let mut select = Statement::new("");
+        for (index, ids) in union.iter().enumerate() {
+            select
+                .push(if index == 0 { "" } else { " UNION ALL " })
+                .push("SELECT * FROM (SELECT * FROM usage_record")
+                .push_ids(ids)
+                .push(" ORDER BY request_id LIMIT ")
+                .push_number(part_size)
+                .push(") AS part");
+        }
+        for record in store.records(&select)? {
+            let part = ids.partition_point(|ids| ids.end <= record.request_id);
+            if let Some(sample) = samples.get_mut(part / parts as usize) {
+                sample.push(record);
+            }
+        }
     }
-    store.records(&select)
+    Ok(samples)
 }

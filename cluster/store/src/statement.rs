@@ -61,6 +61,9 @@ pub struct SqlDialect {
     pub(super) json_cast: &'static str,
     /// The function that makes a JSON array of its arguments.
     pub(super) json_array: &'static str,
+    /// The texts around the right side of a cross join and its conditions. They make the database
+    /// search that side by its index, once for each row of the left one.
+    pub(super) for_each_row: [&'static str; 2],
     /// `policy::person_of_key` of the column `virtual_key`; empty for other keys.
     pub(super) person: &'static str,
     /// The function for the smaller of two numbers.
@@ -77,6 +80,8 @@ pub struct SqlDialect {
     pub(super) regroup: &'static str,
     /// The columns that identify a row of sums.
     pub(super) summary_key: &'static str,
+    /// The same for `usage_rollup`.
+    pub(super) rollup_key: &'static str,
     /// The condition for usage records that retention may remove once they are old enough.
     pub(super) is_removable_record: &'static str,
 }

@@ -1,7 +1,8 @@
 //! Reports: usage by period and group.
 //!
 //! The stores keep sums of their usage records. A report reads the longest sums that lie entirely
-//! within a period, and the records of the rest. The statement is the same for every database.
+//! within a period, and the records of the rest. `resolution` selects them. The statement is the same
+//! for every database, and covers any number of periods.
 
 use super::statement::{SqlDialect, SqlValue, Statement};
 use std::fmt::Write;
@@ -10,6 +11,7 @@ use std::ops::Range;
 use policy::Timestamp;
 
 use crate::record::RequestOutcome;
+use crate::resolution::Resolution;
 
 /// A report groups usage by these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,11 +24,11 @@ pub enum UsageGroup {
     /// The model that responded.
     Model,
     Provider,
-    /// The name of the provider's credential. Only records have it, and sums do not.
+    /// The name of the provider's credential. Daily sums do not have it.
     Credential,
     /// The person in the name of a key of `tyr login`.
     Person,
-    /// The name that the client has asked for. Only records have it.
+    /// The name that the client has asked for. Daily sums do not have it.
     RequestedModel,
     /// The value of a tag.
     Tag(String),
@@ -38,15 +40,6 @@ impl UsageGroup {
     pub fn is_owner(&self) -> bool {
         matches!(self, Self::Key | Self::Team | Self::Customer)
     }
-}
-
-/// The intervals for which sums are kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SummaryResolution {
-    /// UTC days.
-    Day,
-    /// By [`UsageGroup::Model`] and [`UsageGroup::Provider`] only, for 35 days.
-    FiveMinutes,
 }
 
 /// What a report shows.
@@ -72,7 +65,7 @@ pub enum SummaryOrder {
     HighestCost,
     /// By the values of the groups. New usage does not change this order, so it suits pages.
     Group {
-        /// The group of the last row of the previous page.
+        /// The group of the last row of the previous page, which is in the first period.
         after: Option<Vec<Option<String>>>,
     },
 }
@@ -123,12 +116,16 @@ pub struct UsageTotals {
     pub estimated_nano_usd: u64,
 }
 
-/// A part of a period, and where its usage is read.
-#[derive(Debug, PartialEq, Eq)]
-struct Segment {
-    /// `None`: in the records.
-    sums: Option<SummaryResolution>,
-    millis: Range<u64>,
+/// Receives the rows of a report as they are read.
+pub type RowSink<'a> = &'a mut (dyn FnMut(SummaryRow) + Send);
+
+/// Passes rows to a sink up to the limit of their query, and adds them up.
+pub(super) struct RowCounter<'a> {
+    query: &'a SummaryQuery,
+    sink: RowSink<'a>,
+    left: u32,
+    /// It has no rows.
+    pub(super) summary: UsageSummary,
 }
 
 /// Larger amounts of a record are cut, so that a sum always fits.
@@ -136,16 +133,18 @@ pub(super) const MOST: u64 = 1_000_000_000_000;
 /// The same for costs in nano-dollars.
 pub(super) const MOST_COST: u64 = MOST * 1_000;
 
-/// How long [`SummaryResolution::FiveMinutes`] is kept, in milliseconds.
-pub(super) const INTERVALS_KEPT_MS: i64 = 35 * 24 * 3_600_000;
-
 pub(super) const SUMMARY_TABLES: [&str; 3] = ["usage_summary", "cache_summary", "estimate_summary"];
 
 /// The part of [`SUMS`] that each of those tables has.
 pub(super) const TABLE_SUMS: [Range<usize>; 3] = [0..10, 10..12, 12..13];
 
-/// The values of the groups, and the sums.
-pub(super) type SummaryColumns = (Vec<String>, UsageTotals);
+/// The index of the period, the values of the groups, and the sums.
+pub(super) type SummaryColumns = (usize, Vec<String>, UsageTotals);
+
+/// Selects the time from which the rollups have exactly the records that exist.
+pub(super) const SELECT_ROLLUPS_FROM: &str = "
+    SELECT CASE WHEN records_from_ms > rollups_from_ms THEN records_from_ms ELSE rollups_from_ms END
+    FROM usage_coverage";
 
 /// The columns of [`UsageTotals`].
 const SUMS: [&str; UsageTotals::COLUMNS] = [
@@ -164,131 +163,91 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
     "estimated_nano_usd",
 ];
 
-impl SummaryResolution {
-    /// The length of the periods for which usage is kept.
-    pub(super) fn length_ms(self) -> u64 {
-        match self {
-            Self::Day => 24 * 3_600_000,
-            Self::FiveMinutes => 5 * 60_000,
-        }
-    }
-}
-
 impl SummaryQuery {
-    /// Returns the statement for the next period, after the `known` rows.
+    /// Returns the statement for up to `limit` rows of the periods with these indexes, and one more.
     pub(super) fn rows_of(
         &self,
-        period: &Range<Timestamp>,
-        known: &UsageSummary,
+        periods: Range<usize>,
+        limit: u32,
+        rollups_from: Timestamp,
         dialect: SqlDialect,
     ) -> Statement {
-        let mut statement = Statement::new("SELECT ");
+        let mut statement = Statement::new("SELECT period, ");
         for group in &self.group_by {
             statement.push_group(group, dialect);
-            statement.text.push_str(", ");
+            statement.push(", ");
         }
-        statement.push_sums(self, period, dialect);
-        if !self.group_by.is_empty() {
-            let columns: Vec<String> = (1..=self.group_by.len()).map(|at| at.to_string()).collect();
-            let columns = columns.join(", ");
-            if let SummaryOrder::Group { after: Some(last) } = &self.order {
-                statement.push_after(&self.group_by, last, dialect);
-            }
-            let first_order = match self.order {
-                SummaryOrder::HighestCost => "sum(cost_nano_usd) DESC, sum(requests) DESC, ",
-                SummaryOrder::Group { .. } => "",
-            };
-            // Reports omit groups without usage, so these must not count against the limit.
-            let has_usage = SUMS.map(|column| format!("sum({column}) > 0")).join(" OR ");
-            let _ = write!(
-                statement.text,
-                " GROUP BY {columns} HAVING {has_usage} ORDER BY {first_order}{columns}"
-            );
+        let periods = periods.clone().zip(&self.periods[periods]);
+        statement.push_sums(self, periods, rollups_from, dialect);
+        if let SummaryOrder::Group { after: Some(last) } = &self.order {
+            statement.push_after(&self.group_by, last, dialect);
         }
-        statement.text.push_str(" LIMIT ");
-        // One more, to detect further ones.
-        let left = i64::from(self.limit) + 1 - known.rows.len() as i64;
-        statement.push_verbatim(SqlValue::Number(left));
+        let groups: String = (0..self.group_by.len())
+            .map(|index| format!(", {}", index + 2))
+            .collect();
+        let first_order = match self.order {
+            SummaryOrder::HighestCost => ", sum(cost_nano_usd) DESC, sum(requests) DESC",
+            SummaryOrder::Group { .. } => "",
+        };
+        // Reports omit groups without usage, so these must not count against the limit.
+        let has_usage = SUMS.map(|column| format!("sum({column}) > 0")).join(" OR ");
+        let _ = write!(
+            statement.text,
+            " GROUP BY 1{groups} HAVING {has_usage} ORDER BY 1{first_order}{groups} LIMIT "
+        );
+        statement.push_number(u64::from(limit) + 1);
         statement
     }
 
     /// Returns the statement for the sum of all periods.
-    pub(super) fn total(&self, dialect: SqlDialect) -> Statement {
-        let mut statement = Statement::new("SELECT ");
+    pub(super) fn total(&self, rollups_from: Timestamp, dialect: SqlDialect) -> Statement {
+        let mut statement = Statement::new("SELECT 0, ");
         let begin = self
             .periods
             .first()
             .map_or(Timestamp(0), |first| first.start);
-        let end = self.periods.last().map_or(begin, |last| last.end);
-        statement.push_sums(self, &(begin..end), dialect);
+        let all = begin..self.periods.last().map_or(begin, |last| last.end);
+        let mut query = self.clone();
+        // From then on all kinds of sums agree, so those with the fewest rows can serve.
+        if begin >= rollups_from {
+            query.group_by.clear();
+        }
+        statement.push_sums(&query, [(0, &all)].into_iter(), rollups_from, dialect);
         statement
     }
-
-    /// Returns the times, in milliseconds, for which the report reads single records.
-    pub fn record_ranges(&self) -> impl Iterator<Item = Range<u64>> {
-        self.periods
-            .iter()
-            .flat_map(|period| {
-                segments(period.start.0..period.end.0, self.resolutions(period.start))
-            })
-            .filter(|segment| segment.sums.is_none())
-            .map(|segment| segment.millis)
-    }
-
-    /// Returns true if no sums have the groups of this query.
-    #[must_use]
-    pub fn reads_only_records(&self) -> bool {
-        self.used_groups()
-            .any(|group| matches!(group, UsageGroup::Credential | UsageGroup::RequestedModel))
-    }
-
-    fn used_groups(&self) -> impl Iterator<Item = &UsageGroup> {
-        let filters = self
-            .only
-            .iter()
-            .chain(self.any_of.iter().flatten())
-            .map(|(group, _)| group);
-        self.group_by.iter().chain(filters)
-    }
-
-    /// Returns the sums that have the groups of this query from `start` on, the longest first.
-    fn resolutions(&self, start: Timestamp) -> &'static [SummaryResolution] {
-        if self.reads_only_records() {
-            return &[];
-        }
-        let mut groups = self.used_groups();
-        let has_groups = groups.all(|it| matches!(it, UsageGroup::Model | UsageGroup::Provider));
-        // Sums expire by the store's clock, which may be ahead.
-        let kept_ms = INTERVALS_KEPT_MS.unsigned_abs() - SummaryResolution::Day.length_ms();
-        match has_groups && self.now.0.saturating_sub(start.0) < kept_ms {
-            true => &[SummaryResolution::Day, SummaryResolution::FiveMinutes],
-            false => &[SummaryResolution::Day],
-        }
-    }
 }
 
-/// Divides a range into the whole intervals of the first resolution, and the segments of the rest.
-fn segments(millis: Range<u64>, resolutions: &[SummaryResolution]) -> Vec<Segment> {
-    let Some((resolution, shorter)) = resolutions.split_first() else {
-        return vec![Segment { sums: None, millis }];
+/// Returns the statements that select one kind of sums, or else the records, with the same columns.
+fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
+    let Some(sums) = sums else {
+        return vec![select_records(dialect)];
     };
-    let length = resolution.length_ms();
-    let whole = millis.start.div_ceil(length).saturating_mul(length)..millis.end / length * length;
-    if whole.is_empty() {
-        return segments(millis, shorter);
+    let names = "began_ms, virtual_key, team, customer, user_name, model, provider, tags";
+    let length_ms = sums.length_ms;
+    if sums.is_rollup {
+        return vec![format!(
+            "SELECT {names}, credential, model_requested, {} FROM usage_rollup
+            WHERE detail = {} AND length_ms = {length_ms}",
+            SUMS.join(", "),
+            sums.detail as u8
+        )];
     }
-    let rest = [millis.start..whole.start, whole.end..millis.end];
-    let rest = rest.into_iter().filter(|rest| !rest.is_empty());
-    let whole = Segment {
-        sums: Some(*resolution),
-        millis: whole,
+    let select = |(table, own): (&str, Range<usize>)| {
+        let own = &SUMS[own];
+        let columns = SUMS.map(|it| match own.contains(&it) {
+            true => it.to_owned(),
+            false => format!("CAST(0 AS BIGINT) AS {it}"),
+        });
+        format!(
+            "SELECT {names}, CAST('' AS TEXT) AS credential, CAST('' AS TEXT) AS model_requested, {}
+            FROM {table} WHERE length_ms = {length_ms}",
+            columns.join(", ")
+        )
     };
-    rest.flat_map(|rest| segments(rest, shorter))
-        .chain([whole])
-        .collect()
+    Vec::from_iter(SUMMARY_TABLES.into_iter().zip(TABLE_SUMS).map(select))
 }
 
-/// Selects usage records with the columns of `usage_summary`, as its trigger computes them.
+/// Selects usage records with the columns of `usage_rollup`, as its trigger computes them.
 fn select_records(dialect: SqlDialect) -> String {
     let least = dialect.least;
     let sum = |columns: &[&str]| {
@@ -296,7 +255,7 @@ fn select_records(dialect: SqlDialect) -> String {
         columns.iter().map(cut).collect::<Vec<_>>().join(" + ")
     };
     format!(
-        "SELECT virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
+        "SELECT started_at_ms AS began_ms, virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
             coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
             coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential, model_requested,
             CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
@@ -322,31 +281,39 @@ fn select_records(dialect: SqlDialect) -> String {
     )
 }
 
-impl UsageSummary {
-    /// Adds the rows of a period, unless there are more than the limit. With `has_more`, the caller
-    /// has to read the total.
-    pub(super) fn add_rows(
-        &mut self,
-        query: &SummaryQuery,
-        period: &Range<Timestamp>,
-        found: Vec<SummaryColumns>,
-    ) {
-        for (group, totals) in found {
-            if totals == UsageTotals::default() {
-                continue;
-            }
-            if self.rows.len() >= query.limit as usize {
-                self.has_more = true;
-                return;
-            }
-            let value = |text: String| Some(text).filter(|text| !text.is_empty());
-            self.total = self.total.plus(&totals);
-            self.rows.push(SummaryRow {
-                period: period.clone(),
-                group: group.into_iter().map(value).collect(),
-                totals,
-            });
+impl<'a> RowCounter<'a> {
+    pub(super) fn new(query: &'a SummaryQuery, sink: RowSink<'a>) -> Self {
+        Self {
+            query,
+            sink,
+            left: query.limit,
+            summary: UsageSummary::default(),
         }
+    }
+
+    /// Returns how many more rows the report can have.
+    pub(super) fn left(&self) -> u32 {
+        self.left
+    }
+
+    pub(super) fn add(&mut self, (period, group, totals): SummaryColumns) {
+        let Some(left) = self.left.checked_sub(1) else {
+            self.summary.has_more = true;
+            return;
+        };
+        self.left = left;
+        self.summary.total = self.summary.total.plus(&totals);
+        let value = |text: String| Some(text).filter(|text| !text.is_empty());
+        (self.sink)(SummaryRow {
+            period: self.query.periods[period].clone(),
+            group: group.into_iter().map(value).collect(),
+            totals,
+        });
+    }
+
+    /// Returns true if the total has to be read, because it includes rows beyond the limit.
+    pub(super) fn lacks_total(&self) -> bool {
+        self.summary.has_more && self.query.order == SummaryOrder::HighestCost
     }
 }
 
@@ -372,33 +339,31 @@ impl Statement {
         self.text.push_str(column);
     }
 
-    fn push_segment(&mut self, segment: &Segment, dialect: SqlDialect) {
-        let Some(resolution) = segment.sums else {
-            self.text.push_str(&select_records(dialect));
-            return self
-                .push(" WHERE ")
-                .push_range("started_at_ms", &segment.millis);
+    /// Selects the rows of `source` whose `began_ms` is in one of these ranges, and that pass the
+    /// filters of `query`. The column `period` has the number of their range.
+    pub(super) fn push_periods(
+        &mut self,
+        ranges: &[(usize, Range<u64>)],
+        source: &str,
+        query: Option<&SummaryQuery>,
+        dialect: SqlDialect,
+    ) {
+        // Numbers are part of the text, because there can be more than a statement has parameters.
+        let row = |(period, range): &(usize, Range<u64>)| {
+            let [start, end] = [range.start, range.end].map(super::signed);
+            format!("({period}, {start}, {end})")
         };
-        for (table, own) in SUMMARY_TABLES.into_iter().zip(TABLE_SUMS) {
-            let before = if own.start == 0 { "" } else { " UNION ALL " };
-            let own = &SUMS[own];
-            let sums = SUMS.map(|it| {
-                if own.contains(&it) {
-                    it.to_owned()
-                } else {
-                    format!("CAST(0 AS BIGINT) AS {it}")
-                }
-            });
-            let _ = write!(
-                self.text,
-                "{before}SELECT virtual_key, team, customer, user_name, model, provider, tags,
-                    CAST('' AS TEXT) AS credential, CAST('' AS TEXT) AS model_requested, {}
-                FROM {table} WHERE length_ms = {} AND ",
-                sums.join(", "),
-                resolution.length_ms()
-            );
-            self.push_range("began_ms", &segment.millis);
+        let [before, after] = dialect.for_each_row;
+        let _ = write!(
+            self.text,
+            "SELECT column1 AS period, found.* FROM (VALUES {}) AS ranges
+            CROSS JOIN {before}({source}) AS found WHERE began_ms >= column2 AND began_ms < column3",
+            Vec::from_iter(ranges.iter().map(row)).join(", ")
+        );
+        if let Some(query) = query {
+            self.push_filters(query, dialect);
         }
+        self.push(after);
     }
 
     pub(super) fn push_range(&mut self, column: &'static str, range: &Range<u64>) {
@@ -409,33 +374,52 @@ impl Statement {
             .push_number(range.end);
     }
 
-    fn push_sums(&mut self, query: &SummaryQuery, period: &Range<Timestamp>, dialect: SqlDialect) {
+    fn push_sums<'a>(
+        &mut self,
+        query: &SummaryQuery,
+        periods: impl Iterator<Item = (usize, &'a Range<Timestamp>)>,
+        rollups_from: Timestamp,
+        dialect: SqlDialect,
+    ) {
         let sums = SUMS.map(|column| format!("CAST(coalesce(sum({column}), 0) AS BIGINT)"));
         self.text.push_str(&sums.join(", "));
-        let resolutions = query.resolutions(period.start);
+        let segments = Vec::from_iter(periods.flat_map(|(index, period)| {
+            let segments = query.segments(period, rollups_from);
+            segments.into_iter().map(move |segment| (index, segment))
+        }));
         let mut before = " FROM (";
-        for segment in segments(period.start.0..period.end.0, resolutions) {
-            self.text.push_str(before);
-            self.push_segment(&segment, dialect);
-            before = " UNION ALL ";
+        for sums in Resolution::ALL.map(Some).into_iter().chain([None]) {
+            let own = segments.iter().filter(|(_, segment)| segment.sums == sums);
+            let ranges = Vec::from_iter(own.map(|(index, it)| (*index, it.millis.clone())));
+            if ranges.is_empty() {
+                continue;
+            }
+            // Only records have indexes that a filter can use.
+            let filters = sums.is_none().then_some(query);
+            for source in select_usage(sums, dialect) {
+                self.push(before)
+                    .push_periods(&ranges, &source, filters, dialect);
+                before = " UNION ALL ";
+            }
         }
-        self.text.push_str(") AS segments WHERE true");
-        self.push_filters(query, dialect);
+        self.push(") AS segments WHERE true")
+            .push_filters(query, dialect);
     }
 
-    /// Adds the condition that the groups sort after these values.
+    /// Adds the condition that a row sorts after these values of the first period.
     fn push_after(
         &mut self,
         groups: &[UsageGroup],
         values: &[Option<String>],
         dialect: SqlDialect,
     ) {
-        for (index, group) in groups.iter().enumerate() {
-            self.push(if index == 0 { " AND (" } else { ", " });
-            self.push_group(group, dialect);
+        self.push(" AND (period");
+        for group in groups {
+            self.push(", ").push_group(group, dialect);
         }
-        for (index, value) in values.iter().enumerate() {
-            self.push(if index == 0 { ") > (" } else { ", " });
+        self.push(") > (0");
+        for value in values {
+            self.push(", ");
             self.push_verbatim(SqlValue::Text(value.clone().unwrap_or_default()));
         }
         self.push(")");
@@ -508,23 +492,5 @@ impl UsageTotals {
                 .estimated_nano_usd
                 .saturating_add(other.estimated_nano_usd),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::SummaryResolution::{Day, FiveMinutes};
-    use super::*;
-
-    #[test]
-    fn records_are_read_only_where_no_sum_fits() {
-        let (day, five) = (Day.length_ms(), FiveMinutes.length_ms());
-        let expected = [
-            (None, 1..five),
-            (Some(FiveMinutes), five..day),
-            (Some(Day), day..9 * day),
-        ];
-        let expected = expected.map(|(sums, millis)| Segment { sums, millis });
-        assert_eq!(segments(1..9 * day, &[Day, FiveMinutes]), expected);
     }
 }

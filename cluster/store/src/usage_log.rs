@@ -12,12 +12,13 @@ use crate::error::StoreError;
 use crate::key_usage::{self, KeyUsageQuery};
 use crate::record::{Basis, UsageRecord};
 use crate::refusal_summary::{self, RefusalSummary};
+use crate::resolution::DAY_MS;
 use crate::retention::Retention;
 use crate::search::{self, RequestFilter, Search};
 use crate::traffic::{self, Traffic};
 use crate::{
-    ReconciliationQuery, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
-    UsageSummary, first_request_id, refusals,
+    ReconciliationQuery, RowSink, SqlStore, Store, StoredUsage, SummaryQuery, UsagePage,
+    UsageQuery, UsageSummary, first_request_id, refusals,
 };
 
 /// The records that a search looks at in one statement, and its time for one page.
@@ -29,8 +30,6 @@ const DAY_PAGE: u32 = 2_000;
 
 /// Maximum time for adding up a day.
 const DAY_FOR: Duration = Duration::from_secs(20);
-
-const DAY_MS: u64 = 24 * 3_600_000;
 
 /// How long before a day requests are read that may end in it.
 const BEFORE_MS: u64 = 3_600_000;
@@ -131,9 +130,12 @@ impl UsageLog {
         )
     }
 
-    /// Reads the times of a sample of the successful requests of a period.
-    pub fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, StoreError> {
-        search::sample(self.sql()?, period)
+    /// Reads a sample of the requests of each period.
+    pub fn sample(
+        &self,
+        periods: &[Range<Timestamp>],
+    ) -> Result<Vec<Vec<UsageRecord>>, StoreError> {
+        search::sample(self.sql()?, periods)
     }
 
     /// Counts the requests that ended in a period of the last hour, by key and result.
@@ -169,6 +171,15 @@ impl UsageLog {
     /// Adds up usage for a report.
     pub fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
         self.store.summarise(query)
+    }
+
+    /// Adds up usage, and passes the rows to `sink` as they are read.
+    pub fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError> {
+        self.store.summarise_into(query, sink)
     }
 
     /// Counts the refusals of a report; `None` if they are not counted by one of its filters.

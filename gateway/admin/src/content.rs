@@ -86,7 +86,10 @@ pub(crate) async fn show(
     });
     if !scope.is_all {
         let id = id.clone();
-        let record = usage::read(&shared, move |reader| reader.record(&id)).await?;
+        let record = usage::read_as(&shared, crate::ReadKind::Lookup, move |reader| {
+            reader.record(&id)
+        })
+        .await?;
         record
             .filter(|it| scope.has_record(it))
             .ok_or_else(missing)?;

@@ -106,9 +106,18 @@ pub use usage_report::{
     ReportRefusals, ReportRow, ReportTotals,
 };
 
-/// Concurrent reads of the store. With one change and one reload, this leaves
+/// The kinds of reads of the store. Each has its own turns, so none waits for one of another kind.
+#[derive(Clone, Copy, Debug)]
+enum ReadKind {
+    Report,
+    /// Single records and pages of lists, including those that lead to a revocation.
+    Lookup,
+    Status,
+}
+
+/// Concurrent reads of each [`ReadKind`]. With one change and one reload, this leaves
 /// threads of the port for calls that do not wait.
-const STORE_READS: usize = 2;
+const STORE_READS: [usize; 3] = [2, 2, 1];
 
 /// Reloads the configuration. Returns the new revision, or the problems for which
 /// the previous configuration stays in use. Runs on a thread that may block, one
@@ -141,6 +150,8 @@ pub struct AdminState {
     pub store_status: StoreStatus,
     /// The name of this node.
     pub node: Arc<str>,
+    /// Has the temporary files of large downloads.
+    pub data_dir: Arc<std::path::Path>,
     /// The entities of the file and of the store.
     pub entities: Arc<dyn EntityBackend>,
     /// The audit log.
@@ -183,7 +194,9 @@ struct AdminContext {
     /// One change of entities at a time; those behind it wait without holding a thread.
     change_lock: Arc<tokio::sync::Mutex<()>>,
     /// Bounds reads of the store, so that slow ones leave threads for other calls.
-    store_read_permits: Arc<tokio::sync::Semaphore>,
+    store_read_permits: [Arc<tokio::sync::Semaphore>; STORE_READS.len()],
+    /// Bounds the CSV downloads that have a temporary file.
+    download_permits: Arc<tokio::sync::Semaphore>,
     /// Bounds revocations that wait behind another change.
     revocation_permits: Arc<tokio::sync::Semaphore>,
     /// Bounds writes that wait for the other nodes.
@@ -203,7 +216,8 @@ impl AdminContext {
             throttle: Arc::default(),
             reload_lock: Arc::default(),
             change_lock: Arc::default(),
-            store_read_permits: Arc::new(tokio::sync::Semaphore::new(STORE_READS)),
+            store_read_permits: STORE_READS.map(|it| Arc::new(tokio::sync::Semaphore::new(it))),
+            download_permits: Arc::new(tokio::sync::Semaphore::new(reports::DOWNLOADS_MAX)),
             revocation_permits: Arc::new(tokio::sync::Semaphore::new(entities::REVOKING)),
             propagation_permits: Arc::new(tokio::sync::Semaphore::new(cluster::WAITERS)),
             plan_permit: Arc::new(tokio::sync::Semaphore::new(1)),
@@ -304,7 +318,16 @@ impl AdminContext {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
-        let turn = Arc::clone(&self.store_read_permits).acquire_owned().await;
+        self.read_as(ReadKind::Lookup, read).await
+    }
+
+    async fn read_as<T: Send + 'static>(
+        &self,
+        kind: ReadKind,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let permits = Arc::clone(&self.store_read_permits[kind as usize]);
+        let turn = permits.acquire_owned().await;
         let turn = turn.map_err(|_| ApiError::internal())?;
         let read = move || {
             let read = read();

@@ -225,9 +225,11 @@ pub(crate) async fn latency(
         ..ReportQuery::default()
     };
     let (mut data, mut attempts) = (Vec::new(), AttemptTimes::default());
-    for period in query.resolve(shared.state.clock.now())?.periods {
+    let periods = query.resolve(shared.state.clock.now())?.periods;
+    let wanted = periods.clone();
+    let samples = usage::read(&shared, move |reader| reader.sample(&wanted)).await?;
+    for (period, mut sample) in periods.into_iter().zip(samples) {
         let from = period.start.to_rfc3339();
-        let mut sample = usage::read(&shared, move |reader| reader.sample(&period)).await?;
         sample.iter().for_each(|record| attempts.add(record));
         sample.retain(|it| it.outcome() == RequestOutcome::Succeeded && it.first_byte_ms.is_some());
         data.push(PeriodLatency {

@@ -87,9 +87,9 @@ pub fn serve(
     shutdown: watch::Receiver<bool>,
 ) -> Result<AdminServer, ServeError> {
     let runtime = cluster::control_plane_runtime()
-        // One change, one reload, two reads of the store, three waits for other
+        // One change, one reload, five reads of the store, three waits for other
         // nodes, one diagnosis and one plan. The rest is for calls that do not wait.
-        .max_blocking_threads(13)
+        .max_blocking_threads(16)
         .thread_name(format!("{thread}-io"))
         .build()
         .map_err(ServeError::Start)?;

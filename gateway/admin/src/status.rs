@@ -18,7 +18,7 @@ use crate::auth::AdminCaller;
 use crate::cluster::DegradedResponse;
 use crate::conditions::{Condition, ResolvedCondition, budgets};
 use crate::limit_status::StrandedAmounts;
-use crate::{AdminContext, Degraded, provider_health, usage};
+use crate::{AdminContext, Degraded, ReadKind, provider_health, usage};
 
 /// The budgets of further keys show once they have refused a request.
 const KEYS_CHECKED: usize = 10_000;
@@ -123,7 +123,9 @@ pub(crate) async fn show(
             );
             match tokio::time::timeout(
                 STORE_TIMEOUT,
-                usage::read(&shared, move |it| it.budget_refusals(since)),
+                usage::read_as(&shared, ReadKind::Status, move |it| {
+                    it.budget_refusals(since)
+                }),
             )
             .await
             {
@@ -133,7 +135,7 @@ pub(crate) async fn show(
                     refusals.extend(stored);
                 }
                 Ok(Err(_)) => status.has_store = false,
-                // Slow reports may hold all readers.
+                // The store is slow, but may still be reachable.
                 Err(_) => {}
             }
         }

@@ -8,18 +8,18 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use cluster_store::{
-    DailyUsage, ReconciliationQuery, RefusalSummary, RequestFilter, StoreError, StoredUsage,
-    SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
+    DailyUsage, ReconciliationQuery, RefusalSummary, RequestFilter, RowSink, StoreError,
+    StoredUsage, SummaryQuery, TokenCounts, UsageCoverage, UsageRecord, UsageSummary,
 };
 use policy::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::AdminContext;
 use crate::input::{ApiQuery, PathName};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
+use crate::{AdminContext, ReadKind};
 
 /// The store is unreachable or failed. The caller may retry.
 #[derive(Debug, thiserror::Error)]
@@ -66,8 +66,11 @@ pub trait UsageReader: Send + Sync {
         after: Option<&str>,
     ) -> Result<Vec<UsageRecord>, UsageUnavailable>;
 
-    /// The times of a sample of the successful requests of a period.
-    fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, UsageUnavailable>;
+    /// A sample of the requests of each period.
+    fn sample(
+        &self,
+        periods: &[Range<Timestamp>],
+    ) -> Result<Vec<Vec<UsageRecord>>, UsageUnavailable>;
 
     /// The requests that ended in a recent period, by key and result.
     fn traffic(
@@ -81,8 +84,12 @@ pub trait UsageReader: Send + Sync {
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable>;
     /// The tokens of the UTC day that begins then. Takes seconds if there are many records.
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable>;
-    /// Usage by period and group.
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable>;
+    /// Usage by period and group. The rows go to `sink`, and the result has none.
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, UsageUnavailable>;
     /// The refusals of a report; `None` if they are not counted by one of its filters.
     fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable>;
     /// What retention has left of the usage of a report.
@@ -219,22 +226,34 @@ pub(crate) async fn show(
     Extension(scope): Extension<AccessScope>,
     PathName(request_id): PathName,
 ) -> Result<Json<Value>, ApiError> {
-    let record = read(&shared, move |reader| reader.record(&request_id)).await?;
+    let record = read_as(&shared, ReadKind::Lookup, move |reader| {
+        reader.record(&request_id)
+    })
+    .await?;
     record
         .filter(|it| scope.has_record(it))
         .map(Json)
         .ok_or_else(|| ApiError::not_found("no usage record has this request id"))
 }
 
+/// Reads usage in a way that may take long.
 pub(crate) async fn read<T: Send + 'static>(
     shared: &AdminContext,
+    ask: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
+) -> Result<T, ApiError> {
+    read_as(shared, ReadKind::Report, ask).await
+}
+
+pub(crate) async fn read_as<T: Send + 'static>(
+    shared: &AdminContext,
+    kind: ReadKind,
     ask: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
 ) -> Result<T, ApiError> {
     let reader = shared.state.usage.as_ref().map(Arc::clone);
     let reader =
         reader.ok_or_else(|| ApiError::unavailable("usage records cannot be read on this node"))?;
     shared
-        .read(move || ask(reader.as_ref()))
+        .read_as(kind, move || ask(reader.as_ref()))
         .await?
         .map_err(|error| {
             tracing::warn!(%error, "the admin API cannot read usage records");

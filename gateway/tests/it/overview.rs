@@ -241,17 +241,24 @@ fn charts_use_utc_days_only_if_local_days_have_too_many_records() {
         ))["timezone"]
             .take()
     };
-    assert_eq!(zone("group_by=team&utc_fallback=true"), "Asia/Tokyo");
+    assert_eq!(zone("group_by=key&utc_fallback=true"), "Asia/Tokyo");
     let database = rusqlite::Connection::open(node.folder().join("tyr.db")).unwrap();
     eventually("the sums stand for many records", || {
         (database
-            .execute("UPDATE usage_summary SET requests = 1000000", [])
+            .execute("UPDATE usage_rollup SET requests = 1000000", [])
             .ok()?
             > 0)
         .then_some(())
     });
-    assert_eq!(zone("group_by=team&utc_fallback=true"), "UTC");
+    assert_eq!(zone("group_by=key&utc_fallback=true"), "UTC");
+    assert_eq!(zone("group_by=team&utc_fallback=true"), "Asia/Tokyo");
     assert_eq!(zone("group_by=model&utc_fallback=true"), "Asia/Tokyo");
+    assert_eq!(zone("group_by=key"), "Asia/Tokyo");
+    // As after an upgrade, when teams have only daily sums.
+    let upgrade = "UPDATE usage_summary SET requests = 1000000;
+        UPDATE usage_coverage SET rollups_from_ms = 9000000000000";
+    database.execute_batch(upgrade).unwrap();
+    assert_eq!(zone("group_by=team&utc_fallback=true"), "UTC");
     assert_eq!(zone("group_by=team"), "Asia/Tokyo");
 }
 

@@ -135,6 +135,13 @@ pub fn csv_has_all_rows(store: &dyn Store) {
     assert_eq!(csv.lines().count(), 1 + 10_010);
     assert_eq!(BTreeSet::from_iter(csv.lines()).len(), 1 + 10_010);
 
+    for (group, chart) in [("team", "Cost by team"), ("user", "Cost by model")] {
+        let page = history
+            .node
+            .admin("GET", &format!("/usage?group_by={group}"));
+        assert_contains(&page.text(), &[chart]);
+    }
+
     let first = history
         .node
         .admin("GET", "/api/usage/summary?group_by=user&limit=2&format=csv");

@@ -24,6 +24,7 @@ use crate::audit::{self, AuditHead, AuditKey, AuditRow};
 use crate::error::{StoreError, WriteError};
 use crate::reconciliation::{CellRow, RecordRow};
 use crate::record::{JOB_LEASE, RequestOutcome, StoredObject, UsageRecord, append_charges};
+use crate::summary::{RowCounter, RowSink};
 
 /// A store that keeps everything in maps.
 #[derive(Debug, Default)]
@@ -262,10 +263,14 @@ impl Store for MemoryStore {
         Ok(usage.finish())
     }
 
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError> {
         let tables = self.tables();
-        let (mut summary, mut total) = (UsageSummary::default(), UsageTotals::default());
-        for period in &query.periods {
+        let (mut counter, mut total) = (RowCounter::new(query, sink), UsageTotals::default());
+        for (index, period) in query.periods.iter().enumerate() {
             let mut sums: BTreeMap<Vec<String>, UsageTotals> = BTreeMap::new();
             for record in tables.usage.values() {
                 let value = |group: &UsageGroup| group_of(record, group).unwrap_or_default();
@@ -281,9 +286,15 @@ impl Store for MemoryStore {
             }
             let mut found: Vec<_> = sums.into_iter().collect();
             found.sort_by_key(|(_, sum)| (Reverse(sum.cost_nano_usd), Reverse(sum.requests)));
-            summary.add_rows(query, period, found);
+            found.retain(|(_, sum)| *sum != UsageTotals::default());
+            for (group, sum) in found {
+                counter.add((index, group, sum));
+            }
         }
-        Ok(UsageSummary { total, ..summary })
+        Ok(UsageSummary {
+            total,
+            ..counter.summary
+        })
     }
 
     fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {

@@ -49,6 +49,8 @@ pub(super) struct PostgresPool {
     pool: Pool,
     /// One permit per allowed connection.
     permits: Semaphore,
+    /// Reports get less than half of the connections, so that requests and changes never wait for one.
+    report_permits: Semaphore,
     /// Notified when a call returns its connection.
     returned: Notify,
     migrate: bool,
@@ -81,6 +83,7 @@ impl PostgresPool {
             connector,
             pool,
             permits: Semaphore::new(size),
+            report_permits: Semaphore::new(((size - 1) / 2).max(1)),
             returned: Notify::new(),
             migrate: config.migrate,
             outage: Mutex::default(),
@@ -142,6 +145,11 @@ impl PostgresPool {
         // The pool may have one connection too many now. New ones are opened when needed.
         self.pool.retain(|_, _| false);
         Some(Arc::clone(&self.connector))
+    }
+
+    /// Waits until a further report may run. Each of the earlier ones has a time limit.
+    pub(super) async fn report_turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.report_permits.acquire().await.ok()
     }
 
     /// Runs `work` on one connection, within `limit`.

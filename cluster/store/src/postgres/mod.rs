@@ -63,8 +63,8 @@ use self::query::{Client, QueryResult};
 use super::sqlite::SqliteSnapshot;
 use super::{
     AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,
-    RecordPosition, Store, StoreCopySummary, StoredUsage, SummaryQuery, UsagePage, UsageQuery,
-    UsageSummary, WrittenEntities,
+    RecordPosition, RowSink, Store, StoreCopySummary, StoredUsage, SummaryQuery, UsagePage,
+    UsageQuery, UsageSummary, WrittenEntities,
 };
 use crate::SqlStore;
 use crate::archive::Archive;
@@ -156,6 +156,18 @@ impl PostgresStore {
         W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
     {
         self.block(async move |link| link.run(limit, action, work).await)
+    }
+
+    /// Like [`PostgresStore::call`], for a report that may keep its connection for a long time.
+    fn report<T, W>(&self, action: &'static str, work: W) -> Result<T, StoreError>
+    where
+        T: Send,
+        W: AsyncFnOnce(&mut Client) -> QueryResult<T> + Send,
+    {
+        self.block(async move |link| {
+            let _turn = link.report_turn().await;
+            link.run(load::LIMIT, action, work).await
+        })
     }
 
     fn block<T, W>(&self, work: W) -> T
@@ -293,14 +305,18 @@ impl Store for PostgresStore {
     }
 
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
-        self.call_for(load::LIMIT, "reconcile usage", async |client| {
+        self.report("reconcile usage", async |client| {
             reconciliation::read(client, query).await
         })
     }
 
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
-        self.call_for(load::LIMIT, "add up usage", async |client| {
-            summary::read(client, query).await
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError> {
+        self.report("add up usage", async |client| {
+            summary::read(client, query, sink).await
         })
     }
 

@@ -14,7 +14,7 @@ use super::shared_database;
 use crate::error::StoreError;
 
 /// Migrations in order, never edited after a release. The first is version 1.
-const MIGRATIONS: [&str; 24] = [
+const MIGRATIONS: [&str; 25] = [
     include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
     include_str!("../migrations/postgres/0002_entities.sql"),
     include_str!("../migrations/postgres/0003_fleet.sql"),
@@ -39,6 +39,7 @@ const MIGRATIONS: [&str; 24] = [
     include_str!("../migrations/postgres/0022_usage_gap.sql"),
     include_str!("../migrations/postgres/0023_failure_concern.sql"),
     include_str!("../migrations/postgres/0024_estimate_summary.sql"),
+    include_str!("../migrations/postgres/0025_usage_rollup.sql"),
 ];
 
 /// The oldest schema version whose programs can still use the store after the last migration. Set it

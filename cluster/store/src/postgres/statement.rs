@@ -1,7 +1,7 @@
 //! Runs the statements that are built at run time.
 
 use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::types::{ToSql, Type};
 
 use super::PostgresStore;
 use super::query::QueryResult;
@@ -14,6 +14,7 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     has_usage_gaps: true,
     json_cast: "::jsonb",
     json_array: "json_build_array",
+    for_each_row: ["LATERAL (SELECT * FROM ", " OFFSET 0) AS found"],
     person: "coalesce(substring(virtual_key FROM '^([^ ]*) [^ ]*-[0-9a-fA-F]{8}$'), '')",
     least: "least",
     // Not as JSON: one escaped NUL in a record would fail its whole batch.
@@ -22,6 +23,7 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
     regroup: ", group_hash = uuid_send(gen_random_uuid())",
     summary_key: "ctid",
+    rollup_key: "ctid",
     is_removable_record: "true",
     node_digits: "replace(node::text, '-', '')",
 };
@@ -42,7 +44,7 @@ impl SqlStore for PostgresStore {
     fn execute(&self, statement: &Statement) -> Result<(), StoreError> {
         self.call("write the request log", async |client| {
             client
-                .execute(&statement.text, &parameters(statement))
+                .execute_typed(&statement.text, &parameters(statement))
                 .await?;
             Ok(())
         })
@@ -58,17 +60,18 @@ impl PostgresStore {
     ) -> Result<Vec<T>, StoreError> {
         self.call("search requests", async |client| {
             let rows = client
-                .query(&statement.text, &parameters(statement))
+                .query_typed(&statement.text, &parameters(statement))
                 .await?;
             rows.iter().map(read).collect()
         })
     }
 }
 
-pub(super) fn parameters(statement: &Statement) -> Vec<&(dyn ToSql + Sync)> {
+/// With their types, a statement takes one round trip, because it need not be prepared first.
+pub(super) fn parameters(statement: &Statement) -> Vec<(&(dyn ToSql + Sync), Type)> {
     let values = statement.values.iter().map(|value| match value {
-        SqlValue::Text(text) => text as &(dyn ToSql + Sync),
-        SqlValue::Number(number) => number,
+        SqlValue::Text(text) => (text as &(dyn ToSql + Sync), Type::TEXT),
+        SqlValue::Number(number) => (number as _, Type::INT8),
     });
     values.collect()
 }

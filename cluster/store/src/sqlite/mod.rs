@@ -17,6 +17,7 @@ mod integrity;
 mod later_usage;
 mod objects;
 mod reconciliation;
+mod report_readers;
 mod restore;
 mod retention;
 mod seal;
@@ -48,12 +49,13 @@ use crate::SqlStore;
 pub use self::backup::back_up_sqlite;
 use self::cells::ChargeSums;
 use self::integrity::IntegrityMonitor;
+use self::report_readers::ReportReaders;
 pub use self::restore::{RestoreSummary, SqliteRestore};
 pub use self::snapshot::SqliteSnapshot;
 pub(crate) use self::snapshot::TableRows;
 use super::{
     AddedCells, CellCursor, CellLoadOptions, LoadedCells, ObjectQuery, ReconciliationQuery,
-    RecordPosition, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery, UsageSummary,
+    RecordPosition, RowSink, Store, StoredUsage, SummaryQuery, UsagePage, UsageQuery, UsageSummary,
     WrittenEntities,
 };
 use crate::archive::Archive;
@@ -70,7 +72,7 @@ use crate::{damage, signed, unsigned};
 ///
 /// During a takeover the old process continues with its own statements. If a migration makes them
 /// fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 16] = [
+const MIGRATIONS: [&str; 17] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -87,6 +89,7 @@ const MIGRATIONS: [&str; 16] = [
     include_str!("../migrations/0014_usage_coverage.sql"),
     include_str!("../migrations/0015_refusal_summary.sql"),
     include_str!("../migrations/0016_estimate_summary.sql"),
+    include_str!("../migrations/0017_usage_rollup.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.
@@ -134,7 +137,9 @@ const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 pub struct SqliteStore {
     /// After a panic the transaction is rolled back and the connection is still valid.
     writer: Mutex<Connection>,
+    /// For short lookups, some of which requests wait for.
     reader: Mutex<Connection>,
+    reports: ReportReaders,
     integrity: Mutex<IntegrityMonitor>,
     path: PathBuf,
 }
@@ -155,6 +160,12 @@ fn open_existing(path: &Path) -> Result<Connection, StoreError> {
     Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
         .and_then(|connection| connection.busy_timeout(BUSY_TIMEOUT).map(|()| connection))
         .map_err(failed("open the SQLite file"))
+}
+
+fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
+    let reader = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    reader.busy_timeout(BUSY_TIMEOUT)?;
+    Ok(reader)
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -189,14 +200,15 @@ impl SqliteStore {
         writer
             .set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)
             .map_err(failed("configure the SQLite file"))?;
-        let reader = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
-            .and_then(|reader| reader.busy_timeout(BUSY_TIMEOUT).map(|()| reader))
-            .map_err(failed("open the SQLite file for reading"))?;
+        let unreadable = failed("open the SQLite file for reading");
+        let reader = open_reader(path).map_err(unreadable)?;
+        let reports = ReportReaders::new(path).map_err(unreadable)?;
         let integrity = IntegrityMonitor::new(path)
             .map_err(|source| StoreError::failed("open the SQLite file", source))?;
         Ok(Self {
             writer: Mutex::new(writer),
             reader: Mutex::new(reader),
+            reports,
             integrity: Mutex::new(integrity),
             path: path.to_owned(),
         })
@@ -272,6 +284,7 @@ impl Store for SqliteStore {
 
     fn close(&self) {
         self.integrity.lock().stop();
+        self.reports.close();
         // The last connection to close copies the WAL into the file and removes it, which needs
         // write access.
         for connection in [&self.reader, &self.writer] {
@@ -317,21 +330,25 @@ impl Store for SqliteStore {
     }
 
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError> {
-        recent(&self.reader.lock(), query).map_err(failed("read usage records"))
+        self.reports
+            .read(|reader| recent(reader, query))
+            .map_err(failed("read usage records"))
     }
 
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError> {
-        reconciliation::read(&self.reader, query).map_err(failed("reconcile usage"))
+        self.reports
+            .read(|reader| reconciliation::read(reader, query))
+            .map_err(failed("reconcile usage"))
     }
 
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, StoreError> {
-        summary::read(&self.reader, query).map_err(failed("add up usage"))
-    }
-
-    fn maintain_summary(&self) -> Result<bool, StoreError> {
-        summary::expire(&self.writer.lock())
-            .map(|()| false)
-            .map_err(failed("remove old sums of usage"))
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: RowSink<'_>,
+    ) -> Result<UsageSummary, StoreError> {
+        self.reports
+            .read(|reader| summary::read(reader, query, sink))
+            .map_err(failed("add up usage"))
     }
 
     fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
@@ -356,9 +373,8 @@ impl Store for SqliteStore {
     }
 
     fn usage_count(&self) -> Result<u64, StoreError> {
-        let reader = self.reader.lock();
-        reader
-            .query_row(COUNT_USAGE, [], |row| row.get::<_, i64>(0))
+        self.reports
+            .read(|reader| reader.query_row(COUNT_USAGE, [], |row| row.get::<_, i64>(0)))
             .map(unsigned)
             .map_err(failed("count usage records"))
     }

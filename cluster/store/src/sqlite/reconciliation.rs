@@ -1,11 +1,10 @@
 //! Reads the totals of counters and the usage records that they are made of, as of one moment.
 
 use cluster_core::origin::NodeKey;
-use parking_lot::Mutex;
 use policy::Timestamp;
-use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, Transaction, params};
+use rusqlite::{Connection, OptionalExtension, Row, Transaction, params};
 
-use super::{BUSY_TIMEOUT, parsed, signed, unsigned};
+use super::{parsed, signed, unsigned};
 use crate::reconciliation::{CellRow, RECORD_PAGE, RecordRow};
 use crate::{ReconciliationQuery, StoredUsage, UNKNOWN_NODE};
 
@@ -28,13 +27,9 @@ const SELECT_RECORDS: &str = "
 const SELECT_OLDEST: &str = "SELECT started_at_ms FROM usage_record ORDER BY request_id LIMIT 1";
 
 pub(super) fn read(
-    reader: &Mutex<Connection>,
+    connection: &mut Connection,
     query: &ReconciliationQuery,
 ) -> rusqlite::Result<StoredUsage> {
-    // Takes seconds, so other reads do not wait for it. A store that was closed has no path.
-    let path = reader.lock().path().unwrap_or_default().to_owned();
-    let mut connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-    connection.busy_timeout(BUSY_TIMEOUT)?;
     let transaction = connection.transaction()?;
     let mut usage = StoredUsage::new(query);
     let (counters, charges) = usage.needles();

@@ -12,6 +12,7 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     has_usage_gaps: false,
     json_cast: "",
     json_array: "json_array",
+    for_each_row: ["", ""],
     person: "CASE WHEN virtual_key LIKE '% %-________' AND virtual_key NOT LIKE '% % %'
         AND substr(virtual_key, -8) NOT GLOB '*[^0-9a-fA-F]*'
         THEN substr(virtual_key, 1, instr(virtual_key, ' ') - 1) ELSE '' END",
@@ -21,6 +22,9 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     now_ms: super::fleet::now!(),
     regroup: "",
     summary_key: "length_ms, began_ms, virtual_key, team, customer, user_name, model, provider, tags",
+    rollup_key:
+        "detail, length_ms, began_ms, virtual_key, team, customer, user_name, model, provider, tags,
+        credential, model_requested",
     // The newest row stays, because later rows must get larger numbers. A site keeps what its hub lacks.
     is_removable_record: "rowid < (SELECT max(rowid) FROM usage_record)
         AND request_id NOT IN (SELECT request_id FROM site_outbox)",
@@ -64,11 +68,10 @@ impl SqliteStore {
         statement: &Statement,
         read: fn(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, StoreError> {
-        self.reader
-            .lock()
-            .prepare(&statement.text)
-            .and_then(|mut select| {
-                select
+        self.reports
+            .read(|reader| {
+                reader
+                    .prepare(&statement.text)?
                     .query_map(params_from_iter(&statement.values), read)?
                     .collect()
             })

@@ -1,59 +1,52 @@
 //! Reports from the usage records in SQLite and their sums.
 
-use parking_lot::Mutex;
+use policy::Timestamp;
 use rusqlite::{Connection, params_from_iter};
 
-use super::fleet::now;
 use super::statement::DIALECT;
 use super::unsigned;
 use crate::statement::Statement;
-use crate::summary::{
-    INTERVALS_KEPT_MS, SUMMARY_TABLES, SummaryColumns, SummaryResolution, UsageTotals,
-};
-use crate::{SummaryOrder, SummaryQuery, UsageSummary};
+use crate::summary::{RowCounter, RowSink, SELECT_ROLLUPS_FROM, SummaryColumns, UsageTotals};
+use crate::{SummaryQuery, UsageSummary};
 
-const EXPIRED: &str = concat!("WHERE length_ms = ?1 AND began_ms < ", now!(), " - ?2");
-
-/// Releases the connection after each period, because lookups of stored objects share it.
+/// Reads period by period, because SQLite sorts all rows of a statement to group them.
 pub(super) fn read(
-    reader: &Mutex<Connection>,
+    reader: &mut Connection,
     query: &SummaryQuery,
+    sink: RowSink<'_>,
 ) -> rusqlite::Result<UsageSummary> {
-    let mut summary = UsageSummary::default();
-    for period in &query.periods {
-        let statement = query.rows_of(period, &summary, DIALECT);
-        let found = rows(&reader.lock(), &statement)?;
-        summary.add_rows(query, period, found);
-        if summary.has_more {
-            if query.order == SummaryOrder::HighestCost {
-                let total = rows(&reader.lock(), &query.total(DIALECT))?;
-                summary.total = total.first().map(|(_, total)| *total).unwrap_or_default();
-            }
+    // One moment for all statements.
+    let snapshot = reader.transaction()?;
+    let rollups_from = snapshot.query_row(SELECT_ROLLUPS_FROM, [], |row| row.get(0))?;
+    let rollups_from = Timestamp(unsigned(rollups_from));
+    let mut counter = RowCounter::new(query, sink);
+    for index in 0..query.periods.len() {
+        let select = query.rows_of(index..index + 1, counter.left(), rollups_from, DIALECT);
+        each_row(&snapshot, &select, |row| counter.add(row))?;
+        if counter.summary.has_more {
             break;
         }
     }
-    Ok(summary)
+    if counter.lacks_total() {
+        let select = query.total(rollups_from, DIALECT);
+        each_row(&snapshot, &select, |row| counter.summary.total = row.2)?;
+    }
+    Ok(counter.summary)
 }
 
-fn rows(reader: &Connection, statement: &Statement) -> rusqlite::Result<Vec<SummaryColumns>> {
-    let mut select = reader.prepare_cached(&statement.text)?;
-    let groups = select.column_count() - UsageTotals::COLUMNS;
-    let rows = select.query_map(params_from_iter(&statement.values), |row| {
-        let group = (0..groups).map(|column| row.get(column));
-        let totals = UsageTotals::from_columns(|at| row.get(groups + at).map(unsigned))?;
-        Ok((group.collect::<rusqlite::Result<_>>()?, totals))
-    })?;
-    rows.collect()
-}
-
-/// Removes sums of short periods.
-pub(super) fn expire(writer: &Connection) -> rusqlite::Result<()> {
-    let length = SummaryResolution::FiveMinutes.length_ms() as i64;
-    for table in SUMMARY_TABLES {
-        writer.execute(
-            &format!("DELETE FROM {table} {EXPIRED}"),
-            [length, INTERVALS_KEPT_MS],
-        )?;
+fn each_row(
+    reader: &Connection,
+    statement: &Statement,
+    mut add: impl FnMut(SummaryColumns),
+) -> rusqlite::Result<()> {
+    let mut select = reader.prepare(&statement.text)?;
+    let first_sum = select.column_count() - UsageTotals::COLUMNS;
+    let mut rows = select.query(params_from_iter(&statement.values))?;
+    while let Some(row) = rows.next()? {
+        let period = row.get::<_, u32>(0)? as usize;
+        let group = (1..first_sum).map(|column| row.get(column));
+        let totals = UsageTotals::from_columns(|at| row.get(first_sum + at).map(unsigned))?;
+        add((period, group.collect::<rusqlite::Result<_>>()?, totals));
     }
     Ok(())
 }

@@ -1,17 +1,16 @@
 //! Adds usage records to the sums for reports.
 //!
-//! The table has a trigger that does the same for each record. It serves earlier versions of Tyr
-//! that still run during a hot upgrade; the connection of this one has triggers off. To add a batch
-//! at once takes a tenth of the time.
+//! The tables have triggers that do the same for each record, such as those that a restore copies.
+//! The connection of a node has triggers off, because adding a batch at once takes a tenth of the time.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 use rusqlite::{ToSql, Transaction, params_from_iter};
 
 use super::signed;
 use crate::record::{Basis, RequestOutcome, UsageRecord};
-use crate::summary::{MOST, MOST_COST, SummaryResolution, TABLE_SUMS, UsageTotals};
+use crate::resolution::{Detail, Resolution};
+use crate::summary::{MOST, MOST_COST, TABLE_SUMS, UsageTotals};
 
 const ADD: &str = "
     INSERT INTO usage_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
@@ -37,15 +36,40 @@ const ADD_ESTIMATES: &str = "
     INSERT INTO estimate_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
     ON CONFLICT DO UPDATE SET estimated_nano_usd = estimated_nano_usd + excluded.estimated_nano_usd";
 
+const ADD_ROLLUP: &str = "
+    INSERT INTO usage_rollup VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET
+        requests = requests + excluded.requests,
+        failed = failed + excluded.failed,
+        input_tokens = input_tokens + excluded.input_tokens,
+        cache_read_tokens = cache_read_tokens + excluded.cache_read_tokens,
+        cache_write_tokens = cache_write_tokens + excluded.cache_write_tokens,
+        output_tokens = output_tokens + excluded.output_tokens,
+        cost_nano_usd = cost_nano_usd + excluded.cost_nano_usd,
+        duration_ms = duration_ms + excluded.duration_ms,
+        answered = answered + excluded.answered,
+        first_byte_ms = first_byte_ms + excluded.first_byte_ms,
+        cache_hits = cache_hits + excluded.cache_hits,
+        saved_nano_usd = saved_nano_usd + excluded.saved_nano_usd,
+        estimated_nano_usd = estimated_nano_usd + excluded.estimated_nano_usd";
+
+/// The level of detail from which sums have each of the names of a [`Group`].
+const NAME_DETAILS: [Detail; 9] = {
+    use Detail::{Everything, Keys, Models, Teams};
+    [
+        Keys, Teams, Teams, Everything, Models, Models, Everything, Everything, Teams,
+    ]
+};
+
+/// The tables other than `usage_rollup` have only so many of the names.
+const SUMMARY_NAMES: usize = 7;
+
 /// What the records of one row have in common.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Group<'a> {
-    length_ms: i64,
     began_ms: i64,
-    /// Key, team, customer, user and tags; empty in the sums of short periods.
-    caller: [Cow<'a, str>; 5],
-    model: &'a str,
-    provider: &'a str,
+    /// Key, team, customer, user, model, provider, tags, credential and requested model.
+    names: [&'a str; 9],
 }
 
 /// The sums, in the order of their columns.
@@ -56,69 +80,100 @@ pub(super) fn add<'a>(
     transaction: &Transaction<'_>,
     records: impl Iterator<Item = &'a UsageRecord>,
 ) -> rusqlite::Result<()> {
-    let mut groups: HashMap<Group<'_>, Sums> = HashMap::new();
-    for record in records {
-        let amounts = amounts(record);
-        for resolution in [SummaryResolution::Day, SummaryResolution::FiveMinutes] {
-            let sums = groups.entry(group(record, resolution)).or_default();
-            for (sum, amount) in sums.iter_mut().zip(amounts) {
-                *sum = sum.saturating_add(amount);
-            }
-        }
-    }
-    for (statement, columns) in [ADD, ADD_HITS, ADD_ESTIMATES].into_iter().zip(TABLE_SUMS) {
-        let mut statement = transaction.prepare_cached(statement)?;
-        for (group, sums) in &groups {
-            let sums = &sums.map(signed)[columns.clone()];
-            // Only the first table has a row for every group.
-            if columns.start > 0 && sums[0] == 0 {
-                continue;
-            }
-            let [key, team, customer, user, tags] = &group.caller;
-            let names: [&dyn ToSql; 9] = [
-                &group.length_ms,
-                &group.began_ms,
-                key,
-                team,
-                customer,
-                user,
-                &group.model,
-                &group.provider,
-                tags,
-            ];
-            let sums = sums.iter().map(|sum| sum as &dyn ToSql);
-            statement.execute(params_from_iter(names.into_iter().chain(sums)))?;
+    let records = Vec::from_iter(records.map(|it| (it, it.tags_column().unwrap_or_default())));
+    // Each record is added once. The rows of all resolutions are made from these sums.
+    let finest = add_up(
+        records
+            .iter()
+            .map(|(record, tags)| (group(record, tags), amounts(record))),
+    );
+    for resolution in Resolution::ALL {
+        let rows = finest
+            .iter()
+            .map(|(group, sums)| (group.within(resolution), *sums));
+        for (group, sums) in add_up(rows) {
+            write_row(transaction, resolution, &group, &sums.map(signed))?;
         }
     }
     Ok(())
 }
 
-fn group(record: &UsageRecord, resolution: SummaryResolution) -> Group<'_> {
-    let length_ms = signed(resolution.length_ms());
-    let caller = match resolution {
-        SummaryResolution::Day => [
-            Cow::Borrowed(&*record.key),
-            text(record.team.as_deref()),
-            text(record.customer.as_deref()),
-            text(record.user.as_deref()),
-            record.tags_column().unwrap_or_default().into(),
-        ],
-        SummaryResolution::FiveMinutes => Default::default(),
+fn add_up<'a>(rows: impl Iterator<Item = (Group<'a>, Sums)>) -> HashMap<Group<'a>, Sums> {
+    let mut groups: HashMap<Group<'_>, Sums> = HashMap::new();
+    for (group, amounts) in rows {
+        for (sum, amount) in groups.entry(group).or_default().iter_mut().zip(amounts) {
+            *sum = sum.saturating_add(amount);
+        }
+    }
+    groups
+}
+
+fn write_row(
+    transaction: &Transaction<'_>,
+    resolution: Resolution,
+    group: &Group<'_>,
+    sums: &[i64],
+) -> rusqlite::Result<()> {
+    let execute = |statement, numbers: &[i64], names: &[&str], sums: &[i64]| {
+        let values = numbers.iter().map(|it| it as &dyn ToSql);
+        let values = values.chain(names.iter().map(|it| it as &dyn ToSql));
+        let values = values.chain(sums.iter().map(|it| it as &dyn ToSql));
+        let mut statement = transaction.prepare_cached(statement)?;
+        statement.execute(params_from_iter(values)).map(drop)
     };
-    Group {
-        length_ms,
-        began_ms: signed(record.started_at.0) / length_ms * length_ms,
-        caller,
-        model: record
+    let period = [signed(resolution.length_ms), group.began_ms];
+    if resolution.is_rollup {
+        let numbers = [resolution.detail as i64, period[0], period[1]];
+        return execute(ADD_ROLLUP, &numbers, &group.names, sums);
+    }
+    for (statement, columns) in [ADD, ADD_HITS, ADD_ESTIMATES].into_iter().zip(TABLE_SUMS) {
+        // Only the first table has a row for every group.
+        if columns.start == 0 || sums[columns.start] > 0 {
+            execute(
+                statement,
+                &period,
+                &group.names[..SUMMARY_NAMES],
+                &sums[columns],
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the group of a record in the shortest interval, with every name.
+fn group<'a>(record: &'a UsageRecord, tags: &'a str) -> Group<'a> {
+    let length_ms = signed(Resolution::FIVE_MINUTES.length_ms);
+    let names = [
+        Some(&*record.key),
+        record.team.as_deref(),
+        record.customer.as_deref(),
+        record.user.as_deref(),
+        record
             .model_served
             .as_deref()
-            .unwrap_or(&record.model_requested),
-        provider: record.provider.as_deref().unwrap_or_default(),
+            .or(Some(&record.model_requested)),
+        record.provider.as_deref(),
+        Some(tags),
+        record.credential.as_deref(),
+        Some(&record.model_requested),
+    ];
+    Group {
+        began_ms: signed(record.started_at.0) / length_ms * length_ms,
+        names: names.map(Option::unwrap_or_default),
     }
 }
 
-fn text(field: Option<&str>) -> Cow<'_, str> {
-    Cow::Borrowed(field.unwrap_or_default())
+impl Group<'_> {
+    /// Returns the group of the row of a resolution that includes this one.
+    fn within(mut self, resolution: Resolution) -> Self {
+        self.began_ms -= self.began_ms % signed(resolution.length_ms);
+        for (name, detail) in self.names.iter_mut().zip(NAME_DETAILS) {
+            if detail > resolution.detail {
+                *name = "";
+            }
+        }
+        self
+    }
 }
 
 fn amounts(record: &UsageRecord) -> Sums {

@@ -73,8 +73,12 @@ fn sqlite_brings_the_first_schema_up_to_date() {
     drop(file);
 
     let store = SqliteStore::open(&path).unwrap();
-    assert_eq!(store.setting("user_version"), "16");
+    assert_eq!(store.setting("user_version"), "17");
     assert_eq!(store.usage("old").unwrap().unwrap().usage.output, 2);
+    let mut first_hour = suite::summary::all(&[crate::UsageGroup::Team]);
+    (first_hour.now, first_hour.periods) = (Timestamp(0), vec![Timestamp(0)..Timestamp(3_600_000)]);
+    let summary = store.summarise(&first_hour).unwrap();
+    assert_eq!(summary.total.requests, 1, "the rollups lack this record");
     let more = [with_charges(1, vec![charge("a", 1, 5)])];
     assert_eq!(store.record_usage(ME, &more).unwrap(), 1);
     let cells = store.load_cells(Timestamp(0)).unwrap().cells();
@@ -208,6 +212,10 @@ fn sqlite_adds_records_up_like_the_trigger_for_earlier_versions() {
         UNION ALL
         SELECT * FROM (SELECT * FROM new.usage_summary EXCEPT SELECT * FROM usage_summary))";
     assert_eq!(count(different), 0);
+    assert_eq!(
+        count(&different.replace("usage_summary", "usage_rollup")),
+        0
+    );
     assert!(count("SELECT count(*) FROM usage_summary") > 60);
 }
 

@@ -88,7 +88,10 @@ async fn removals_in_use(
     let period = Timestamp(now.0.saturating_sub(RECENT_MS))..Timestamp(now.0 + 1);
     let read = async {
         opening_balance::flush_records(shared).await?;
-        usage::read(shared, move |reader| reader.traffic(&period)).await
+        usage::read_as(shared, crate::ReadKind::Lookup, move |reader| {
+            reader.traffic(&period)
+        })
+        .await
     };
     let Ok(Ok(traffic)) = tokio::time::timeout(TRAFFIC_TIMEOUT, read).await else {
         return unknown("the store does not respond");

@@ -64,23 +64,14 @@ pub(super) fn shortfalls(
     let named = new.keys().filter(|id| &*id.entity != ANY_USER);
     let named = named.filter_map(|id| current_limit(&live.policy, id, now));
     let mut spent = BTreeMap::from_iter(named.map(|limit| (limit.id, 0)));
-    for ((kind, _), mut query) in search.queries() {
+    for ((kind, _), query) in search.queries() {
         let coverage = log.coverage(&query)?;
         let lacks_some =
             coverage.lacks_records || coverage.lacks_sums || coverage.lost_from.is_some();
         found.has_gaps |= lacks_some && kind.period != Period::Never;
-        loop {
-            let page = log.summarise(&query)?;
-            found.has_gaps |= page.is_incomplete;
-            for row in &page.rows {
-                search.add_row(kind, row, &mut spent);
-            }
-            let Some(last) = page.rows.last().filter(|_| page.has_more) else {
-                break;
-            };
-            let after = Some(last.group.clone());
-            query.order = SummaryOrder::Group { after };
-        }
+        let summary =
+            log.summarise_into(&query, &mut |row| search.add_row(kind, &row, &mut spent))?;
+        found.has_gaps |= summary.is_incomplete;
     }
     spent.retain(|id, _| search.since(id).is_some());
     let predecessors = spent.keys().filter_map(|id| search.predecessor(id));
@@ -183,6 +174,7 @@ impl<'a> SpendSearch<'a> {
             let mut query = spend_query(policy, &id, kind.period, self.now);
             query.periods[0].start = kind.since;
             query.order = SummaryOrder::Group { after: None };
+            query.limit = u32::MAX;
             query.only.retain(|(_, owner)| owner != ANY_USER);
             if kind.is_by_model {
                 query.group_by.extend(SERVED_MODEL);

@@ -40,6 +40,8 @@ pub(super) struct Chart<'a> {
 pub(super) struct TimeAxis<'a> {
     api: &'a Api,
     zone: &'a str,
+    /// What a chart calls its periods if they are not in the reader's time zone.
+    unit: &'static str,
     /// In RFC 3339.
     pub(super) periods: Vec<Range<String>>,
     /// The filters of the report, as parameters of the request list.
@@ -68,6 +70,7 @@ impl<'a> TimeAxis<'a> {
         Self {
             api,
             zone: &report.timezone,
+            unit: if every == "1h" { "hours" } else { "days" },
             periods: periods
                 .map(|period| zone.to_rfc3339(period.start)..zone.to_rfc3339(period.end))
                 .collect(),
@@ -178,7 +181,7 @@ impl Chart<'_> {
         let percent = |period: f64| format!("{:.2}%", 100.0 * period / periods.len() as f64);
         html! {
             figure.card {
-                figcaption { (self.title) @if self.axis.zone != self.axis.api.zone().name() { " (" (self.axis.zone) " days)" } }
+                figcaption { (self.title) @if self.axis.zone != self.axis.api.zone().name() { " (" (self.axis.zone) " " (self.axis.unit) ")" } }
                 div.plot { svg role="group" aria-label=(self.title) width="100%" height=(HEIGHT) {
                     @for tick in (0..=steps).map(|it| it * step) {
                         line.grid x2="100%" y1=(y(tick)) y2=(y(tick)) {}

@@ -24,7 +24,7 @@ pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
     if api.me.is_only_key_holder() {
         return Ok(Redirect::to("/me").into_response());
     }
-    // The store has the sums of a team only for whole days, so its hours cost more to add up.
+    // The sums of a team or key have more rows than those of all traffic, so they cost more to add up.
     let (default_range, refresh_seconds) = if api.me.may_everywhere("usage:read") {
         ("day", 5)
     } else {

@@ -157,7 +157,12 @@ fn results(api: &Api, page: &Listed<UsageRecord>) -> Markup {
     } else {
         ORDERS[0].1
     };
+    let next = page.next.as_deref().filter(|_| caption == ORDERS[1].1);
+    let searched_since = next.and_then(|id| cluster_store::time_of_request_id(id.get(..36)?));
     html! {
+        @if let Some(since) = searched_since {
+            p.notice { "These are the slowest requests since " (super::time_range::local_time(api, since)) ". The range has older ones, which may be slower." }
+        }
         (table(caption, &["Began", "Outcome", "Key", "Team", "Model", "Provider", "#Tokens", "#Duration", "#Cost"], rows))
         @match (older, page.data.is_empty()) {
             (Some(older), false) => { a.button href=(older) { "Older requests" } }

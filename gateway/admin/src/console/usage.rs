@@ -1,5 +1,7 @@
 //! Who used and spent what.
 
+use std::collections::HashMap;
+
 use gateway_protocol::percent_encoded;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
@@ -13,7 +15,7 @@ use super::widgets::{empty, filter, link, or_problems, select, table};
 use crate::client::url;
 use crate::display::{self, count, money};
 use crate::status::Status;
-use crate::usage_report::{Report, ReportRow};
+use crate::usage_report::{MOST_ROWS, Report, ReportRow};
 
 /// Most rows of the table.
 const ROWS_MAX: usize = 1_000;
@@ -91,15 +93,16 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
     }
     let bars = if every.is_empty() { range.every } else { every };
     let axis = &TimeAxis::new(api, &report, bars, &filters);
+    let charted = chart_group(&report, axis.periods.len());
     let series = api
-        .get::<Report>(&(path(&groups[..1], bars) + "&utc_fallback=true"))
+        .get::<Report>(&(path(&[charted.to_owned()], bars) + "&utc_fallback=true"))
         .await;
     let charts = series.map(|series| {
         let axis = &TimeAxis::new(api, &series, bars, &filters);
         // A chart with missing rows would show too little.
         let has_all_rows = !series.has_more && series.coverage.gaps == report.coverage.gaps;
         html! {
-            @if has_all_rows { (chart::cost(&format!("Cost by {}", groups[0]), &series, axis)) }
+            @if has_all_rows { (chart::cost(&format!("Cost by {charted}"), &series, axis)) }
             (traffic::cause_chart(&series, axis))
         }
     });
@@ -118,6 +121,22 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         (rows(api, &report, !every.is_empty()))
         (traffic::refused_groups(&report, axis))
     })
+}
+
+/// Returns the first group of a report, or `model` if that has too many values for a chart. Their
+/// series would take long to add up, and exceed the rows of a report.
+fn chart_group(report: &Report, bars: usize) -> &str {
+    let first = report.group_by.first().map_or("model", String::as_str);
+    let mut requests = HashMap::<&str, u64>::new();
+    for row in &report.data {
+        *requests.entry(row.value_of(first)).or_default() += row.totals.requests;
+    }
+    let rows: u64 = requests.values().map(|it| (bars as u64).min(*it)).sum();
+    if rows < MOST_ROWS.into() {
+        first
+    } else {
+        "model"
+    }
 }
 
 /// Fails if a filter names nothing that exists, because $0.00 for a misspelt team looks like a fact.

@@ -22,7 +22,7 @@ use crate::input::{ApiQuery, EntityListQuery};
 use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
-use crate::{AdminContext, Degraded, usage};
+use crate::{AdminContext, Degraded, ReadKind, usage};
 
 const MAX_SORTED_KEYS: usize = 100_000;
 /// Spend covers today and the UTC days before it, like a report without a range.
@@ -218,7 +218,7 @@ async fn read_measure(
         ));
     }
     let any_of = scope.usage_filter();
-    usage::read(shared, move |reader| {
+    usage::read_as(shared, ReadKind::Lookup, move |reader| {
         reader.key_usage(KeyUsageQuery {
             measure,
             keys: &keys,

@@ -8,6 +8,7 @@ use axum::{Extension, Json};
 use cluster_store::{SummaryQuery, UsageSummary};
 use policy::TimeZone;
 
+pub(crate) use self::csv_download::DOWNLOADS_MAX;
 use crate::conditions::{Condition, NODE_DOWN};
 use crate::input::ApiQuery;
 use crate::response::ApiError;
@@ -15,7 +16,7 @@ use crate::scope::AccessScope;
 use crate::usage_report::{Report, ReportCoverage, ReportQuery, ReportRefusals};
 use crate::{AdminContext, usage};
 
-/// The most single records that a report with `utc_fallback` reads for the sake of its time zone.
+/// With more requests in its range, a report with `utc_fallback` makes no effort for its time zone.
 const LOCAL_RECORDS_MAX: u64 = 200_000;
 
 /// Reads a report with its coverage.
@@ -31,7 +32,12 @@ pub(crate) async fn read(
 }
 
 async fn summarise(shared: &AdminContext, query: SummaryQuery) -> Result<UsageSummary, ApiError> {
-    usage::read(shared, move |reader| reader.summarise(&query)).await
+    usage::read(shared, move |reader| {
+        let mut rows = Vec::new();
+        let summary = reader.summarise_into(&query, &mut |row| rows.push(row))?;
+        Ok(UsageSummary { rows, ..summary })
+    })
+    .await
 }
 
 async fn stored_coverage(
@@ -40,11 +46,11 @@ async fn stored_coverage(
     is_backfilling: bool,
     zone: TimeZone,
 ) -> Result<ReportCoverage, ApiError> {
-    let reads_only_records = query.reads_only_records();
+    let needs_records = query.needs_records();
     let stored = usage::read(shared, move |reader| reader.coverage(&query)).await?;
     Ok(ReportCoverage::new(
         stored,
-        reads_only_records,
+        needs_records,
         is_backfilling,
         zone,
     ))
@@ -112,16 +118,24 @@ async fn refusals(
     Ok(Some(refusals))
 }
 
-/// Moves the periods of a query to UTC if that avoids many or removed records. Its range stays.
+/// Moves the periods of a query to UTC if that avoids many rows or removed records. Its range stays.
 ///
-/// The store has the sums of keys and teams only for UTC days, so every other day is added up from
-/// the records of all keys.
+/// A UTC day has one sum for each group. Every other day is added up from shorter sums, or from the
+/// records where there are none.
 async fn with_fast_periods(
     shared: &AdminContext,
+    scope: &AccessScope,
     query: ReportQuery,
 ) -> Result<ReportQuery, ApiError> {
+    if query.zone()? == TimeZone::UTC {
+        return Ok(query);
+    }
     let now = shared.state.clock.now();
-    let local = query.resolve(now)?;
+    let resolve = |query: &ReportQuery| {
+        let any_of = scope.usage_filter();
+        query.resolve(now).map(|it| SummaryQuery { any_of, ..it })
+    };
+    let local = resolve(&query)?;
     let everything = ReportQuery {
         from: local.periods.first().map(|first| first.start.to_rfc3339()),
         to: local.periods.last().map(|last| last.end.to_rfc3339()),
@@ -133,16 +147,11 @@ async fn with_fast_periods(
         timezone: None,
         ..query.clone()
     };
-    let record_ms = |query: &SummaryQuery| {
-        query
-            .record_ranges()
-            .map(|range| range.end - range.start)
-            .sum::<u64>()
-    };
-    if record_ms(&in_utc.resolve(now)?) >= record_ms(&local) {
+    let covered = local.clone();
+    let coverage = usage::read(shared, move |reader| reader.coverage(&covered)).await?;
+    if resolve(&in_utc)?.effort(coverage.rollups_from) >= local.effort(coverage.rollups_from) {
         return Ok(query);
     }
-    let coverage = usage::read(shared, move |reader| reader.coverage(&local)).await?;
     if coverage.lacks_records {
         return Ok(in_utc);
     }
@@ -163,7 +172,7 @@ pub(crate) async fn show(
     ApiQuery(mut query): ApiQuery<ReportQuery>,
 ) -> Result<Response, ApiError> {
     if query.utc_fallback {
-        query = with_fast_periods(&shared, query).await?;
+        query = with_fast_periods(&shared, &scope, query).await?;
     }
     let is_csv = match query.format.as_deref() {
         None | Some("json") => false,
@@ -179,7 +188,7 @@ pub(crate) async fn show(
         let refusals = refusals(&shared, &query, zone).await?;
         Ok(Json(Report { refusals, ..report }).into_response())
     } else if report.has_more && wants_all_rows {
-        Ok(csv_download::in_pages(shared, query, zone, &report))
+        csv_download::in_pages(shared, query, zone, &report).await
     } else {
         csv_download::of_report(report)
     }

@@ -110,9 +110,9 @@ impl UsageReader for Records {
 
     fn sample(
         &self,
-        _: &std::ops::Range<Timestamp>,
-    ) -> Result<Vec<cluster_store::UsageRecord>, UsageUnavailable> {
-        Ok(Vec::new())
+        periods: &[std::ops::Range<Timestamp>],
+    ) -> Result<Vec<Vec<cluster_store::UsageRecord>>, UsageUnavailable> {
+        Ok(vec![Vec::new(); periods.len()])
     }
 
     fn refusals(
@@ -161,7 +161,11 @@ impl UsageReader for Records {
         Ok(day)
     }
 
-    fn summarise(&self, _: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable> {
+    fn summarise_into(
+        &self,
+        _: &SummaryQuery,
+        _: cluster_store::RowSink<'_>,
+    ) -> Result<UsageSummary, UsageUnavailable> {
         Ok(UsageSummary::default())
     }
 
@@ -256,6 +260,7 @@ impl World {
         );
         let ledger = Arc::new(ledger());
         let router = router(AdminState {
+            data_dir: std::env::temp_dir().into(),
             budgets: None,
             hub: None,
             conditions: Arc::default(),

@@ -28,7 +28,7 @@ pub struct ReportGap {
 impl ReportCoverage {
     pub(crate) fn new(
         stored: UsageCoverage,
-        reads_only_records: bool,
+        needs_records: bool,
         is_backfilling: bool,
         zone: TimeZone,
     ) -> Self {
@@ -49,7 +49,7 @@ impl ReportCoverage {
             .filter(|_| stored.lacks_records)
             .map(text)
         {
-            let counted = if reads_only_records {
+            let counted = if needs_records {
                 "no usage by credential or requested model counts"
             } else {
                 "only whole UTC days count"

@@ -64,6 +64,7 @@ pub(super) fn state(parts: &NodeComponents) -> AdminState {
         }),
         predictor: parts.services.predictor.clone(),
         node: parts.node_id.clone(),
+        data_dir: parts.startup.data_dir.as_path().into(),
         entities: parts.entity_service.clone(),
         audit: Arc::new(AuditLogReader(parts.node.entities())),
         cluster: parts
@@ -185,8 +186,11 @@ impl UsageReader for UsageLogReader {
         Ok(self.current().traffic(period)?)
     }
 
-    fn sample(&self, period: &Range<Timestamp>) -> Result<Vec<UsageRecord>, UsageUnavailable> {
-        Ok(self.current().sample(period)?)
+    fn sample(
+        &self,
+        periods: &[Range<Timestamp>],
+    ) -> Result<Vec<Vec<UsageRecord>>, UsageUnavailable> {
+        Ok(self.current().sample(periods)?)
     }
 
     fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable> {
@@ -205,8 +209,12 @@ impl UsageReader for UsageLogReader {
         Ok(self.current().day(day)?)
     }
 
-    fn summarise(&self, query: &SummaryQuery) -> Result<UsageSummary, UsageUnavailable> {
-        Ok(self.current().summarise(query)?)
+    fn summarise_into(
+        &self,
+        query: &SummaryQuery,
+        sink: cluster_store::RowSink<'_>,
+    ) -> Result<UsageSummary, UsageUnavailable> {
+        Ok(self.current().summarise_into(query, sink)?)
     }
 
     fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable> {

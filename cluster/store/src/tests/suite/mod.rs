@@ -66,6 +66,9 @@ macro_rules! store_suite {
             summary:
                 reports_are_sums_of_records,
                 a_report_has_no_more_rows_than_asked_for,
+                a_page_goes_on_in_the_period_of_the_last_row,
+                rollups_keep_no_name_longer_than_its_records,
+                running_reports_hold_up_no_other_call,
                 sums_outlive_their_records;
             audit:
                 each_change_leaves_one_row,

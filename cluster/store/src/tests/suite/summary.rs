@@ -1,6 +1,7 @@
 //! Reports, for any store.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, mpsc};
 
 use policy::{NanoUsd, Timestamp, Usage};
 use proptest::prelude::*;
@@ -9,7 +10,10 @@ use proptest::test_runner::TestRunner;
 use super::Factory;
 use crate::record::{EndReason, UsageRecord};
 use crate::testing::{origin, record};
-use crate::{MemoryStore, Store, SummaryOrder, SummaryQuery, UsageGroup, coverage, expiry};
+use crate::{
+    ContentStore, ErasedUser, MemoryStore, Statement, Store, SummaryOrder, SummaryQuery,
+    UsageGroup, UsageLog, coverage, expiry,
+};
 
 const DAY: u64 = 24 * 3_600_000;
 
@@ -42,6 +46,7 @@ pub(crate) fn varied(number: u64, kind: usize, later_ms: u64) -> UsageRecord {
         user: text("\u{202e}user \u{1f600}"),
         model_served: text("model"),
         provider: text("provider"),
+        credential: text("credential"),
         usage: Usage {
             audio_input: kind as u64 * 2,
             image_output: kind as u64 * 3,
@@ -69,6 +74,8 @@ pub(crate) fn reports_are_sums_of_records(stores: Factory<'_>) {
         UsageGroup::User,
         UsageGroup::Model,
         UsageGroup::Provider,
+        UsageGroup::Credential,
+        UsageGroup::RequestedModel,
         tag(),
     ];
     let records = prop::collection::vec((0_u64..40, 0_usize..60, 0..3 * DAY), 0..40);
@@ -118,6 +125,12 @@ pub(crate) fn reports_are_sums_of_records(stores: Factory<'_>) {
         prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
         query.only = vec![(tag(), "0 \"é\"".to_owned())];
         prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
+        // Each of these reads another kind of sums.
+        query.only = Vec::new();
+        for group in &groups {
+            query.group_by = vec![group.clone()];
+            prop_assert_eq!(sorted(&*store, &query), sorted(&memory, &query));
+        }
         Ok(())
     });
     compared.unwrap();
@@ -168,4 +181,93 @@ pub(crate) fn sums_outlive_their_records(stores: Factory<'_>) {
     assert_eq!(report_from(TODAY + 11), (2, false, false));
     expiry::purge_sums(sql, Timestamp(TODAY + DAY)).unwrap();
     assert_eq!(report_from(TODAY), (1, false, true));
+}
+
+pub(crate) fn a_page_goes_on_in_the_period_of_the_last_row(stores: Factory<'_>) {
+    let [store, _] = &stores();
+    if store.sql().is_none() {
+        return;
+    }
+    let records = (1..=12).map(|number| varied(number, number as usize, number % 3 * DAY));
+    store
+        .record_usage(origin(1, 1), &Vec::from_iter(records))
+        .unwrap();
+    let mut query = all(&[UsageGroup::Team, UsageGroup::Key]);
+    query.order = SummaryOrder::Group { after: None };
+    let expected = store.summarise(&query).unwrap().rows;
+    assert_eq!(expected.len(), 12);
+    query.limit = 5;
+    let mut rows = Vec::new();
+    for has_more in [true, true, false] {
+        let page = store.summarise(&query).unwrap();
+        assert_eq!(page.has_more, has_more);
+        rows.extend(page.rows);
+        let last = rows.last().unwrap().clone();
+        query.periods.retain(|it| it.start >= last.period.start);
+        let after = Some(last.group);
+        query.order = SummaryOrder::Group { after };
+    }
+    assert_eq!(rows, expected);
+}
+
+pub(crate) fn rollups_keep_no_name_longer_than_its_records(stores: Factory<'_>) {
+    let [store, _] = &stores();
+    let Some(sql) = store.sql() else { return };
+    let now = expiry::cutoff(sql, std::time::Duration::ZERO).unwrap().0;
+    let records = [
+        (1, "expired", 36),
+        (2, "removed", 9),
+        (3, "erased", 2),
+        (4, "kept", 1),
+    ];
+    let records = records.map(|(number, user, days_ago)| UsageRecord {
+        user: Some(user.to_owned()),
+        started_at: Timestamp(now - days_ago * DAY),
+        ..record(number)
+    });
+    store.record_usage(origin(1, 1), &records).unwrap();
+    let users = || {
+        while expiry::purge_intervals(sql).unwrap() {}
+        let select = "SELECT user_name FROM usage_rollup WHERE user_name <> '' ORDER BY began_ms";
+        sql.texts(&Statement::new(select)).unwrap()
+    };
+    assert_eq!(users(), ["removed", "erased", "kept"]);
+    store
+        .purge_usage(Timestamp(0)..Timestamp(now - 3 * DAY), None)
+        .unwrap();
+    assert_eq!(users(), ["erased", "kept"]);
+    let content = ContentStore(UsageLog::new(Arc::clone(store), Arc::default()));
+    let (name, scope) = ("erased", None);
+    content
+        .erase_user(ErasedUser { name, scope }, "nobody")
+        .unwrap();
+    assert_eq!(users(), ["nobody", "kept"]);
+}
+
+pub(crate) fn running_reports_hold_up_no_other_call(stores: Factory<'_>) {
+    let [store, _] = &stores();
+    let Some(sql) = store.sql() else { return };
+    store
+        .record_usage(origin(1, 1), &[varied(1, 1, 0)])
+        .unwrap();
+    let gate = parking_lot::RwLock::new(());
+    let (entered, has_entered) = mpsc::sync_channel(8);
+    std::thread::scope(|scope| {
+        let _closed = gate.write();
+        for _ in 0..8 {
+            scope.spawn(|| {
+                let mut wait = |_| {
+                    entered.send(()).unwrap();
+                    drop(gate.read());
+                };
+                store.summarise_into(&all(&[]), &mut wait).unwrap()
+            });
+        }
+        has_entered.recv().unwrap();
+        for number in 2..50 {
+            store.record_usage(origin(1, 1), &[record(number)]).unwrap();
+            assert_eq!(store.objects(&["file-1"], "demo").unwrap(), []);
+            assert_eq!(coverage::records_from(sql).unwrap(), None);
+        }
+    });
 }

@@ -161,7 +161,8 @@ fn records_of_earlier_versions_are_summarised() {
     server.admin(
         &database,
         &format!(
-            "TRUNCATE usage_summary;
+            "TRUNCATE usage_summary, usage_rollup;
+            UPDATE usage_coverage SET rollups_from_ms = (SELECT max(started_at_ms) + 1 FROM usage_record);
             INSERT INTO usage_summary_backlog VALUES ('{}', (SELECT max(seq) FROM usage_record))",
             record(41).request_id
         ),
@@ -187,6 +188,20 @@ fn records_of_earlier_versions_are_summarised() {
         (all.total.requests, all.total.cost_nano_usd),
         (41, (1..=40).sum::<u64>() + 7)
     );
+}
+
+/// Nodes of 0.5 do not know the table.
+#[test]
+fn an_erasure_by_an_earlier_version_reaches_the_rollups() {
+    let (server, database) = (postgres::shared(), postgres::shared().database());
+    let store = PostgresStore::open(&config(server, &database)).unwrap();
+    store.record_usage(ME, &[record(1), record(2)]).unwrap();
+    server.admin(
+        &database,
+        "UPDATE usage_summary SET user_name = 'nobody' WHERE user_name = 'ada'",
+    );
+    let users = "SELECT DISTINCT user_name FROM usage_rollup WHERE user_name <> ''";
+    assert_eq!(server.admin(&database, users), "nobody");
 }
 
 /// Logical replication refuses to change the rows of other tables.

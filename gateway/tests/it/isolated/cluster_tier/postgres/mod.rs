@@ -11,6 +11,7 @@ mod objects;
 mod outage;
 mod pgbouncer;
 mod queries;
+mod reports;
 mod retention;
 mod shared_database;
 mod sole_user;
