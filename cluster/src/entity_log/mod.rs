@@ -203,11 +203,14 @@ impl EntityLog {
             let mut page = match offered {
                 Some(page) => page,
                 None => {
-                    self.resync_if_rolled_back(&mut seen)?;
+                    let stored = self.resync_if_rolled_back(&mut seen)?;
                     if !seen.news.is_empty() {
                         let mut news = std::mem::take(&mut seen.news);
                         self.shared.revocations.lock().strip_own(&mut news);
                         return Ok(news);
+                    }
+                    if stored == Some(seen.revision) {
+                        return Ok(Vec::new());
                     }
                     self.read_to_end(seen.revision)?
                 }

@@ -114,11 +114,12 @@ pub(crate) fn kept_writes(
 }
 
 impl EntityLog {
-    /// Compares all entities if the store has lost a change that this node has seen.
+    /// Compares all entities if the store has lost a change that this node has seen. Otherwise returns
+    /// the present revision, if the store reports one.
     pub(super) fn resync_if_rolled_back(
         &self,
         seen: &mut EntityReadProgress,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<u64>, StoreError> {
         let most = seen.own.last().copied().unwrap_or(0).max(seen.revision);
         let (revision, raised) = self.shared.store.ensure_revision(most)?;
         if raised {
@@ -129,7 +130,7 @@ impl EntityLog {
             seen.needs_resync = true;
         }
         if !seen.needs_resync && !is_across_restore(most, revision) {
-            return Ok(());
+            return Ok(self.shared.store.postgres().map(|_| revision));
         }
         seen.needs_resync = true;
         let known = self.known()?;
@@ -160,7 +161,7 @@ impl EntityLog {
         self.publish(seen);
         self.note(seen, &news, Some(revision));
         seen.news.extend(news);
-        Ok(())
+        Ok(None)
     }
 
     /// Prepares changes from a peer. If they show that the store was restored, removes those that

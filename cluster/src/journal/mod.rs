@@ -208,7 +208,7 @@ impl JournalParts {
             data_dir.node_key(),
             maintenance,
         );
-        backlog.set_pacer(is_local.then(|| Pacer::new(Instant::now())));
+        backlog.set_pacer(Some(Pacer::new(is_local, in_cluster, Instant::now())));
         // The reserve has released only enough for the start itself.
         let is_full = data_dir.reserve.is_disk_full();
         status.note_disk(match is_full {

@@ -1,37 +1,50 @@
-//! Paces the writes of usage records to SQLite, to spare flash storage.
+//! Paces the writes of usage records to the store.
 //!
-//! A transaction writes about 90 KiB, however few records it has. The records are safe in the journal, so
-//! at a low rate they can wait there for others. After an idle time, the first ones do not wait.
+//! However few records a transaction has, it writes about 90 KiB to the flash storage of SQLite, or takes
+//! two round trips to Postgres. The records are safe in the journal, so at a low rate they can wait there
+//! for others. After an idle time, the first ones do not wait.
 
 use std::time::{Duration, Instant};
 
-/// The longest wait of a record.
-const INTERVAL: Duration = Duration::from_secs(20);
-/// The transactions that may follow each other at once.
-const BURST: u32 = 2;
 /// So many records are worth a transaction at any time.
 pub(super) const ENOUGH_RECORDS: usize = 32;
 
 /// A token bucket of transactions.
 #[derive(Debug)]
 pub(super) struct Pacer {
+    /// The longest wait of a record.
+    interval: Duration,
+    /// The transactions that may follow each other at once.
+    burst: u32,
     full_at: Instant,
 }
 
 impl Pacer {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { full_at: now }
+    pub(super) fn new(is_local: bool, in_cluster: bool, now: Instant) -> Self {
+        let (seconds, burst) = match (is_local, in_cluster) {
+            (true, _) => (20, 2),
+            // If the node is lost with its disk, its peers and its cells in the store still have its usage.
+            (false, true) => (8, 5),
+            // Here the records are all that a successor on another disk can count.
+            (false, false) => (1, 5),
+        };
+        Self {
+            interval: Duration::from_secs(seconds),
+            burst,
+            full_at: now,
+        }
     }
 
     /// Returns the time until the next transaction is due.
     pub(super) fn delay(&self, now: Instant) -> Duration {
         let missing = self.full_at.saturating_duration_since(now);
-        missing.saturating_sub(INTERVAL * (BURST - 1))
+        missing.saturating_sub(self.interval * (self.burst - 1))
     }
 
     /// Counts a transaction. One that was forced ahead of its time leaves no debt.
     pub(super) fn on_write(&mut self, now: Instant) {
-        self.full_at = (self.full_at.max(now) + INTERVAL).min(now + INTERVAL * BURST);
+        let latest = now + self.interval * self.burst;
+        self.full_at = (self.full_at.max(now) + self.interval).min(latest);
     }
 }
 
@@ -41,24 +54,40 @@ mod tests {
 
     #[test]
     fn a_steady_trickle_gets_a_burst_and_then_one_write_per_interval() {
-        let start = Instant::now();
-        let mut pacer = Pacer::new(start);
-        let mut writes = Vec::new();
-        for second in (0..70).chain(200..205) {
-            let now = start + Duration::from_secs(second);
-            if pacer.delay(now).is_zero() {
-                pacer.on_write(now);
-                writes.push(second);
+        let cases: [(bool, bool, &[u64]); 2] = [
+            (true, false, &[0, 1, 20, 40, 60, 200, 201]),
+            (
+                false,
+                true,
+                &[
+                    0, 1, 2, 3, 4, 8, 16, 24, 32, 40, 48, 56, 64, 200, 201, 202, 203, 204,
+                ],
+            ),
+        ];
+        for (is_local, in_cluster, expected) in cases {
+            let start = Instant::now();
+            let mut pacer = Pacer::new(is_local, in_cluster, start);
+            let mut writes = Vec::new();
+            for second in (0..70).chain(200..205) {
+                let now = start + Duration::from_secs(second);
+                if pacer.delay(now).is_zero() {
+                    pacer.on_write(now);
+                    writes.push(second);
+                }
             }
+            assert_eq!(writes, expected);
         }
-        assert_eq!(writes, [0, 1, 20, 40, 60, 200, 201]);
     }
 
     #[test]
     fn forced_writes_do_not_lengthen_the_wait() {
         let now = Instant::now();
-        let mut pacer = Pacer::new(now);
-        (0..100).for_each(|_| pacer.on_write(now));
-        assert_eq!(pacer.delay(now), INTERVAL);
+        for (is_local, in_cluster, seconds) in
+            [(true, false, 20), (false, true, 8), (false, false, 1)]
+        {
+            let mut pacer = Pacer::new(is_local, in_cluster, now);
+            (0..100).for_each(|_| pacer.on_write(now));
+            assert_eq!(pacer.delay(now), Duration::from_secs(seconds));
+        }
     }
 }

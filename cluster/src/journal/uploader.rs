@@ -32,6 +32,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Longest time of one merge of cells, because usage records wait meanwhile.
 const MERGE_FOR: Duration = Duration::from_secs(1);
 
+/// The least time between two checks of a cluster's store that shows no sign of trouble. Heartbeats and
+/// the other periodic work of a cluster notice an outage sooner.
+const CLUSTER_CHECK_PAUSE: Duration = Duration::from_secs(5);
+
 /// Maximum number of upload passes before the recovery is postponed.
 const CATCH_UP_PASSES: u32 = 16;
 
@@ -49,6 +53,8 @@ pub(super) struct SegmentUploader {
     merging: Option<CellCursor>,
     /// `None` in a cluster, and on SQLite.
     sole_user: Option<SoleUser>,
+    /// The time of the last check, and how often the store had been connected again by then.
+    last_check: Option<(Instant, u64)>,
     complaints: LogThrottle,
 }
 
@@ -90,6 +96,7 @@ impl SegmentUploader {
             takeover,
             maintenance,
             merging: Some(CellCursor::default()),
+            last_check: None,
             complaints: LogThrottle::default(),
         }
     }
@@ -137,7 +144,7 @@ impl SegmentUploader {
             self.prune(now);
             self.compact_counter_log(now);
         }
-        if pending_work.tasks.check && outcome.is_ok() {
+        if pending_work.tasks.check && outcome.is_ok() && self.needs_check() {
             self.check();
         }
         if let Some(now) = pending_work.tasks.recover {
@@ -419,8 +426,21 @@ impl SegmentUploader {
         }
     }
 
+    fn needs_check(&self) -> bool {
+        let is_healthy = self.status.store_ok()
+            && self
+                .store
+                .postgres()
+                .is_some_and(|it| it.outage().is_none());
+        let is_recent = self.last_check.is_some_and(|(at, reconnects)| {
+            at.elapsed() < CLUSTER_CHECK_PAUSE && reconnects == self.store.reconnects()
+        });
+        !(self.maintenance.in_cluster && is_healthy && is_recent)
+    }
+
     /// Checks if the store is reachable, also while there is nothing to store.
     pub(super) fn check(&mut self) {
+        self.last_check = Some((Instant::now(), self.store.reconnects()));
         let checked = self.check_for_loss().and_then(|()| self.check_sole_user());
         if self.status.note_store(checked.as_ref().err()) {
             match checked {

@@ -19,12 +19,16 @@ use gateway_telemetry::readiness::{Degraded, Readiness};
 use policy::CounterTable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::hot_upgrade::PredecessorUsage;
 
 /// How often files are checked.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a node of a cluster asks a working store for changes. Notifications of Postgres and of
+/// the peers announce each change at once, so this only finds those for which both were lost.
+const CLUSTER_POLL_EVERY: Duration = Duration::from_secs(5);
 
 /// The counts of the store, if it was unreachable at the start.
 #[derive(Debug)]
@@ -107,10 +111,11 @@ async fn watch_all(
     let mut tick = interval(WATCH_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let news = watched.entity_service.news();
+    let mut next_poll = Instant::now();
     loop {
         tokio::select! {
             _ = stopped.wait_for(|stop| *stop) => return,
-            () = news.notified() => watched.poll_entities(),
+            () = news.notified() => next_poll = watched.poll_entities(),
             _ = hangup.recv() => {
                 let before = watched.live.load_full();
                 // The outcome is logged and counted where it is decided.
@@ -120,14 +125,14 @@ async fn watch_all(
                 }
                 reload_tls(&watched.tls);
             }
-            _ = tick.tick() => watched.poll(),
+            _ = tick.tick() => watched.poll(&mut next_poll),
         }
     }
 }
 
 impl WatchTargets {
     /// Does everything that is due each second. Blocks for files and for the store.
-    fn poll(&mut self) {
+    fn poll(&mut self, next_poll: &mut Instant) {
         let predecessor_usage = self.predecessor_usage.take();
         self.predecessor_usage = predecessor_usage.and_then(|mut left| left.take().then_some(left));
         let before = self.live.load_full();
@@ -137,7 +142,9 @@ impl WatchTargets {
             self.count_budgets_since(before);
         }
         self.tls.iter().for_each(|tls| tls.reload_if_changed());
-        self.poll_entities();
+        if Instant::now() >= *next_poll {
+            *next_poll = self.poll_entities();
+        }
         self.recovery.poll();
     }
 
@@ -151,12 +158,15 @@ impl WatchTargets {
         });
     }
 
-    fn poll_entities(&self) {
+    /// Returns the time before which no further poll is needed, unless a change is announced.
+    fn poll_entities(&self) -> Instant {
+        let (began, in_cluster) = (Instant::now(), self.recovery.counters.is_none());
         if let Some(freezes) = &self.freezes {
             freezes.catch_up(|| self.entity_service.poll());
-        } else {
-            self.entity_service.poll();
+        } else if self.entity_service.poll() && in_cluster {
+            return began + CLUSTER_POLL_EVERY;
         }
+        began
     }
 
     fn note_reload(&self, actor: &str) {

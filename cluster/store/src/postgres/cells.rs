@@ -3,6 +3,10 @@
 //! All transactions acquire locks in the same order, which prevents deadlocks: the shared advisory
 //! lock of writers of usage, rows of `usage_record`, rows of `origin` by number, cells by counter,
 //! epoch and origin. Statements that remove cells skip locked rows.
+//!
+//! Writers of usage send several statements without waiting for each response; `try_join!` with `biased`
+//! keeps their order. After an error, Postgres turns their `COMMIT` into a rollback, and the pool closes
+//! the connection.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -14,10 +18,11 @@ use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::site::SITE_BOOT;
 use policy::Timestamp;
+use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
 
 use super::fold;
-use super::query::{Client, QueryError, QueryResult, Transaction, clean, signed};
+use super::query::{Client, QueryError, QueryResult, clean, signed};
 use crate::fleet::ENDED_KEPT_MS;
 use crate::record::{UsageRecord, charges_from_json};
 use crate::{AddedCells, CellSums, RecordPosition, UNKNOWN_NODE, origin_id};
@@ -30,6 +35,7 @@ const KNOW_ORIGINS: &str = "
     INSERT INTO origin (number, node, boot)
     SELECT number, node::uuid, boot
     FROM unnest($1::bigint[], $2::text[], $3::bigint[]) AS known (number, node, boot)
+    WHERE node::uuid <> $4::text::uuid AND NOT is_folded(node::uuid, boot)
     ON CONFLICT DO NOTHING";
 
 // A sum that overflows its column would fail its batch on every retry. Late records of a folded process
@@ -49,11 +55,15 @@ const ADD_CHARGES: &str = "
         expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms),
         site_changed_at = excluded.site_changed_at";
 
+// The totals include the cells of folded processes already.
 const RAISE_CELLS: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, live)
     SELECT counter, epoch, number, expires_at_ms, 0, used
     FROM unnest($1::text[], $2::bigint[], $3::bigint[], $4::bigint[], $5::bigint[])
         AS told (counter, epoch, number, expires_at_ms, used)
+    WHERE current_setting('tyr.adds_usage', true) = 'on' AND number <> ALL (ARRAY(
+        SELECT number FROM unnest($6::bigint[], $7::text[], $8::bigint[]) AS known (number, node, boot)
+        WHERE is_folded(node::uuid, boot)))
     ORDER BY counter COLLATE \"C\", epoch, number
     ON CONFLICT (counter, epoch, boot) DO UPDATE SET
         live = greatest(cell.live, excluded.live),
@@ -62,6 +72,11 @@ const RAISE_CELLS: &str = "
 
 // Every transaction that adds usage shares this lock, so that no process is folded meanwhile.
 pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
+
+// Begins a transaction with that lock. If even `BEGIN` fails, the statement that was sent behind it
+// would commit alone, so it writes nothing without the setting.
+pub(super) const BEGIN_USAGE: &str =
+    "BEGIN; SET LOCAL tyr.adds_usage = on; SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
 // Of one boot only. Its records are numbered in the order of their commits, because one thread
 // stores them; those of different boots are not.
@@ -96,22 +111,22 @@ pub(super) enum Old {
 /// The amount that new records add to a cell, and its expiry, by counter and epoch.
 type ChargeSums<'a> = BTreeMap<(Cow<'a, str>, i64), (u64, Timestamp)>;
 
-/// Adds the charges of new records of the origin.
-pub(super) async fn add(
-    transaction: &Transaction<'_>,
+/// Adds the charges of new records of the origin, and commits the transaction of [`BEGIN_USAGE`].
+pub(super) async fn add_and_commit(
+    client: &Client,
     origin: Origin,
     additions: ChargeSums<'_>,
 ) -> QueryResult<()> {
     if additions.is_empty() {
-        return Ok(());
+        return Ok(client.batch_execute("COMMIT").await?);
     }
-    know(transaction, [origin]).await?;
     let (number, is_site) = (origin_id::derive(origin), origin.boot == SITE_BOOT);
     let (counters, epochs, expiries, amounts): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = additions
         .into_iter()
         .map(|((counter, epoch), (amount, end))| (counter, epoch, signed(end.0), signed(amount)))
         .collect();
-    let add = transaction.prepare_cached(ADD_CHARGES).await?;
+    let know = client.prepare_cached(KNOW_ORIGINS).await?;
+    let add = client.prepare_cached(ADD_CHARGES).await?;
     let parameters: [&(dyn ToSql + Sync); 8] = [
         &number,
         &counters,
@@ -122,69 +137,76 @@ pub(super) async fn add(
         &origin.node.to_string(),
         &signed(origin.boot),
     ];
-    transaction.execute(&add, &parameters).await?;
+    let origins = Origins::of([origin]);
+    tokio::try_join!(
+        biased;
+        origins.store(client, &know),
+        client.execute(&add, &parameters),
+        client.batch_execute("COMMIT"),
+    )?;
     Ok(())
 }
 
 /// Raises cells to the totals that their origins reported, if these are larger. The totals of folded
-/// processes come with their markers.
+/// processes come with their markers. Without totals, this takes one round trip.
 pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> QueryResult<()> {
     let of_totals = Folded::of(cells);
     if let Some(ended) = &of_totals {
         fold::extend(client, ended).await?;
     }
-    let transaction = client.transaction().await?;
-    let (_, folded) = tokio::try_join!(
-        biased;
-        async { Ok(transaction.batch_execute(SHARE_USAGE).await?) },
-        fold::read(&transaction),
-    )?;
     let counts = |(origin, cell): &&(Origin, WireCell)| {
-        !is_marker(cell) && !folded.contains(*origin) && (*origin != TOTALS || of_totals.is_some())
+        !is_marker(cell) && (*origin != TOTALS || of_totals.is_some())
     };
     let cells: Vec<_> = cells.iter().filter(counts).cloned().collect();
     let totals = cells.iter().filter(|(origin, _)| *origin == TOTALS);
     let totals: Vec<&str> = totals.map(|(_, cell)| &*cell.counter).collect();
-    know(
-        &transaction,
-        BTreeSet::from_iter(cells.iter().map(|(origin, _)| *origin)),
-    )
-    .await?;
-    if !totals.is_empty() {
+    let origins = Origins::of(cells.iter().map(|(origin, _)| *origin));
+    let reported = ReportedCells::of(&cells);
+    let parameters = reported.parameters(&origins);
+    let know = client.prepare_cached(KNOW_ORIGINS).await?;
+    let raise = client.prepare_cached(RAISE_CELLS).await?;
+    let begin = async {
+        tokio::try_join!(biased; client.batch_execute(BEGIN_USAGE), origins.store(client, &know))
+    };
+    let finish = async {
+        tokio::try_join!(biased; client.execute(&raise, &parameters), client.batch_execute("COMMIT"))
+    };
+    if totals.is_empty() {
+        tokio::try_join!(biased; begin, finish)?;
+    } else {
+        begin.await?;
         // A total must not stand beside rows that it includes.
-        fold::move_rows(&transaction, &totals).await?;
+        fold::move_rows(client, &totals).await?;
+        finish.await?;
     }
-    let raise = transaction.prepare_cached(RAISE_CELLS).await?;
-    transaction
-        .execute(&raise, &ReportedCells::of(&cells).parameters())
-        .await?;
-    transaction.commit().await?;
     Ok(())
 }
 
-/// Stores the node and boot of the numbers of these origins.
-async fn know(
-    transaction: &Transaction<'_>,
-    origins: impl IntoIterator<Item = Origin>,
-) -> QueryResult<()> {
-    let named = origins
-        .into_iter()
-        .filter(|origin| origin.node != UNKNOWN_NODE);
-    let mut rows: Vec<_> = named
-        .map(|origin| (origin_id::derive(origin), origin))
-        .collect();
-    if rows.is_empty() {
-        return Ok(());
+/// Origins in the order of their numbers, as one array per column.
+struct Origins {
+    numbers: Vec<i64>,
+    nodes: Vec<String>,
+    boots: Vec<i64>,
+}
+
+impl Origins {
+    fn of(origins: impl IntoIterator<Item = Origin>) -> Self {
+        let rows = BTreeSet::from_iter(origins).into_iter();
+        let rows = BTreeMap::from_iter(rows.map(|origin| (origin_id::derive(origin), origin)));
+        Self {
+            numbers: rows.keys().copied().collect(),
+            nodes: rows.values().map(|it| it.node.to_string()).collect(),
+            boots: rows.values().map(|it| signed(it.boot)).collect(),
+        }
     }
-    rows.sort_unstable();
-    let numbers: Vec<i64> = rows.iter().map(|(number, _)| *number).collect();
-    let nodes: Vec<String> = rows.iter().map(|(_, of)| of.node.to_string()).collect();
-    let boots: Vec<i64> = rows.iter().map(|(_, of)| signed(of.boot)).collect();
-    let know = transaction.prepare_cached(KNOW_ORIGINS).await?;
-    transaction
-        .execute(&know, &[&numbers, &nodes, &boots])
-        .await?;
-    Ok(())
+
+    /// Stores the node and boot of each number. `know` is the prepared [`KNOW_ORIGINS`].
+    async fn store(&self, client: &Client, know: &Statement) -> Result<u64, tokio_postgres::Error> {
+        let unknown = UNKNOWN_NODE.to_string();
+        client
+            .execute(know, &[&self.numbers, &self.nodes, &self.boots, &unknown])
+            .await
+    }
 }
 
 /// Returns the charges of the next `limit` records of the origin.
@@ -295,13 +317,16 @@ impl<'a> ReportedCells<'a> {
         told
     }
 
-    fn parameters(&self) -> [&(dyn ToSql + Sync); 5] {
+    fn parameters<'b>(&'b self, origins: &'b Origins) -> [&'b (dyn ToSql + Sync); 8] {
         [
             &self.counters,
             &self.epochs,
             &self.numbers,
             &self.expiries,
             &self.used,
+            &origins.numbers,
+            &origins.nodes,
+            &origins.boots,
         ]
     }
 }

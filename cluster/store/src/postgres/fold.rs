@@ -128,17 +128,20 @@ pub(super) async fn step(client: &mut Client, ended: &Folded) -> QueryResult<boo
     if counters.is_empty() {
         transaction.batch_execute(FORGET_ORIGINS).await?;
     } else {
-        move_rows(&transaction, &counters).await?;
+        move_rows(transaction.client(), &counters).await?;
     }
     transaction.commit().await?;
     Ok(!counters.is_empty())
 }
 
 /// Moves all rows that folded processes have of these counters. The caller holds [`SHARE_USAGE`].
-pub(super) async fn move_rows(transaction: &Transaction<'_>, counters: &[&str]) -> QueryResult<()> {
-    transaction.batch_execute(BEGIN_MOVE).await?;
-    transaction.execute(MOVE_LEASES, &[&counters]).await?;
-    transaction.execute(MOVE_CELLS, &[&counters]).await?;
+pub(super) async fn move_rows(
+    client: &tokio_postgres::Client,
+    counters: &[&str],
+) -> QueryResult<()> {
+    client.batch_execute(BEGIN_MOVE).await?;
+    client.execute(MOVE_LEASES, &[&counters]).await?;
+    client.execute(MOVE_CELLS, &[&counters]).await?;
     Ok(())
 }
 

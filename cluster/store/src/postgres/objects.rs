@@ -8,7 +8,7 @@ use policy::Timestamp;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::query::{Client, QueryResult, Transaction, arrays, clean, push_row, signed, unsigned};
+use super::query::{Client, QueryResult, arrays, clean, push_row, signed, unsigned};
 use crate::fleet::millis;
 use crate::objects::last_states;
 use crate::record::{JOB_LEASE, StoredObject, UsageRecord};
@@ -79,7 +79,7 @@ const EXPIRE: &str = "
 
 /// Applies the changes of new records of a node.
 pub(super) async fn write(
-    transaction: &Transaction<'_>,
+    client: &Client,
     node: NodeKey,
     records: impl Iterator<Item = &UsageRecord>,
 ) -> QueryResult<()> {
@@ -92,18 +92,18 @@ pub(super) async fn write(
         }
     }
     if !gone[0].is_empty() {
-        let delete = transaction.prepare_cached(DELETE).await?;
-        transaction.execute(&delete, &[&gone[0], &gone[1]]).await?;
+        let delete = client.prepare_cached(DELETE).await?;
+        client.execute(&delete, &[&gone[0], &gone[1]]).await?;
     }
     if !states.numbers[0].is_empty() {
-        let write = transaction.prepare_cached(WRITE).await?;
+        let write = client.prepare_cached(WRITE).await?;
         let (node, lease) = (node.to_string(), millis(JOB_LEASE));
         let mut parameters = Vec::from_iter(arrays(&states.texts));
         parameters.extend(arrays(&states.optional));
         parameters.extend(arrays(&states.numbers));
         parameters.push(&node);
         parameters.push(&lease);
-        transaction.execute(&write, &parameters).await?;
+        client.execute(&write, &parameters).await?;
     }
     Ok(())
 }

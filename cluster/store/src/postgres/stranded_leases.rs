@@ -8,6 +8,7 @@ use cluster_core::origin::Origin;
 use cluster_core::view::{ForgottenLeases, StrandedLease};
 use policy::Timestamp;
 use tokio_postgres::Row;
+use tokio_postgres::types::{ToSql, Type};
 
 use super::PostgresStore;
 use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsigned};
@@ -108,14 +109,29 @@ pub(super) async fn read(
     let after = STRANDED_AFTER.as_secs_f64();
     let [now, stranded_max, totals_max] =
         [now.0, STRANDED_MAX as u64, TOTALS_MAX as u64].map(signed);
-    let of_nodes = client
-        .query(SELECT_STRANDED, &[&after, &now, &stranded_max])
-        .await?;
+    let (store_id, snapshot) = since
+        .map(|cursor| (signed(cursor.store_id), &cursor.snapshot))
+        .unzip();
+    let stranded: [(&(dyn ToSql + Sync), Type); 3] = [
+        (&after, Type::FLOAT8),
+        (&now, Type::INT8),
+        (&stranded_max, Type::INT8),
+    ];
+    let changed: [(&(dyn ToSql + Sync), Type); 4] = [
+        (&store_id, Type::INT8),
+        (&snapshot, Type::TEXT),
+        (&now, Type::INT8),
+        (&totals_max, Type::INT8),
+    ];
+    // Every node does this every few seconds, so all three share one round trip.
+    let (of_nodes, of_sites, row) = tokio::try_join!(
+        biased;
+        client.query_typed(SELECT_STRANDED, &stranded),
+        client.query_typed(SELECT_STRANDED_AT_SITES, &stranded),
+        client.query_typed_one(SELECT_TOTALS, &changed),
+    )?;
     let mut stranded_at_sites = Vec::new();
-    for row in client
-        .query(SELECT_STRANDED_AT_SITES, &[&after, &now, &stranded_max])
-        .await?
-    {
+    for row in of_sites {
         let amount = unsigned(row.try_get(2)?);
         if amount > 0
             && let Ok(counter) = row.try_get::<_, &str>(1)?.parse()
@@ -127,12 +143,6 @@ pub(super) async fn read(
             });
         }
     }
-    let (store_id, snapshot) = since
-        .map(|cursor| (signed(cursor.store_id), &cursor.snapshot))
-        .unzip();
-    let row = client
-        .query_one(SELECT_TOTALS, &[&store_id, &snapshot, &now, &totals_max])
-        .await?;
     let budgets: Vec<(String, Vec<TotalRecord>)> =
         serde_json::from_str(row.try_get(2)?).map_err(QueryError::content)?;
     let totals = budgets.into_iter().flat_map(|(counter, periods)| {

@@ -30,6 +30,7 @@ const INSERT_USAGE: &str = "
         $20::bigint[], $21::bigint[], $22::bigint[], $23::bigint[], $24::bigint[], $25::bigint[],
         $26::bigint[], $27::bigint[], $28::bigint[], $29::bigint[],
         $30::bigint[], $31::bigint[], $32::bigint[], $33::boolean[], $34::integer[]) AS fresh
+    WHERE current_setting('tyr.adds_usage', true) = 'on'
     ON CONFLICT (request_id) DO NOTHING
     RETURNING request_id";
 
@@ -55,7 +56,8 @@ const SELECT_RECENT: &str =
 
 const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 
-/// Stores the records and adds the charges of new ones. Returns the number of new records.
+/// Stores the records and adds the charges of new ones, in two round trips. Returns the number of new
+/// records.
 pub(super) async fn record(
     client: &mut Client,
     origin: Origin,
@@ -63,14 +65,13 @@ pub(super) async fn record(
 ) -> QueryResult<u64> {
     let (boot, node) = (signed(origin.boot), origin.node.to_string());
     let columns = Columns::of(batch);
-    let transaction = client.transaction().await?;
-    let insert = transaction.prepare_cached(INSERT_USAGE).await?;
+    let insert = client.prepare_cached(INSERT_USAGE).await?;
     let parameters = columns.parameters(&boot, &node);
     // Sent in this order, without waiting for the first response.
     let (_, rows) = tokio::try_join!(
         biased;
-        transaction.batch_execute(cells::SHARE_USAGE),
-        transaction.query(&insert, &parameters),
+        client.batch_execute(cells::BEGIN_USAGE),
+        client.query(&insert, &parameters),
     )?;
     let mut fresh = HashSet::with_capacity(rows.len());
     for row in &rows {
@@ -78,10 +79,9 @@ pub(super) async fn record(
     }
     let stored = batch.iter().filter(|record| !record.objects.is_empty());
     let stored = stored.filter(|record| fresh.contains(&*clean(&record.request_id)));
-    objects::write(&transaction, origin.node, stored).await?;
+    objects::write(client, origin.node, stored).await?;
     let additions = cells::sum_charges(batch, &mut fresh);
-    cells::add(&transaction, origin, additions).await?;
-    transaction.commit().await?;
+    cells::add_and_commit(client, origin, additions).await?;
     Ok(rows.len() as u64)
 }
 

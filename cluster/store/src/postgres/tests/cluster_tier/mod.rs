@@ -5,6 +5,7 @@ mod fold;
 mod leases;
 mod moving;
 mod outage;
+mod round_trips;
 mod schema;
 mod shared_database;
 mod site_ledger;

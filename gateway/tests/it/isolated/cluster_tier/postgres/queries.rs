@@ -21,8 +21,9 @@ const UNKNOWN: &str = "sk-tyr-nobody-has-this-one-0000";
 const REQUESTS: u64 = 200;
 
 /// Statements of one batch of usage: begin, lock, records, cells, commit.
-const OF_A_BATCH: [&str; 6] = [
-    "START TRANSACTION",
+const OF_A_BATCH: [&str; 7] = [
+    "BEGIN",
+    "SET LOCAL tyr.adds_usage",
     "SELECT pg_advisory_xact_lock_shared",
     "INSERT INTO origin",
     "INSERT INTO usage_record",
