@@ -14,7 +14,7 @@ use super::limit::{LimitFields, check_models, scope};
 use super::mcp_access::tool_list;
 use super::{Checks, EntityNames, unknown};
 use crate::file::ConfigFile;
-use crate::index::Member;
+use crate::index::{Member, RecordKind};
 use crate::live::LiveConfig;
 use crate::problem::FieldPath;
 
@@ -122,16 +122,27 @@ pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<
         .iter()
         .filter(|(name, old)| json!(now.get(*name)) != json!(old));
     let changed = BTreeSet::from_iter(changed.map(|(name, _)| &**name));
-    let affects_people = live.entries.has_stored(crate::index::RecordKind::Login)
-        && (!changed.is_empty() || before.memberships != live.entries.names().memberships);
+    let (old, new) = (&before.memberships, &live.entries.names().memberships);
+    let affects_people = live.entries.has_stored(RecordKind::Login)
+        && (!changed.is_empty() || old.providers != new.providers);
     let keys = (affects_people || !changed.is_empty())
         .then(|| live.policy.keys())
         .into_iter()
         .flatten();
-    keys.filter(|key| {
+    let of_profiles = keys.filter(|key| {
         affects_people && key.person().is_some()
             || key.access_profile().is_some_and(|it| changed.contains(it))
-    })
-    .map(|key| key.name.clone())
-    .collect()
+    });
+    // Building a key costs far more than this comparison, and most changes of a team move nobody.
+    let people =
+        (!affects_people && old != new).then(|| live.entries.all_stored(RecordKind::Person));
+    let moved = people.into_iter().flatten().filter(|(name, _)| {
+        let person = live.entries.person(name);
+        person.is_none_or(|it| old.assign(&it) != new.assign(&it))
+    });
+    let of_moved = moved.flat_map(|(name, _)| live.policy.keys_of_person(name));
+    of_profiles
+        .chain(of_moved)
+        .map(|key| key.name.clone())
+        .collect()
 }
