@@ -11,6 +11,7 @@ import pwd
 import shutil
 import subprocess
 import time
+from collections.abc import Callable
 
 import harness
 
@@ -63,8 +64,12 @@ def start_postgres(
 
 def start_fleet(
         processes: harness.Processes, profile: str, upstream: int | str, count: int, limit: int = 50,
-        threads: int | None = None, seconds: float = 60, more: str = "") -> list[Node]:
-    """`count` nodes that are ready; with one there is no cluster, but its store is Postgres too."""
+        threads: int | None = None, seconds: float = 60, more: str = "",
+        route: Callable[[str], str] = str) -> list[Node]:
+    """`count` nodes that are ready; with one there is no cluster, but its store is Postgres too.
+
+    `route` takes the URL of the database, and returns the one that the nodes use.
+    """
     base = pathlib.Path(processes.folder) / f"fleet-{count}"
     base.mkdir()
     _, url = start_postgres(processes, base)
@@ -74,7 +79,7 @@ def start_fleet(
     env = {
         "TYR_LOADTEST_ADMIN": ADMIN,
         "TYR_LOADTEST_UPSTREAM": "sk-upstream",
-        "TYR_LOADTEST_POSTGRES": url,
+        "TYR_LOADTEST_POSTGRES": route(url),
         "TYR_LOADTEST_SECRET": SECRET,
         "RUST_LOG": os.environ.get("RUST_LOG", "warn"),
     }

@@ -59,6 +59,14 @@ def token(subject: str) -> str:
         "exp": 4_102_444_800,
         "padding": "x" * 450,
     }
+    return sign(claims)
+
+
+def key_set() -> object:
+    return json.loads(Path(key_folder().name, "jwks.json").read_text())
+
+
+def sign(claims: object) -> str:
     message = ".".join(
         encode(json.dumps(part).encode()) for part in ({"alg": "RS256"}, claims)
     )

@@ -1,7 +1,5 @@
 //! People: their keys follow their groups, and share the limits of their team's profile.
 
-use std::time::Instant;
-
 use serde_json::{Value, json};
 
 use crate::access::with;
@@ -417,58 +415,4 @@ fn the_audit_log_finds_an_entity_in_an_apply_and_its_rollback() {
         &company.node.printed("audit list --search team-99"),
         &["rollback", "teams/team-99"],
     );
-}
-
-/// It prints times, and asserts none.
-#[test]
-#[ignore = "a benchmark"]
-fn ten_thousand_people() {
-    let mut company = Company::start();
-    company.key("ann", "laptop", "eng-shop");
-    company.node.process.kill();
-    let database = rusqlite::Connection::open(company.node.folder().join("tyr.db")).unwrap();
-    database.execute_batch(
-        "CREATE TEMP TABLE copy AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000)
-           SELECT entity.*, i FROM entity, n WHERE name LIKE '%ann@%';
-         UPDATE copy SET name = replace(name, 'ann', 'p' || i), body = replace(body, 'ann', 'p' || i);
-         UPDATE copy SET body = json_set(body, '$.sha256', printf('%064d', i)) WHERE kind = 'virtual_key';
-         ALTER TABLE copy DROP COLUMN i; INSERT INTO entity SELECT * FROM copy",
-    ).unwrap();
-    drop(database);
-    let timed = |what: &str, work: &mut dyn FnMut()| {
-        let began = Instant::now();
-        work();
-        println!("{what}: {:?}", began.elapsed());
-    };
-    timed("start", &mut || company.node.start_again());
-    for path in [
-        "/people",
-        "/people?team=web",
-        "/people?search=p9999",
-        "/people/one?name=p5000@example.com",
-        "/limits",
-        "/config/virtual-keys",
-        "/usage?group_by=person",
-        "/",
-    ] {
-        timed(path, &mut || {
-            assert_eq!(company.node.admin("GET", path).status(), 200)
-        });
-    }
-    timed("login", &mut || {
-        drop(company.key("bob", "laptop", "eng-shop"))
-    });
-    timed("apply", &mut || {
-        drop(apply(
-            &company.node,
-            "",
-            &FLEET.replace("requests: 3", "requests: 4"),
-        ))
-    });
-    timed("list", &mut || {
-        assert_eq!(company.node.printed("people list").lines().count(), 10_003)
-    });
-    timed("lock", &mut || {
-        drop(company.node.printed("people lock p7@example.com"))
-    });
 }
