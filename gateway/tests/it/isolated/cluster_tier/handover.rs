@@ -131,6 +131,12 @@ fn a_handover_releases_what_open_requests_did_not_use() {
         assert!(old.wait(WHOLE).expect("the old process ends").success());
     });
     few.database.server.resume();
+    // A node without a lease notices the restart only when it asks for one. This fits in any case.
+    let small = ask(500, "tokens=2");
+    let served = within(WHOLE, || {
+        (few.nodes[1].ask(&small).status() == 200).then_some(())
+    });
+    served.expect("the second node gets a lease");
     few.nodes[1].await_log(&["the store was restarted or replaced"]);
     // It fits only without the reservation.
     let large = ask(2400, "tokens=2");
