@@ -1,9 +1,9 @@
-//! The limits of end users. All users have the same limits; the scope of a user
-//! is created when the user is first seen.
+//! The limits of end users. All users have the same limits, so the scope of a user is built for each
+//! request from templates.
 //!
-//! The usage is kept in the `CounterTable`, so it survives a new configuration
-//! and the removal of an idle user's scope. The number of scopes is bounded,
-//! because clients choose the names. Nothing here takes a lock.
+//! The usage is kept in the `CounterTable`, so it survives a new configuration. Clients choose the names,
+//! so there are two bounds: the users that this node has seen, and the counters that fit into its memory,
+//! which include those of the other nodes' users. Nothing here takes a lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -65,18 +65,12 @@ pub struct UserLimits {
     adjustments: HashMap<CounterId, UserLimitAdjustment>,
     counters: Arc<CounterTable>,
     max_tracked: usize,
+    max_counters: usize,
     /// Users in `tracked`, counted before they are inserted.
     count: AtomicUsize,
-    tracked: papaya::HashMap<Arc<str>, TrackedUser>,
+    /// When each user was last seen, in milliseconds since 1970.
+    tracked: papaya::HashMap<Arc<str>, AtomicU64>,
     others: Arc<Scope>,
-}
-
-/// A user that has been seen.
-#[derive(Debug)]
-struct TrackedUser {
-    scope: Arc<Scope>,
-    /// Milliseconds since 1970.
-    last_seen: AtomicU64,
 }
 
 impl UserLimits {
@@ -88,15 +82,25 @@ impl UserLimits {
         counters: Arc<CounterTable>,
         max_tracked: usize,
     ) -> Self {
-        let others = scope_of(OTHERS, &templates, &HashMap::new(), &counters);
+        let others = scope_of(OTHERS.into(), &templates, &HashMap::new(), &counters);
         Self {
             templates,
             adjustments: HashMap::new(),
             counters,
             max_tracked,
+            max_counters: usize::MAX,
             count: AtomicUsize::new(0),
             tracked: papaya::HashMap::new(),
             others,
+        }
+    }
+
+    /// Accepts new users only while all users have fewer counters than this.
+    #[must_use]
+    pub fn with_max_counters(self, max_counters: usize) -> Self {
+        Self {
+            max_counters,
+            ..self
         }
     }
 
@@ -111,9 +115,12 @@ impl UserLimits {
             .into_iter()
             .map(|(id, adjustment)| (id.without_generation(), adjustment))
             .collect();
-        self.others = scope_of(OTHERS, &self.templates, &self.adjustments, &self.counters);
-        self.tracked = papaya::HashMap::new();
-        self.count = AtomicUsize::new(0);
+        self.others = scope_of(
+            OTHERS.into(),
+            &self.templates,
+            &self.adjustments,
+            &self.counters,
+        );
         self
     }
 
@@ -127,24 +134,26 @@ impl UserLimits {
             return None;
         }
         let tracked = self.tracked.pin();
-        if let Some(known) = tracked.get(user) {
-            known.last_seen.fetch_max(now.0, Ordering::Relaxed);
-            return Some(Arc::clone(&known.scope));
+        if let Some((name, last_seen)) = tracked.get_key_value(user) {
+            last_seen.fetch_max(now.0, Ordering::Relaxed);
+            return Some(self.own_scope(Arc::clone(name)));
         }
-        if !self.make_room(user, now) {
+        let name: Arc<str> = user.into();
+        if !self.make_room(&name, now) {
+            self.counters.note_user_overflow(now);
             return Some(Arc::clone(&self.others));
         }
-        let fresh = TrackedUser {
-            scope: scope_of(user, &self.templates, &self.adjustments, &self.counters),
-            last_seen: AtomicU64::new(now.0),
-        };
-        Some(match tracked.try_insert(user.into(), fresh) {
-            Ok(mine) => Arc::clone(&mine.scope),
-            Err(taken) => {
-                self.count.fetch_sub(1, Ordering::AcqRel);
-                Arc::clone(&taken.current.scope)
-            }
-        })
+        if tracked
+            .try_insert(Arc::clone(&name), AtomicU64::new(now.0))
+            .is_err()
+        {
+            self.count.fetch_sub(1, Ordering::AcqRel);
+        }
+        Some(self.own_scope(name))
+    }
+
+    fn own_scope(&self, user: Arc<str>) -> Arc<Scope> {
+        scope_of(user, &self.templates, &self.adjustments, &self.counters)
     }
 
     /// The same limits as `scope`, but without tracking the user. For queries,
@@ -154,28 +163,28 @@ impl UserLimits {
         if self.templates.is_empty() {
             return None;
         }
-        if let Some(known) = self.tracked.pin().get(user) {
-            return Some(Arc::clone(&known.scope));
-        }
-        if self.tracked() >= self.max_tracked && !self.is_counted(user, now) {
-            return Some(Arc::clone(&self.others));
-        }
-        let (templates, adjustments) = (&self.templates, &self.adjustments);
-        Some(scope_of(user, templates, adjustments, &self.counters))
+        let name: Arc<str> = user.into();
+        let is_own = self.tracked.pin().contains_key(user)
+            || self.has_room(self.tracked())
+            || self.is_counted(&name, now);
+        Some(if is_own {
+            self.own_scope(name)
+        } else {
+            Arc::clone(&self.others)
+        })
     }
 
     /// Removes idle users that were not seen for a minute. Visits every user, so
     /// it must not run on the request path.
     pub fn sweep(&self, now: Timestamp) {
         let tracked = self.tracked.pin();
-        for (user, known) in &tracked {
-            if !is_idle(known, now) {
-                continue;
-            }
-            // A request that takes the scope at this moment shares its counters
-            // with the user's next scope, because the table keeps one counter
-            // per identity.
-            let gone = tracked.remove_if(user, |_, known| is_idle(known, now));
+        let is_idle = |user: &Arc<str>, last_seen: &AtomicU64| {
+            now.0.saturating_sub(last_seen.load(Ordering::Relaxed)) >= FORGET_AFTER_MS
+                && !self.is_counted(user, now)
+        };
+        for (user, _) in tracked.iter().filter(|(user, seen)| is_idle(user, seen)) {
+            // A request that arrives at this moment loses nothing, because its usage is in the table.
+            let gone = tracked.remove_if(user, is_idle);
             if let Ok(Some(_)) = gone {
                 self.count.fetch_sub(1, Ordering::AcqRel);
             }
@@ -188,12 +197,16 @@ impl UserLimits {
         self.count.load(Ordering::Acquire)
     }
 
+    fn has_room(&self, tracked: usize) -> bool {
+        tracked < self.max_tracked && self.counters.user_counters() < self.max_counters
+    }
+
     /// Counts one more user in; `false` when there are too many.
-    fn make_room(&self, user: &str, now: Timestamp) -> bool {
+    fn make_room(&self, user: &Arc<str>, now: Timestamp) -> bool {
         let free = self
             .count
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| {
-                (count < self.max_tracked).then_some(count + 1)
+                self.has_room(count).then_some(count + 1)
             });
         if free.is_ok() {
             return true;
@@ -206,33 +219,20 @@ impl UserLimits {
     }
 
     /// Returns true if this user has usage, for example restored from the store.
-    fn is_counted(&self, user: &str, now: Timestamp) -> bool {
-        let user: Arc<str> = user.into();
+    fn is_counted(&self, user: &Arc<str>, now: Timestamp) -> bool {
         self.templates.iter().any(|template| {
-            let (id, _) = adjusted_id(&user, template, &self.adjustments);
+            let (id, _) = adjusted_id(user, template, &self.adjustments);
             self.counters.is_counting(&id, now)
         })
     }
 }
 
-fn is_idle(known: &TrackedUser, now: Timestamp) -> bool {
-    let seen = known.last_seen.load(Ordering::Relaxed);
-    now.0.saturating_sub(seen) >= FORGET_AFTER_MS
-        && Arc::strong_count(&known.scope) == 1
-        && known
-            .scope
-            .limits
-            .iter()
-            .all(|limit| limit.seen_counter().is_idle(now))
-}
-
 fn scope_of(
-    user: &str,
+    entity: Arc<str>,
     templates: &[LimitTemplate],
     adjustments: &HashMap<CounterId, UserLimitAdjustment>,
     counters: &Arc<CounterTable>,
 ) -> Arc<Scope> {
-    let entity: Arc<str> = user.into();
     let limits = templates
         .iter()
         .map(|template| {

@@ -17,8 +17,10 @@ mod sliding;
 mod table;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use once_cell::race::OnceBox;
 
 pub use cluster::{GrowthMark, Lease, LimitMode, NodeAllowance, OwnCell};
 pub use id::{CounterId, CounterIdError};
@@ -54,9 +56,9 @@ pub struct Counter {
     /// Reports changes to the table's tracker; `None` if changes are not tracked.
     tracker_handle: Option<TrackerHandle>,
     /// Usage and allowances from the cluster. Most counters never need it.
-    cluster: OnceLock<Box<ClusterState>>,
+    cluster: OnceBox<ClusterState>,
     /// The accounts of the tenants, if the limit is fair.
-    pub(crate) fair_gate: OnceLock<Box<FairGate>>,
+    pub(crate) fair_gate: OnceBox<FairGate>,
     /// The part of their worst cases that requests in flight have not reserved.
     pub(crate) discounts: Discounts,
     /// The last limit that admission compared with.
@@ -220,8 +222,8 @@ impl Counter {
             id: id.clone(),
             text: id.to_string().into(),
             tracker_handle,
-            cluster: OnceLock::new(),
-            fair_gate: OnceLock::new(),
+            cluster: OnceBox::new(),
+            fair_gate: OnceBox::new(),
             discounts: Discounts::default(),
             last_bound: LastBound(AtomicU64::new(LastBound::NONE)),
             eviction: EvictionGuard::default(),

@@ -6,13 +6,14 @@
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
 use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource};
 use crate::fair::FairRegistry;
 use crate::limit::{Enforcement, Limit};
+use crate::scope::ScopeKind;
 use crate::time::Timestamp;
 
 /// Counters by identity.
@@ -26,6 +27,10 @@ pub struct CounterTable {
     /// The nodes of the cluster; 0 without one.
     nodes: AtomicU64,
     is_disk_full: AtomicBool,
+    /// How many of the counters belong to end users, whichever node has seen them.
+    user_counters: AtomicUsize,
+    /// When a new end user last found no room, in milliseconds since 1970; 0 if never.
+    users_overflowed_at: AtomicU64,
 }
 
 /// A counter that is hashed and compared by its identity, so that the identity
@@ -63,14 +68,9 @@ impl CounterTable {
     /// A table without counters that remembers which of them change. Its strict limits need leases.
     #[must_use]
     pub fn tracking() -> Self {
-        Self {
-            tracker: Some(Arc::default()),
-            counters: papaya::HashMap::default(),
-            nodes: AtomicU64::default(),
-            is_disk_full: AtomicBool::default(),
-            limits: OnceLock::new(),
-            fair: FairRegistry::default(),
-        }
+        let mut table = Self::new();
+        table.tracker = Some(Arc::default());
+        table
     }
 
     /// The same for an edge site, at which only strict budgets need leases.
@@ -142,6 +142,23 @@ impl CounterTable {
         self.is_disk_full.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of counters that belong to end users.
+    #[must_use]
+    pub fn user_counters(&self) -> usize {
+        self.user_counters.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_user_overflow(&self, now: Timestamp) {
+        self.users_overflowed_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Returns when a new end user last had to share the limits of `(others)`.
+    #[must_use]
+    pub fn users_overflowed_at(&self) -> Option<Timestamp> {
+        let at = self.users_overflowed_at.load(Ordering::Relaxed);
+        (at > 0).then_some(Timestamp(at))
+    }
+
     /// Sets when other nodes became unreachable, for the messages of refusals.
     pub fn set_unreachable_since(&self, since: Option<Timestamp>) {
         if let Some(tracker) = &self.tracker {
@@ -191,6 +208,9 @@ impl CounterTable {
                     if counters.try_insert(ById(Arc::clone(&made)), ()).is_err() {
                         continue;
                     }
+                    if id.scope == ScopeKind::User {
+                        self.user_counters.fetch_add(1, Ordering::Relaxed);
+                    }
                     made
                 }
             };
@@ -199,7 +219,7 @@ impl CounterTable {
             }
             // It was dropped at this moment. Only counters at zero are dropped, so
             // a new one can replace it.
-            remove(&counters, &found);
+            self.remove(&found);
         }
     }
 
@@ -286,8 +306,18 @@ impl CounterTable {
         let counters = self.counters.pin();
         for (ById(counter), ()) in &counters {
             if Arc::strong_count(counter) == 1 && Counter::try_end(counter, now) {
-                remove(&counters, counter);
+                self.remove(counter);
             }
+        }
+    }
+
+    /// Removes exactly this counter. If another thread was faster, there is another counter or none.
+    fn remove(&self, counter: &Arc<Counter>) {
+        let counters = self.counters.pin();
+        let removed =
+            counters.remove_if(counter.id(), |present, ()| Arc::ptr_eq(&present.0, counter));
+        if matches!(removed, Ok(Some(_))) && counter.id().scope == ScopeKind::User {
+            self.user_counters.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -309,15 +339,6 @@ impl Drop for CounterTable {
             tracker.close();
         }
     }
-}
-
-/// Removes exactly this counter.
-fn remove<G: papaya::Guard>(
-    counters: &papaya::HashMapRef<'_, ById, (), std::hash::RandomState, G>,
-    counter: &Arc<Counter>,
-) {
-    // If another thread was faster, there is another counter or none.
-    let _ = counters.remove_if(counter.id(), |present, ()| Arc::ptr_eq(&present.0, counter));
 }
 
 #[cfg(test)]

@@ -33,6 +33,11 @@ fn entity(users: &UserLimits, user: &str) -> Arc<str> {
     Arc::clone(&users.scope(user, NOW).unwrap().entity)
 }
 
+fn share_counters(one: &Scope, other: &Scope) -> bool {
+    let mut pairs = one.limits.iter().zip(&other.limits);
+    pairs.all(|(one, other)| Arc::ptr_eq(one.counter(), other.counter()))
+}
+
 fn later(seconds: u64) -> Timestamp {
     NOW.plus(std::time::Duration::from_secs(seconds))
 }
@@ -51,7 +56,7 @@ fn asking_makes_nobody_known() {
             .all(|(id, _)| &*id.entity == "(others)")
     );
     let eve = users.scope("eve", NOW).unwrap();
-    assert!(Arc::ptr_eq(&eve, &users.peek("eve", NOW).unwrap()));
+    assert!(share_counters(&eve, &users.peek("eve", NOW).unwrap()));
     let bob = users.peek("bob", NOW).unwrap();
     assert_eq!((&*bob.entity, users.tracked()), ("(others)", 1));
 }
@@ -60,7 +65,7 @@ fn asking_makes_nobody_known() {
 fn every_user_has_the_limits_of_the_templates() {
     let (users, _) = users(10);
     let eve = users.scope("eve", NOW).unwrap();
-    assert!(Arc::ptr_eq(&eve, &users.scope("eve", NOW).unwrap()));
+    assert!(share_counters(&eve, &users.scope("eve", NOW).unwrap()));
     assert_eq!((eve.kind, &*eve.entity), (ScopeKind::User, "eve"));
     let [requests, concurrent] = &eve.limits[..] else {
         panic!("one limit for each template")
@@ -112,9 +117,41 @@ fn too_many_users_share_one_scope() {
 }
 
 #[test]
+fn the_counters_of_all_nodes_and_revisions_fill_the_memory() {
+    let (first, counters) = users(10);
+    let here = first.scope("here", NOW).unwrap();
+    let request = here.limits[1].counter().reserve(1, 9, NOW).unwrap();
+    let of_peer = CounterId {
+        entity: "there".into(),
+        ..here.limits[0].id.clone()
+    };
+    drop(counters.counter(&CounterId {
+        scope: ScopeKind::Team,
+        ..of_peer.clone()
+    }));
+    let reloaded =
+        UserLimits::new(first.templates.clone(), Arc::clone(&counters), 10).with_max_counters(2);
+    assert_eq!(&*entity(&reloaded, "second"), "second");
+    assert_eq!(counters.users_overflowed_at(), None);
+
+    drop(counters.counter(&of_peer));
+    assert_eq!(&*reloaded.peek("third", NOW).unwrap().entity, "(others)");
+    assert_eq!(counters.users_overflowed_at(), None);
+    assert_eq!(&*entity(&reloaded, "third"), "(others)");
+    assert_eq!(counters.users_overflowed_at(), Some(NOW));
+    assert_eq!(&*entity(&reloaded, "here"), "here");
+
+    counters.drop_idle(NOW);
+    assert_eq!(counters.user_counters(), 1);
+    assert_eq!(&*entity(&reloaded, "third"), "third");
+    here.limits[1].counter().release(request, NOW);
+}
+
+#[test]
 fn idle_users_make_room() {
     let (users, counters) = users(3);
-    let held = users.scope("held", NOW).unwrap();
+    let running = Arc::clone(users.scope("running", NOW).unwrap().limits[1].counter());
+    let request = running.reserve(1, 9, NOW).unwrap();
     let used = users.scope("used", NOW).unwrap();
     let charge = |limit: &Limit| {
         let reservation = limit.counter().reserve(1, 9, NOW).unwrap();
@@ -127,9 +164,9 @@ fn idle_users_make_room() {
     assert_eq!(users.tracked(), 3, "seen within a minute");
     users.sweep(later(60));
     assert_eq!(users.tracked(), 2);
-    drop(held);
+    running.release(request, NOW);
     users.sweep(later(60));
-    assert_eq!(users.tracked(), 1, "somebody held its scope until now");
+    assert_eq!(users.tracked(), 1, "its request ran until now");
     assert_eq!(&*entity(&users, "new"), "new");
     // What was used does not vanish; at the end of its day it does.
     counters.drop_idle(later(60));

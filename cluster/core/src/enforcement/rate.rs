@@ -82,6 +82,11 @@ impl Rate {
         self.per_second + weight * (sample - self.per_second)
     }
 
+    /// Returns true if nothing was added for as long as the rate takes to fall.
+    pub(crate) fn has_rested(&self, now: Duration) -> bool {
+        self.at.is_none() || now.saturating_sub(self.burst.0).as_secs_f64() >= FALL_SECONDS
+    }
+
     /// Returns the largest burst of the last seconds.
     pub(crate) fn burst(&self, now: Duration) -> f64 {
         self.largest_growth.at_time(now)

@@ -9,6 +9,7 @@
 //! value, and usage beyond it is not counted.
 
 mod ring;
+mod slots;
 
 use std::time::Duration;
 
@@ -19,25 +20,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::time::Timestamp;
 pub(super) use ring::{MAX_VALUE, PREVIOUS, index_of, leaves_at, sub_window_ms};
-use ring::{Ring, amount_in, amount_of, pack, position, tag, tag_of};
+use ring::{Ring, amount_in, amount_of, pack, tag, tag_of};
+use slots::Slots;
 
-/// Slots: the current, the previous ones, and one to spare.
-const SLOTS: usize = 32;
+/// Groups of slots for the current sub-window, the previous ones, and one to spare.
+const GROUPS: usize = 4;
 
 /// Other nodes' usage, which can also be in future sub-windows.
-pub(super) type RemoteWindow = Ring<64>;
+pub(super) type RemoteWindow = Ring<{ 2 * GROUPS }>;
 
 /// A count over the last `30 * sub_window_ms` milliseconds.
 #[derive(Debug)]
 pub(super) struct Sliding {
     /// Settled and reserved amounts.
-    ring: Ring<SLOTS>,
+    ring: Ring<GROUPS>,
     /// Sum of open reservations, only for reports. It includes reservations that
     /// have left the window.
     held: AtomicU64,
     /// The settled part of each slot, in the same format. It is updated after the
     /// slot and never exceeds it.
-    settled: [AtomicU64; SLOTS],
+    settled: Slots<GROUPS>,
 }
 
 /// An amount in the sub-window it was booked in.
@@ -52,7 +54,7 @@ impl Sliding {
         Self {
             ring: Ring::new(length, smooth),
             held: AtomicU64::new(0),
-            settled: std::array::from_fn(|_| AtomicU64::new(0)),
+            settled: Slots::new(),
         }
     }
 
@@ -265,7 +267,7 @@ impl Sliding {
     pub(super) fn settled(&self, now: Timestamp, mut visit: impl FnMut(i64, u64, Timestamp)) {
         let newest = self.ring.advance(now);
         for index in newest - PREVIOUS..=newest {
-            let amount = amount_in(&self.settled[position::<SLOTS>(index)], index);
+            let amount = amount_in(self.settled.get(index), index);
             if amount > 0 {
                 visit(index, amount, self.leaves_at(index));
             }
@@ -279,7 +281,7 @@ impl Sliding {
         for index in newest - PREVIOUS..=newest {
             // Read the settled part first: until the slot is read, it can lose
             // reservations, but no settled usage.
-            let settled = amount_in(&self.settled[position::<SLOTS>(index)], index);
+            let settled = amount_in(self.settled.get(index), index);
             let held = self.ring.amount_at(index).saturating_sub(settled);
             if settled > 0 || held > 0 {
                 visit(index, settled, held, self.leaves_at(index));
@@ -296,7 +298,7 @@ impl Sliding {
     /// Changes the settled amount of a sub-window and returns by how much it grew;
     /// 0 if the sub-window has left the window.
     fn change_settled(&self, index: i64, change: impl Fn(u64) -> u64) -> u64 {
-        let slot = &self.settled[position::<SLOTS>(index)];
+        let slot = self.settled.get_or_make(index);
         loop {
             let word = slot.load(Ordering::Acquire);
             if self.ring.newest() - index > PREVIOUS {

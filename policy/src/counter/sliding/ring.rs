@@ -7,7 +7,7 @@
 //! interleaving. This relies on three facts:
 //! - `newest` only grows, and is raised before a slot is tagged with the new
 //!   sub-window. Reading a slot first and `newest` after bounds the slot's
-//!   sub-window from above by `newest + SLOTS - 31`, the last that the slots
+//!   sub-window from above by `newest + slots - 31`, the last that the slots
 //!   tell from an expired one.
 //! - A non-empty slot loses its content only together with its tag, and tags
 //!   of a slot only grow; a compare-and-swap on an expired slot fails.
@@ -25,6 +25,7 @@ use loom::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use super::Booked;
+use super::slots::Slots;
 use crate::time::Timestamp;
 
 /// Previous sub-windows that still count.
@@ -35,10 +36,10 @@ pub(in crate::counter) const MAX_VALUE: u64 = (1 << VALUE_BITS) - 1;
 const TAG_MASK: u64 = (1 << (64 - VALUE_BITS)) - 1;
 
 /// A sum over the last `30 * sub_window_ms` milliseconds, by sub-window.
-/// `SLOTS` is at least 32: the current sub-window, the previous ones and a spare
+/// It needs 32 slots, which are four groups: the current sub-window, the previous ones and a spare
 /// one. Additional slots allow amounts in future sub-windows.
 #[derive(Debug)]
-pub(in crate::counter) struct Ring<const SLOTS: usize> {
+pub(in crate::counter) struct Ring<const GROUPS: usize> {
     pub(super) sub_window_ms: u64,
     /// If true, the oldest sub-window counts only in proportion to the part that
     /// is still in the window.
@@ -47,14 +48,14 @@ pub(in crate::counter) struct Ring<const SLOTS: usize> {
     pub(super) total: AtomicU64,
     /// The newest sub-window seen.
     newest: AtomicI64,
-    /// By sub-window modulo `SLOTS`: a tag (its index modulo 2^24) and an
+    /// For each sub-window: a tag (its index modulo 2^24) and an
     /// amount. An empty slot may keep an old tag.
-    slots: [AtomicU64; SLOTS],
+    slots: Slots<GROUPS>,
 }
 
-impl<const SLOTS: usize> Ring<SLOTS> {
+impl<const GROUPS: usize> Ring<GROUPS> {
     /// How many sub-windows after the newest one can have amounts.
-    pub(super) const AHEAD: i64 = SLOTS as i64 - 32;
+    pub(super) const AHEAD: i64 = Slots::<GROUPS>::COUNT - 32;
 
     pub(in crate::counter) fn new(length: Duration, smooth: bool) -> Self {
         Self {
@@ -62,7 +63,7 @@ impl<const SLOTS: usize> Ring<SLOTS> {
             smooth,
             total: AtomicU64::new(0),
             newest: AtomicI64::new(0),
-            slots: std::array::from_fn(|_| AtomicU64::new(0)),
+            slots: Slots::new(),
         }
     }
 
@@ -189,8 +190,11 @@ impl<const SLOTS: usize> Ring<SLOTS> {
 
     /// Takes expired amounts out of their slots, then out of the total.
     pub(in crate::counter) fn sweep(&self) {
-        let slots = SLOTS as i64;
-        for (position, slot) in (0_i64..).zip(&self.slots) {
+        let slots = Slots::<GROUPS>::COUNT;
+        for position in 0..slots {
+            let Some(slot) = self.slots.get(position) else {
+                continue;
+            };
             let mut word = slot.load(Ordering::Acquire);
             while amount_of(word) > 0 {
                 let oldest = self.newest.load(Ordering::Acquire) - PREVIOUS;
@@ -267,7 +271,7 @@ impl<const SLOTS: usize> Ring<SLOTS> {
 
     /// Books in sub-window `index`; `None` when it has left the window.
     pub(super) fn try_book(&self, index: i64, amount: u64) -> Option<Booked> {
-        let slot = self.slot(index);
+        let slot = self.slots.get_or_make(index);
         loop {
             let word = slot.load(Ordering::Acquire);
             if self.newest.load(Ordering::Acquire) - index > PREVIOUS {
@@ -297,7 +301,9 @@ impl<const SLOTS: usize> Ring<SLOTS> {
     /// Removes a reservation from its slot. Returns the part that is still in the
     /// total, which the caller must remove.
     pub(super) fn unbook(&self, reservation: Booked) -> u64 {
-        let slot = self.slot(reservation.index);
+        let Some(slot) = self.slots.get(reservation.index) else {
+            return 0;
+        };
         loop {
             let word = slot.load(Ordering::Acquire);
             let newest = self.newest.load(Ordering::Acquire);
@@ -316,11 +322,7 @@ impl<const SLOTS: usize> Ring<SLOTS> {
     }
 
     pub(super) fn amount_at(&self, index: i64) -> u64 {
-        amount_in(self.slot(index), index)
-    }
-
-    fn slot(&self, index: i64) -> &AtomicU64 {
-        &self.slots[position::<SLOTS>(index)]
+        amount_in(self.slots.get(index), index)
     }
 }
 
@@ -343,17 +345,13 @@ pub(in crate::counter) fn index_of(now: Timestamp, sub_window_ms: u64) -> i64 {
 }
 
 /// The amount of sub-window `index` in a slot.
-pub(super) fn amount_in(slot: &AtomicU64, index: i64) -> u64 {
-    let word = slot.load(Ordering::Acquire);
+pub(super) fn amount_in(slot: Option<&AtomicU64>, index: i64) -> u64 {
+    let word = slot.map_or(0, |slot| slot.load(Ordering::Acquire));
     if tag_of(word) == tag(index) {
         amount_of(word)
     } else {
         0
     }
-}
-
-pub(super) fn position<const SLOTS: usize>(index: i64) -> usize {
-    usize::try_from(index.rem_euclid(SLOTS as i64)).unwrap_or(0)
 }
 
 pub(super) fn tag(index: i64) -> u64 {

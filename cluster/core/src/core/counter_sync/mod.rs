@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cell::{MAX_CELLS, MAX_ORIGINS, Merged, Slot};
-use crate::core::limits::limit_state::LimitState;
 use crate::core::limits::timing;
 use crate::core::peer_links::peer::Peer;
 use crate::core::{
@@ -120,7 +119,7 @@ impl CounterSync {
         if tracked.frees_last_slot(now.wall) {
             return true;
         }
-        let limit = tracked.limit_state().map(LimitState::limit);
+        let limit = tracked.limit();
         let total = counter.total(now.wall);
         let base = local.config.sync_interval;
         let interval = enforcement::publish_interval(base, total, limit, nodes);

@@ -180,8 +180,7 @@ impl CounterSync {
         let own = cells
             .flat_map(|cells| cells.of(slot))
             .map(|(epoch, state)| (epoch, amount(state)));
-        let (own, others) = (own.collect(), tracked.remote_usage().collect());
-        tracked.baseline.note(now, own, others);
+        tracked.note_baseline(now, own);
     }
 
     /// Makes the usage of all other processes the baseline of a counter, once after `since`.
@@ -189,9 +188,8 @@ impl CounterSync {
         if let Some(tracked) = self.counters.at_mut(slot)
             && tracked.baseline.is_due(since)
         {
-            let others = tracked.remote_usage().collect();
             tracked.baseline = Baseline::default();
-            tracked.baseline.note(now, Vec::new(), others);
+            tracked.note_baseline(now, std::iter::empty());
         }
     }
 

@@ -1,6 +1,5 @@
 //! The state of one counter in the core.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +14,9 @@ use crate::core::partition::usage::Baseline;
 pub(crate) struct TrackedCounter {
     /// `None`: this version does not know the counter, and only forwards its cells.
     pub(super) counter: Option<Arc<Counter>>,
-    /// Usage of other nodes as the counter has it, by epoch.
-    remote_usage: BTreeMap<i64, u128>,
+    /// Usage of other nodes as the counter has it, sorted by epoch. Most counters have one epoch, for
+    /// which a map would allocate room for eleven.
+    remote_usage: Vec<(i64, u128)>,
     /// The reservations in it.
     held: u128,
     /// The sum of the open claims of all nodes.
@@ -37,7 +37,7 @@ impl TrackedCounter {
     pub(crate) fn new(counter: Option<Arc<Counter>>) -> Self {
         Self {
             counter,
-            remote_usage: BTreeMap::new(),
+            remote_usage: Vec::new(),
             held: 0,
             claimed: 0,
             cells: 0,
@@ -53,7 +53,20 @@ impl TrackedCounter {
         self.counter.as_ref()
     }
 
-    /// Returns the state of the limit, if admission has compared with one.
+    /// Returns the amount of the limit, if admission has compared with one.
+    pub(crate) fn limit(&self) -> Option<u64> {
+        match self.limit_state() {
+            Some(state) => Some(state.limit()),
+            None => Some(self.counter.as_ref()?.last_limit()?.0),
+        }
+    }
+
+    /// Frees the state of the limit. The next evaluation begins a new one.
+    pub(crate) fn drop_limit_state(&mut self) {
+        self.limited = None;
+    }
+
+    /// Returns the state of the limit, unless it is unknown or at rest.
     pub(crate) fn limit_state(&self) -> Option<&LimitState> {
         self.limited.as_deref()
     }
@@ -69,12 +82,18 @@ impl TrackedCounter {
 
     /// Updates the usage of other nodes in an epoch.
     pub(crate) fn update_remote(&mut self, epoch: i64, from: u64, to: u64, now: Timestamp) {
-        let remote_usage = self.remote_usage.entry(epoch).or_default();
+        let found = self.remote_usage.binary_search_by_key(&epoch, |it| it.0);
+        let place = found.unwrap_or_else(|place| {
+            self.remote_usage.reserve_exact(1);
+            self.remote_usage.insert(place, (epoch, 0));
+            place
+        });
+        let remote_usage = &mut self.remote_usage[place].1;
         let before = clamped(*remote_usage);
         *remote_usage = (*remote_usage + u128::from(to)).saturating_sub(u128::from(from));
         let after = clamped(*remote_usage);
         if *remote_usage == 0 {
-            self.remote_usage.remove(&epoch);
+            self.remote_usage.remove(place);
         }
         if let Some(counter) = self.counter.as_ref().filter(|_| before != after) {
             counter.change_remote(epoch, before, after, now);
@@ -102,12 +121,10 @@ impl TrackedCounter {
             .counter
             .as_ref()
             .filter(|it| it.id().unit == Unit::Concurrent);
-        slots
-            .zip(self.limit_state())
-            .is_some_and(|(counter, limited)| {
-                let ended = self.published.saturating_sub(counter.own_total(now));
-                ended > 0 && counter.total(now).saturating_add(ended) >= limited.limit()
-            })
+        slots.zip(self.limit()).is_some_and(|(counter, limit)| {
+            let ended = self.published.saturating_sub(counter.own_total(now));
+            ended > 0 && counter.total(now).saturating_add(ended) >= limit
+        })
     }
 
     /// Updates the reservations of other nodes.
@@ -128,11 +145,11 @@ impl TrackedCounter {
         }
     }
 
-    /// Returns the usage of other nodes by epoch.
-    pub(crate) fn remote_usage(&self) -> impl Iterator<Item = (i64, u64)> {
-        self.remote_usage
-            .iter()
-            .map(|(epoch, remote_usage)| (*epoch, clamped(*remote_usage)))
+    /// Makes this node's usage by epoch, and the current usage of the others, the next baseline.
+    pub(super) fn note_baseline(&mut self, now: Duration, own: impl Iterator<Item = (i64, u64)>) {
+        let others = self.remote_usage.iter();
+        let others = others.map(|(epoch, usage)| (*epoch, clamped(*usage)));
+        self.baseline.note(now, own, others);
     }
 
     pub(crate) fn counter_id(&self) -> Option<&CounterId> {

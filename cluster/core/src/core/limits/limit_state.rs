@@ -1,6 +1,5 @@
 //! What is known of one limit, from one evaluation to the next.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use policy::{Enforcement, NodeAllowance};
@@ -9,13 +8,16 @@ use crate::core::partition::usage::{PartitionOvershoot, UnreachableUsage};
 use crate::enforcement::{Peak, Rate};
 use crate::origin::NodeKey;
 
+/// A counter is far from its limit while it has used less than one part in this many.
+const FAR_PARTS: u64 = 10;
+
 /// The state of a counter whose limit is known.
 #[derive(Debug)]
 pub(crate) struct LimitState {
     pub(super) limit: u64,
     pub(super) enforcement: Enforcement,
     pub(super) own: Rate,
-    pub(super) others: BTreeMap<NodeKey, Rate>,
+    pub(super) others: Vec<(NodeKey, Rate)>,
     pub(super) peak: Peak,
     /// The allowance that the counter has now.
     pub(super) fleet: Option<NodeAllowance>,
@@ -38,7 +40,7 @@ impl LimitState {
             limit,
             enforcement,
             own: Rate::default(),
-            others: BTreeMap::new(),
+            others: Vec::new(),
             peak: Peak::default(),
             fleet: None,
             overrun: ReservationOverrun::default(),
@@ -78,25 +80,44 @@ impl LimitState {
 
     /// Records that the usage of another node grew.
     pub(crate) fn add_other(&mut self, node: NodeKey, grown: u64, now: Duration) {
-        self.others.entry(node).or_default().add(grown, now);
+        let found = self.others.binary_search_by_key(&node, |it| it.0);
+        let place = found.unwrap_or_else(|place| {
+            self.others.insert(place, (node, Rate::default()));
+            place
+        });
+        self.others[place].1.add(grown, now);
     }
 
     /// Returns the usage per second of another node, or of this one.
     pub(crate) fn rate_of(&self, node: Option<NodeKey>, now: Duration) -> f64 {
-        let rate = node.map_or(Some(&self.own), |node| self.others.get(&node));
+        let rate = node.map_or(Some(&self.own), |node| {
+            Some(&self.others.iter().find(|it| it.0 == node)?.1)
+        });
         rate.map_or(0.0, |rate| rate.at_time(now))
     }
 
     /// Returns the usage of all nodes per second.
     pub(crate) fn rate(&self, now: Duration) -> f64 {
-        let others: f64 = self.others.values().map(|rate| rate.at_time(now)).sum();
-        self.own.at_time(now) + others
+        self.rates().map(|rate| rate.at_time(now)).sum()
     }
 
     /// Returns the sum of the most that each node has recently reported in one message.
     pub(super) fn burst(&self, now: Duration) -> f64 {
-        let others: f64 = self.others.values().map(|rate| rate.burst(now)).sum();
-        self.own.burst(now) + others
+        self.rates().map(|rate| rate.burst(now)).sum()
+    }
+
+    fn rates(&self) -> impl Iterator<Item = &Rate> {
+        self.others.iter().map(|(_, rate)| rate).chain([&self.own])
+    }
+
+    /// Returns true if a new state would serve as well: the counter is far from its limit, has not grown
+    /// lately, and nothing adds to its maximum overshoot. Most counters of end users are like that.
+    pub(super) fn is_at_rest(&self, total: u64, now: Duration) -> bool {
+        total < self.limit / FAR_PARTS
+            && self.rates().all(|rate| rate.has_rested(now))
+            && self.overrun.largest == 0
+            && self.partition_overshoot.is_zero()
+            && self.unreachable_usage.sum() == 0
     }
 
     /// Updates what unreachable nodes have used.

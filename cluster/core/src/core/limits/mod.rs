@@ -143,6 +143,14 @@ impl Core {
         } else {
             self.limit_evaluator.near.remove(&slot);
         }
+        // The status shows the states of the nearest limits.
+        if decision.quota.is_none()
+            && limited.is_at_rest(seen, now.mono)
+            && !self.limit_evaluator.nearest.contains(&slot)
+            && let Some(tracked) = self.counter_sync.counter_mut(slot)
+        {
+            tracked.drop_limit_state();
+        }
     }
 
     fn decide(
@@ -168,7 +176,7 @@ impl Core {
         let (limit, peak) = (limited.limit, limited.peak.at_time(now.mono));
         limited
             .others
-            .retain(|node, _| live.binary_search(node).is_ok());
+            .retain(|(node, _)| live.binary_search(node).is_ok());
         let (burst, overrun) = (limited.burst(now.mono), limited.largest_overrun());
         let makes_claims = limited.enforcement == Enforcement::Eventual && quota.is_none();
         let mut bound = match makes_claims && self.claims.are_exact(now.mono) {
@@ -205,11 +213,10 @@ impl LimitEvaluator {
         let Some(tracked) = counter_sync.counter(slot) else {
             return;
         };
-        let (Some(counter), Some(limited)) = (tracked.counter(), tracked.limit_state()) else {
+        let (Some(counter), Some(limit)) = (tracked.counter(), tracked.limit()) else {
             return;
         };
-        let parts =
-            u128::from(counter.total(now.wall)) * 1_000_000 / u128::from(limited.limit.max(1));
+        let parts = u128::from(counter.total(now.wall)) * 1_000_000 / u128::from(limit.max(1));
         self.found
             .push((u64::try_from(parts).unwrap_or(u64::MAX), slot));
         if self.found.len() >= VIEW_LIMITS * 8 {

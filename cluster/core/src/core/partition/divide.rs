@@ -264,8 +264,7 @@ impl PartitionState {
 }
 
 fn limit(slot: Slot, counter_sync: &CounterSync) -> Option<u64> {
-    let limited = counter_sync.counter(slot)?.limit_state()?;
-    Some(limited.limit())
+    counter_sync.counter(slot)?.limit()
 }
 
 /// Returns what was used and reserved when nodes became unreachable, as far as it still counts.

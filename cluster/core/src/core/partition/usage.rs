@@ -34,17 +34,13 @@ pub(crate) struct PartitionOvershoot {
 /// Totals by epoch, at a moment since which every member has been heard.
 #[derive(Debug, Default)]
 pub(crate) struct Baseline {
-    confirmed: Option<Totals>,
-    candidate: Totals,
+    confirmed: Option<Box<[EpochUsage]>>,
+    candidate: Box<[EpochUsage]>,
     candidate_at: Option<Duration>,
 }
 
-/// This node's totals and the others', by epoch.
-#[derive(Debug, Default)]
-struct Totals {
-    own: Vec<(i64, u64)>,
-    others: Vec<(i64, u64)>,
-}
+/// An epoch, and a part of the usage in it.
+type EpochUsage = (i64, BaselineUsage);
 
 /// Usage of a counter, reservations included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,8 +70,17 @@ impl Baseline {
     }
 
     /// Makes the current totals the next candidate, and confirms the previous one.
-    pub(crate) fn note(&mut self, now: Duration, own: Vec<(i64, u64)>, others: Vec<(i64, u64)>) {
-        let before = std::mem::replace(&mut self.candidate, Totals { own, others });
+    pub(crate) fn note(
+        &mut self,
+        now: Duration,
+        own: impl Iterator<Item = (i64, u64)>,
+        others: impl Iterator<Item = (i64, u64)>,
+    ) {
+        let own = own.map(|(epoch, own)| (epoch, BaselineUsage { own, all: own }));
+        let others = others.map(|(epoch, all)| (epoch, BaselineUsage { own: 0, all }));
+        // Every counter has a baseline, so it gets an allocation of the exact size.
+        let totals = Vec::from_iter(own.chain(others)).as_slice().into();
+        let before = std::mem::replace(&mut self.candidate, totals);
         if self.candidate_at.replace(now).is_some() {
             self.confirmed = Some(before);
         }
@@ -84,20 +89,23 @@ impl Baseline {
     /// Returns the totals of the epochs that still count. Without a confirmed baseline the other
     /// nodes may not know this node's usage, so it is left out.
     pub(crate) fn live(&self, counts: impl Fn(i64) -> bool) -> BaselineUsage {
-        let sum = |totals: &[(i64, u64)]| {
-            let live = totals.iter().filter(|(epoch, _)| counts(*epoch));
-            live.fold(0_u64, |sum, (_, amount)| sum.saturating_add(*amount))
-        };
-        let (own, others) = match &self.confirmed {
-            Some(confirmed) => (sum(&confirmed.own), sum(&confirmed.others)),
-            None => (0, sum(&self.candidate.others)),
-        };
-        let all = own.saturating_add(others);
-        BaselineUsage { own, all }
+        let totals = self.confirmed.as_ref().unwrap_or(&self.candidate);
+        let mut sum = BaselineUsage::default();
+        for (_, usage) in totals.iter().filter(|(epoch, _)| counts(*epoch)) {
+            if usage.own == 0 || self.confirmed.is_some() {
+                sum.own = sum.own.saturating_add(usage.own);
+                sum.all = sum.all.saturating_add(usage.all);
+            }
+        }
+        sum
     }
 }
 
 impl PartitionOvershoot {
+    pub(crate) fn is_zero(&self) -> bool {
+        self.amount == 0 && self.taken == 0
+    }
+
     /// Updates the overshoot. During a partition, `partition` has both results of
     /// `Quota::overshoot`. `of_dead` is what dead nodes may use, and `times` how often nodes were
     /// declared dead. The usage leaves the window at `until`; `None` for requests in flight, whose
