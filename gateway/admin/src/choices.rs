@@ -194,7 +194,7 @@ pub(crate) async fn for_keys(
         has_access_profiles: live.has_access_profiles(),
         models,
         warnings,
-        gateway_url: gateway_url(&live.redacted, &headers),
+        gateway_url: gateway_url(&live.redacted.base, &headers),
     }))
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use gateway_config::RedactedFile;
 use gateway_telemetry::readiness::Degraded;
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
@@ -33,11 +34,12 @@ pub struct ReloadProblem {
 /// The configuration in use.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ConfigurationShown")]
-pub(crate) struct ConfigurationResponse {
+pub(crate) struct ConfigurationResponse<'a> {
     /// The revision of the configuration in this process.
     revision: u64,
     /// The configuration as written, secrets masked.
-    config: Value,
+    #[schemars(with = "Value")]
+    config: &'a RedactedFile,
 }
 
 /// A successful reload.
@@ -62,13 +64,13 @@ pub(crate) struct ReloadErrorResponse {
 /// Returns the configuration in use. `redacted` has its secrets masked already.
 pub(crate) async fn show(State(shared): State<AdminContext>, headers: HeaderMap) -> Response {
     let live = shared.state.live.load();
-    let tag = entity_tag(&live.redacted);
+    let tag = entity_tag(&*live.redacted);
     if is_unchanged(&headers, &tag) {
         return (StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response();
     }
     let body = ConfigurationResponse {
         revision: live.policy.revision(),
-        config: live.redacted.as_ref().clone(),
+        config: &live.redacted,
     };
     ([(header::ETAG, tag)], Json(body)).into_response()
 }

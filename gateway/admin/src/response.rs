@@ -10,7 +10,6 @@ use gateway_entities::PointerProblem;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 /// An error response: `{"error": {"type", "message"}}`. Its texts never contain
@@ -157,9 +156,19 @@ impl IntoResponse for ApiError {
     }
 }
 
+impl From<gateway_config::NoMemory> for ApiError {
+    fn from(error: gateway_config::NoMemory) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "no_memory",
+            error.to_string(),
+        )
+    }
+}
+
 /// A strong entity tag of `value`, quotes included.
-pub(crate) fn entity_tag(value: &Value) -> HeaderValue {
-    let digest = Sha256::digest(value.to_string().as_bytes());
+pub(crate) fn entity_tag(value: &impl Serialize) -> HeaderValue {
+    let digest = Sha256::digest(serde_json::to_vec(value).unwrap_or_default());
     let tag = format!("\"{}\"", hex::encode(&digest[..16]));
     HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))
 }

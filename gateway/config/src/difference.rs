@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use crate::encryption::mask_body;
 use crate::index::EntityKind;
 use crate::load::Document;
+use crate::redaction::{redacted, redacted_base};
 
 /// Most changes in one row of the audit log.
 pub const AUDITED_MAX: usize = 1_000;
@@ -39,13 +40,48 @@ struct Part<'a> {
 }
 
 pub fn between(before: &Document, after: &Document) -> Vec<ConfigChange> {
-    let sides = [before, after].map(|document| (masked(document), document.tree.to_json()));
+    let sides = [before, after].map(|document| {
+        let base = document.without_keys();
+        (masked(&base), base.tree.to_json())
+    });
+    let mut changes = Vec::new();
+    compare_sides("", &[], &sides, &mut changes);
+
+    // Keys are converted one pair at a time, because all of them as JSON would take 12 KB each.
+    const KEYS: &str = "virtual_keys";
+    let documents = [before, after];
+    let names =
+        documents.map(|it| Vec::from_iter(it.file.virtual_keys.iter().map(|key| key.name.clone())));
+    for (name, places) in pair_items(KEYS, &[KEYS], &names, &mut changes) {
+        let written = [0, 1].map(|side| {
+            let node = documents[side].items(&[KEYS]).get(places[side]);
+            node.map(|node| node.to_json()).unwrap_or_default()
+        });
+        if written[0] == written[1] {
+            continue;
+        }
+        let sides = [0, 1].map(|side| {
+            let key = documents[side].file.virtual_keys.get(places[side]);
+            let mut masked = key.map(redacted).unwrap_or_default();
+            mask_body(EntityKind::VirtualKey.store_word(), &mut masked);
+            (masked, written[side].clone())
+        });
+        compare_sides(&format!("{KEYS}[{name}]"), &[KEYS], &sides, &mut changes);
+    }
+    changes
+}
+
+/// Compares the masked and the written form of the old side with those of the new side.
+fn compare_sides(
+    path: &str,
+    fields: &[&str],
+    sides: &[(Value, Value); 2],
+    changes: &mut Vec<ConfigChange>,
+) {
     let [before, after] = sides
         .each_ref()
         .map(|(masked, written)| Part { masked, written });
-    let mut changes = Vec::new();
-    compare("", &[], before, after, &mut changes);
-    changes
+    compare(path, fields, before, after, changes);
 }
 
 /// Compares two decrypted bodies of an entity. A new or removed one is shown without its defaults.
@@ -66,18 +102,14 @@ pub fn of_entity(
             .flatten();
         let mut masked = complete.unwrap_or_else(|| written.clone());
         mask_body(kind.store_word(), &mut masked);
-        (masked, written)
+        (masked, written.clone())
     });
-    let [before, after] = sides
-        .each_ref()
-        .map(|(masked, written)| Part { masked, written });
     let section = kind.section().unwrap_or_default();
     let mut changes = Vec::new();
-    compare(
+    compare_sides(
         &format!("{}[{name}]", section.join(".")),
         section,
-        before,
-        after,
+        &sides,
         &mut changes,
     );
     changes
@@ -106,7 +138,7 @@ pub fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
 }
 
 fn masked(document: &Document) -> Value {
-    let mut file = crate::redacted(document);
+    let mut file = redacted_base(&document.file);
     for kind in EntityKind::ALL {
         let list = kind
             .section()
@@ -148,26 +180,7 @@ fn compare(
         }
         (Value::Array(old), Value::Array(new)) if old.iter().chain(new).all(Value::is_object) => {
             let names = [old, new].map(|items| names(path, items));
-            let [old, new] = names
-                .each_ref()
-                .map(|names| names.iter().zip(0..).collect::<BTreeMap<_, usize>>());
-            let order = |names: &[String]| {
-                names
-                    .iter()
-                    .filter(|it| old.contains_key(it) && new.contains_key(it))
-                    .cloned()
-                    .collect::<Value>()
-            };
-            if order(&names[0]) != order(&names[1]) {
-                note(
-                    &format!("{path} (order)"),
-                    order(&names[0]),
-                    order(&names[1]),
-                );
-            }
-            for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-                let [old, new] =
-                    [&old, &new].map(|places| *places.get(name).unwrap_or(&usize::MAX));
+            for (name, [old, new]) in pair_items(path, fields, &names, changes) {
                 compare(
                     &format!("{path}[{name}]"),
                     fields,
@@ -183,6 +196,37 @@ fn compare(
         }
         _ => {}
     }
+}
+
+/// Returns each name of the old or new list with its position in both; `usize::MAX` where it is missing.
+/// Notes a change if the items that both lists have are in another order.
+fn pair_items<'a>(
+    path: &str,
+    fields: &[&str],
+    names: &'a [Vec<String>; 2],
+    changes: &mut Vec<ConfigChange>,
+) -> BTreeMap<&'a String, [usize; 2]> {
+    let mut places = BTreeMap::new();
+    for (side, names) in names.iter().enumerate() {
+        for (place, name) in names.iter().enumerate() {
+            places.entry(name).or_insert([usize::MAX; 2])[side] = place;
+        }
+    }
+    let [before, after] = names.each_ref().map(|names| {
+        let shared = names
+            .iter()
+            .filter(|name| !places[name].contains(&usize::MAX));
+        shared.cloned().collect::<Value>()
+    });
+    if before != after {
+        changes.push(ConfigChange {
+            path: format!("{path} (order)"),
+            before,
+            after,
+            fields: fields.iter().copied().map(str::to_owned).collect(),
+        });
+    }
+    places
 }
 
 /// The names of a list's items, or their positions if they have no unique names.

@@ -19,6 +19,7 @@ pub mod file;
 pub mod index;
 pub mod live;
 pub mod load;
+mod memory_pool;
 pub mod permissions;
 pub mod placeholder;
 pub mod problem;
@@ -38,8 +39,9 @@ pub use gateway_identity as users;
 pub use gateway_prices as prices;
 pub use index::{EntityIndex, EntityKind};
 pub use load::{Document, load, load_parts, parse_all, read_sources};
+pub use memory_pool::{MemoryGrant, MemoryPool, MemoryUse, NoMemory};
 pub use problem::Problem;
-pub use redaction::redacted;
+pub use redaction::RedactedFile;
 pub use reference::{Environment, References, host_name, user_directory};
 pub use resolve::{
     ClusterSettings, ClusterTlsFiles, DanglingReferences, HubSettings, MemoryBudget,

@@ -28,7 +28,7 @@ use crate::prices::{ListedModel, PriceQuery, Pricing, is_same_model};
 use crate::prompts::PromptLibrary;
 use crate::sso::Issuer;
 use crate::users::{JwksCache, UserResolver, WorkloadResolver};
-use crate::{DanglingReferences, EntityIndex};
+use crate::{DanglingReferences, EntityIndex, MemoryGrant, MemoryPool, MemoryUse, RedactedFile};
 
 /// Everything a request needs, resolved from one revision of the configuration.
 /// A clone shares all parts.
@@ -77,7 +77,9 @@ pub struct LiveConfig {
     /// What is removed from calls of their tools.
     pub tool_redaction: Arc<ToolRedaction>,
     /// The configuration file as `GET /api/config` shows it, secrets masked.
-    pub redacted: Arc<serde_json::Value>,
+    pub redacted: Arc<RedactedFile>,
+    /// The memory for large work; see [`LiveConfig::memory_grant`].
+    pub memory: Arc<MemoryPool>,
     /// Entities as they can be read and written, of the file and of the API.
     pub entries: EntityIndex,
     /// Virtual keys that name entities unknown to this node, and why. In `policy`
@@ -103,6 +105,11 @@ pub struct Destination<'a> {
 }
 
 impl LiveConfig {
+    /// Returns an empty grant, which large work must grow before it allocates.
+    pub fn memory_grant(&self, usage: MemoryUse) -> MemoryGrant {
+        self.memory.grant(usage, self.bounds.max_memory)
+    }
+
     pub fn destination(&self, id: ModelId) -> Destination<'_> {
         let model = self.policy.model(id);
         Destination {

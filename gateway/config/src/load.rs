@@ -12,6 +12,7 @@ use std::{fmt, fs, io};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use crate::MemoryGrant;
 use crate::file::ConfigFile;
 use crate::index::EntityKind;
 use crate::problem::{FieldPath, Problem};
@@ -67,6 +68,16 @@ impl Document {
         }
     }
 
+    /// Returns a copy without the virtual keys.
+    pub(crate) fn without_keys(&self) -> Self {
+        Self {
+            file: self.file.without_keys(),
+            tree: self.tree.without("virtual_keys"),
+            pending: Vec::new(),
+            ignored: Vec::new(),
+        }
+    }
+
     /// Returns true if the document contains the field at `path`.
     pub(crate) fn has(&self, path: &FieldPath) -> bool {
         self.tree.has(path)
@@ -99,6 +110,11 @@ impl fmt::Debug for Document {
 /// Reads and parses the file, or the directory's `*.yaml`, at `path`. References
 /// are not read.
 pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
+    load_within(path, &mut MemoryGrant::default())
+}
+
+/// Like [`load`], on a node that serves requests. See [`parse_within`].
+pub fn load_within(path: &Path, memory: &mut MemoryGrant) -> Result<Document, Vec<Problem>> {
     let files = sources(path).map_err(|error| vec![unreadable(path, &error)])?;
     if files.is_empty() {
         let none = io::Error::other("the directory has no *.yaml file");
@@ -113,7 +129,7 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
             Err(error) => problems.push(unreadable(&file, &error)),
         }
     }
-    match parse_all(&texts) {
+    match parse_within(&texts, memory) {
         Ok(_) if !problems.is_empty() => Err(problems),
         Ok(document) => Ok(Document {
             ignored,
@@ -182,12 +198,21 @@ fn move_roles(tree: &mut ConfigNode) {
 
 /// Parses texts as if they were files with these names.
 pub fn parse_all(texts: &[(PathBuf, String)]) -> Result<Document, Vec<Problem>> {
+    parse_within(texts, &mut MemoryGrant::default())
+}
+
+/// Like [`parse_all`], and grows `memory` by what it takes to check and resolve the document.
+pub fn parse_within(
+    texts: &[(PathBuf, String)],
+    memory: &mut MemoryGrant,
+) -> Result<Document, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut roots = Vec::new();
     for (file, text) in texts {
         let file: Arc<Path> = Arc::from(file.as_path());
-        match parse(&file, text) {
+        match parse(&file, text, memory) {
             Ok(root) => roots.push(root),
+            Err(refusal) if memory.was_refused() => return Err(refusal),
             Err(more) => problems.extend(more),
         }
     }
@@ -287,7 +312,8 @@ fn has_extension(file: &Path, extensions: &[&str]) -> bool {
 pub fn has_version(path: &Path) -> bool {
     let mut texts = read_sources(path).into_iter().flatten();
     texts.any(|(file, text)| {
-        parse(&file.into(), &text).is_ok_and(|it| it.entry("version").is_some())
+        parse(&file.into(), &text, &mut MemoryGrant::default())
+            .is_ok_and(|it| it.entry("version").is_some())
     })
 }
 

@@ -4,16 +4,76 @@
 //! into free text: the query of a URL, the arguments of an MCP program and the parameters of a
 //! guardrail. Tyr cannot recognize a secret there, so it masks every text value and keeps the names.
 
+use serde::{Serialize, Serializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::Document;
 use crate::encryption::MASK;
+use crate::index::EntityKind;
 
-/// The document with all defaults, secrets as `***` and references as written.
-pub fn redacted(document: &Document) -> Value {
-    let mut file = serde_json::to_value(&document.file)
+/// A document with all defaults, secrets as `***` and references as written.
+#[derive(Debug, Default)]
+pub struct RedactedFile {
+    /// Everything except the virtual keys.
+    pub base: Value,
+    /// A key takes a tenth of the memory as text that it takes as a `Value`.
+    keys: Vec<Box<RawValue>>,
+}
+
+impl RedactedFile {
+    pub fn of(document: &Document) -> Self {
+        let keys = document.file.virtual_keys.iter().map(redacted);
+        Self::new(redacted_base(&document.file.without_keys()), keys)
+    }
+
+    /// Joins parts that are masked already. `base` has an empty list of `virtual_keys`.
+    pub fn new(base: Value, keys: impl IntoIterator<Item = Value>) -> Self {
+        let keys = keys
+            .into_iter()
+            .flat_map(|key| serde_json::value::to_raw_value(&key));
+        Self {
+            base,
+            keys: keys.collect(),
+        }
+    }
+
+    /// Returns the entity at this position in the section of its kind.
+    pub fn entity(&self, kind: EntityKind, index: usize) -> Option<Value> {
+        if kind == EntityKind::VirtualKey {
+            return serde_json::from_str(self.keys.get(index)?.get()).ok();
+        }
+        let section = kind.section()?.iter();
+        let list = section.fold(&self.base, |value, name| &value[*name]);
+        Some(list.get(index).unwrap_or(list).clone())
+    }
+}
+
+impl Serialize for RedactedFile {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeMap;
+        let mut file = serializer.serialize_map(None)?;
+        for (name, section) in self.base.as_object().into_iter().flatten() {
+            if name == "virtual_keys" {
+                file.serialize_entry(name, &self.keys)?;
+            } else {
+                file.serialize_entry(name, section)?;
+            }
+        }
+        file.end()
+    }
+}
+
+/// Returns a part of a file with its secrets and the queries of its URLs masked.
+pub(crate) fn redacted(part: &impl Serialize) -> Value {
+    let mut part = serde_json::to_value(part)
         .expect("the configuration serializes to JSON: all map keys are strings");
-    mask_texts(&mut file, mask_url);
+    mask_texts(&mut part, mask_url);
+    part
+}
+
+pub(crate) fn redacted_base(file: &crate::file::ConfigFile) -> Value {
+    let mut file = redacted(file);
     mask_field(&mut file, "providers", "/health_check/path", mask_query);
     mask_field(&mut file, "mcp_servers", "/args", mask_argument);
     mask_field(&mut file, "guardrails", "/parameters", |text| {

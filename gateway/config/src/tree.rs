@@ -126,6 +126,25 @@ impl ConfigNode {
         }
     }
 
+    /// Returns a copy without the field `name`.
+    pub(crate) fn without(&self, name: &str) -> Self {
+        let value = match &self.value {
+            Value::Map(entries) => Value::Map(
+                entries
+                    .iter()
+                    .filter(|it| it.key != name)
+                    .cloned()
+                    .collect(),
+            ),
+            other => other.clone(),
+        };
+        Self {
+            file: Arc::clone(&self.file),
+            line: self.line,
+            value,
+        }
+    }
+
     /// The names of the fields of a mapping.
     pub fn field_names(&self) -> impl Iterator<Item = &str> {
         let entries = match &self.value {

@@ -14,6 +14,8 @@ use crate::problem::{FieldPath, Problem};
 use crate::schema::{Compiled, entity_validator, validator};
 use crate::tree::{ConfigNode, Value};
 
+const KEYS: &str = "virtual_keys";
+
 /// The result of validating a document by the schema.
 #[derive(Default)]
 pub(crate) struct SchemaReport {
@@ -26,31 +28,25 @@ pub(crate) struct SchemaReport {
 
 /// Validates a document by the schema.
 pub(crate) fn validate(root: &ConfigNode) -> SchemaReport {
-    verdict(root, validator())
+    let mut findings = Findings::new(root, validator());
+    let Some(Value::List(keys)) = root.entry(KEYS).map(|entry| &entry.node.value) else {
+        findings.check(&root.to_json());
+        return findings.finish();
+    };
+    // One key at a time, because as JSON all of them would take twice the memory of the tree.
+    findings.check(&root.without(KEYS).to_json());
+    for (index, key) in keys.iter().enumerate() {
+        findings.first_key = index;
+        findings.check(&serde_json::json!({"version": 1, KEYS: [key.to_json()]}));
+    }
+    findings.finish()
 }
 
 /// Validates an entity of the API by the schema of its kind.
 pub fn validate_entity(kind: EntityKind, root: &ConfigNode) -> Vec<Problem> {
-    verdict(root, entity_validator(kind)).problems
-}
-
-fn verdict(root: &ConfigNode, compiled: &Compiled) -> SchemaReport {
-    let json = root.to_json();
-    let mut findings = Findings {
-        root,
-        compiled,
-        problems: Vec::new(),
-        unknown: Vec::new(),
-        others: false,
-    };
-    for error in compiled.validator.iter_errors(&json) {
-        findings.add(&error);
-    }
-    let mut problems = findings.problems;
-    problems.sort_by(|a, b| (&a.file, a.line, &a.path).cmp(&(&b.file, b.line, &b.path)));
-    problems.dedup();
-    let unknown = (!findings.others).then_some(findings.unknown);
-    SchemaReport { problems, unknown }
+    let mut findings = Findings::new(root, entity_validator(kind));
+    findings.check(&root.to_json());
+    findings.finish().problems
 }
 
 struct Findings<'a> {
@@ -59,9 +55,36 @@ struct Findings<'a> {
     problems: Vec<Problem>,
     unknown: Vec<FieldPath>,
     others: bool,
+    /// The position in the document of the first virtual key of the JSON that is being checked.
+    first_key: usize,
 }
 
-impl Findings<'_> {
+impl<'a> Findings<'a> {
+    fn new(root: &'a ConfigNode, compiled: &'a Compiled) -> Self {
+        Findings {
+            root,
+            compiled,
+            problems: Vec::new(),
+            unknown: Vec::new(),
+            others: false,
+            first_key: 0,
+        }
+    }
+
+    fn check(&mut self, json: &Json) {
+        for error in self.compiled.validator.iter_errors(json) {
+            self.add(&error);
+        }
+    }
+
+    fn finish(self) -> SchemaReport {
+        let mut problems = self.problems;
+        problems.sort_by(|a, b| (&a.file, a.line, &a.path).cmp(&(&b.file, b.line, &b.path)));
+        problems.dedup();
+        let unknown = (!self.others).then_some(self.unknown);
+        SchemaReport { problems, unknown }
+    }
+
     fn add(&mut self, error: &ValidationError<'_>) {
         let path = self.field_path(error.instance_path().as_str());
         match error.kind() {
@@ -109,7 +132,14 @@ impl Findings<'_> {
             let token = token.replace("~1", "/").replace("~0", "~");
             let (next, below) = match node.map(|node| &node.value) {
                 Some(Value::List(items)) => {
-                    let index = token.parse().unwrap_or(usize::MAX);
+                    let offset = if path.segments().len() == 1 {
+                        self.first_key
+                    } else {
+                        0
+                    };
+                    let index = token
+                        .parse()
+                        .map_or(usize::MAX, |index: usize| index + offset);
                     (path.index(index), items.get(index))
                 }
                 _ => {

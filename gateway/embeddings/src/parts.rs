@@ -51,7 +51,8 @@ pub fn split(
         api => api,
     };
     let encoding = take_option(&mut request, "encoding_format", "`float` or `base64`")?;
-    let mut options = json!({"dimensions": take_dimensions(&mut request, profile)?});
+    let dimensions = take_dimensions(&mut request, profile)?;
+    let mut options = json!({"dimensions": dimensions});
     for name in vendor_options(api) {
         options[*name] =
             take_option::<Value>(&mut request, name, "a JSON value")?.unwrap_or_default();
@@ -80,6 +81,7 @@ pub fn split(
         reader: PartReader {
             api,
             encoding: encoding.unwrap_or_default(),
+            dimensions: dimensions.map(NonZeroU32::get).or(profile.fixed_dimensions),
         },
         notes,
     })

@@ -11,11 +11,16 @@ use crate::request::Encoding;
 /// Cohere's bodies have no usage, but Bedrock adds this header.
 const BEDROCK_TOKENS: &str = "x-amzn-bedrock-input-token-count";
 
+/// The length of the longest vectors of the known models.
+const DIMENSIONS_MAX: u32 = 3_072;
+
 /// Reads the responses to the parts of one request.
 #[derive(Clone, Copy, Debug)]
 pub struct PartReader {
     pub(crate) api: EmbeddingApi,
     pub(crate) encoding: Encoding,
+    /// The length of each vector, if the request or the model's profile states it.
+    pub(crate) dimensions: Option<u32>,
 }
 
 /// What a provider has returned for one part.
@@ -28,6 +33,19 @@ pub struct PartResponse {
 }
 
 impl PartReader {
+    /// Estimates the most memory that the vectors of `texts` take, while the provider's responses for
+    /// `in_flight` of them are being read.
+    pub fn likely_peak_bytes(self, texts: usize, in_flight: usize) -> u64 {
+        // Bytes per number. Google indents each number on a line of its own.
+        const RECEIVED: u64 = 24;
+        let encoded = match self.encoding {
+            Encoding::Float => 13,
+            Encoding::Base64 => 6,
+        };
+        let dimensions = u64::from(self.dimensions.unwrap_or(DIMENSIONS_MAX));
+        dimensions * (2 * encoded * texts as u64 + RECEIVED * in_flight as u64)
+    }
+
     /// Returns `None` unless the response has one vector for each text.
     pub fn read(self, headers: &HeaderMap, body: &[u8], text_count: usize) -> Option<PartResponse> {
         let body = body.trim_ascii();
@@ -87,13 +105,12 @@ impl PartReader {
         }
         Some(match self.encoding {
             // The provider's digits stay as they are, without Google's indentation.
-            Encoding::Float => str::from_utf8(vector)
-                .ok()?
-                .split_ascii_whitespace()
-                .collect(),
+            Encoding::Float => {
+                Vec::from_iter(str::from_utf8(vector).ok()?.split_ascii_whitespace()).concat()
+            }
             Encoding::Base64 => {
                 let bytes: Vec<u8> = numbers.into_iter().flat_map(f32::to_le_bytes).collect();
-                format!("\"{}\"", STANDARD.encode(bytes))
+                ["\"", &STANDARD.encode(bytes), "\""].concat()
             }
         })
     }
@@ -113,7 +130,10 @@ fn count(number: &[u8]) -> Option<u64> {
 
 /// Writes OpenAI's response. `vectors` are those of [`PartResponse`], in the order of the texts.
 pub fn write_response(model: &str, vectors: Vec<String>, tokens: u64) -> String {
-    let mut response = String::from(r#"{"object":"list","data":["#);
+    // A string that grew as needed would hold up to three times its size while it moves.
+    let size: usize = vectors.iter().map(|vector| vector.len() + 64).sum();
+    let mut response = String::with_capacity(size + 6 * model.len() + 256);
+    response += r#"{"object":"list","data":["#;
     for (index, vector) in vectors.into_iter().enumerate() {
         if index > 0 {
             response.push(',');

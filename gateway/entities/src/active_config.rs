@@ -57,7 +57,7 @@ pub(crate) struct ActiveConfigState {
     /// The settings that the node was started with.
     pub(crate) startup: StartupConfig,
     /// The document in use.
-    pub(crate) document: Document,
+    pub(crate) document: Arc<Document>,
     /// Its keys for secrets at rest.
     pub(crate) ring: KeyRing,
     /// Recent deletions, so that late updates do not restore the entities.
@@ -77,6 +77,9 @@ pub(crate) struct ActiveConfigState {
     /// The revision at which the files were refused because of stored entities. They are read
     /// again when these have changed.
     pub(crate) refused_at: Option<u64>,
+    /// The bytes that were free when the files were refused for lack of memory. They are read again once
+    /// clearly more is free.
+    pub(crate) refused_with_free: Option<u64>,
 }
 
 impl ActiveConfig {

@@ -285,9 +285,7 @@ fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> 
         });
     }
     let file_entity = live.entries.file_entity(kind, name)?;
-    let section = kind.section()?.iter();
-    let list = section.fold(&*live.redacted, |value, name| &value[*name]);
-    let mut body = list.get(file_entity.index).unwrap_or(list).clone();
+    let mut body = live.redacted.entity(kind, file_entity.index)?;
     if kind.is_single() {
         body["name"] = name.into();
     }

@@ -21,13 +21,17 @@ use crate::{EntityKind, EntityService};
 use gateway_config::difference::{self, ConfigChange};
 use gateway_config::encryption::KeyRing;
 use gateway_config::live::LiveConfig;
+use gateway_config::load::parse_within;
 use gateway_config::reference::is_reference;
 use gateway_config::resolve::{self, DryRun, ResolveContext, Tolerate};
 use gateway_config::schema::takes_references;
-use gateway_config::{Document, Problem, References, Resolved, parse_all};
+use gateway_config::{Document, MemoryGrant, Problem, References, Resolved};
 
 /// The most that the references of a proposed file may make the node read.
 const REFERENCED_BYTES_MAX: usize = 64 << 20;
+
+/// The memory of one key of the file in a sandbox.
+const SANDBOX_KEY_BYTES: usize = 2_048;
 
 /// A valid file, compared with the one in use.
 #[derive(Debug)]
@@ -38,6 +42,8 @@ pub struct Preview {
     pub warnings: Vec<String>,
     pub current: PolicySandbox,
     pub proposed: PolicySandbox,
+    /// The memory of both sandboxes.
+    pub memory: MemoryGrant,
 }
 
 /// The policy of a configuration, with counters of its own that start at zero.
@@ -52,15 +58,17 @@ pub struct PolicySandbox {
 impl Reloader {
     /// Checks files, given by name and text, together with the stored entities. Changes nothing. Blocks.
     pub fn preview(&self, files: &[(PathBuf, String)]) -> Result<Preview, Vec<Problem>> {
-        let document = parse_all(files)?;
+        let mut memory = self.memory_grant();
+        let document = parse_within(files, &mut memory)?;
         let environment = &self.running.parts.environment;
         let state = self.running.lock();
-        let in_use = state.document.clone();
+        let in_use = Arc::clone(&state.document);
         let environment_in_use = self.running.environment_in_use(&state);
         let startup = state.startup.clone();
         let ring = state.ring.clone();
         let live = self.running.live.load_full();
         drop(state);
+        reserve_file_keys(&mut memory, &in_use, 1)?;
 
         let warnings = self
             .sandbox(&document, References::Skip, &live, &ring)?
@@ -93,6 +101,7 @@ impl Reloader {
                 config: Arc::new(resolved.live),
                 ..proposed
             },
+            memory,
         })
     }
 
@@ -169,9 +178,14 @@ impl Reloader {
 }
 
 impl EntityService {
-    /// Prepares the replay of a planned apply. Blocks.
-    pub fn preview(&self, planned: PlannedApply) -> Result<Preview, Vec<Problem>> {
+    /// Prepares the replay of a planned apply. `memory` has that of its request. Blocks.
+    pub fn preview(
+        &self,
+        planned: PlannedApply,
+        mut memory: MemoryGrant,
+    ) -> Result<Preview, Vec<Problem>> {
         let state = self.running.lock();
+        reserve_file_keys(&mut memory, &state.document, 2)?;
         let environment = self.running.environment_in_use(&state);
         let reloader = Reloader {
             running: Arc::clone(&self.running),
@@ -200,6 +214,7 @@ impl EntityService {
             warnings: Vec::new(),
             current,
             proposed,
+            memory,
         })
     }
 }
@@ -244,6 +259,11 @@ impl PolicySandbox {
         policy.key_named(name).cloned()
     }
 
+    /// Returns the number of counters that end users have in the sandbox.
+    pub fn user_counters(&self) -> usize {
+        self.counters.user_counters()
+    }
+
     /// Frees the counters of end users whose windows have ended.
     pub fn drop_idle(&self, now: Timestamp) {
         self.counters.drop_idle(now);
@@ -254,6 +274,18 @@ impl std::fmt::Debug for PolicySandbox {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PolicySandbox").finish_non_exhaustive()
     }
+}
+
+/// Reserves the memory for this many sandboxes of the file in use.
+fn reserve_file_keys(
+    memory: &mut MemoryGrant,
+    in_use: &Document,
+    sandboxes: usize,
+) -> Result<(), Vec<Problem>> {
+    let bytes = in_use.file.virtual_keys.len() * SANDBOX_KEY_BYTES * sandboxes;
+    memory
+        .grow(bytes)
+        .map_err(|error| vec![Problem::of_file(&in_use.tree.file, error.to_string())])
 }
 
 fn context<'a>(running: &'a ActiveConfig, counters: &'a Arc<CounterTable>) -> ResolveContext<'a> {

@@ -16,15 +16,15 @@ use tokio::time::Interval;
 
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::{EntityService, EntityTombstones, audit_key};
-use gateway_config::difference;
 use gateway_config::encryption::KeyRing;
 use gateway_config::index::SideEffect;
 use gateway_config::live::LiveConfig;
-use gateway_config::load::{Document, fingerprint, load, sources};
+use gateway_config::load::{Document, fingerprint, load_within, sources};
 use gateway_config::prices::PriceList;
 use gateway_config::problem::{FieldPath, Problem};
 use gateway_config::reference::{Environment, FileValues, file_values};
 use gateway_config::resolve::{ResolveContext, Resolved, StartupConfig, base, resolve};
+use gateway_config::{MemoryGrant, MemoryUse, difference};
 
 /// A change of the configuration, reported before it takes effect.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +106,11 @@ pub struct Reloader {
 /// `EntityService::open` adds these once the node has a store.
 pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
     let mut referenced = BTreeSet::new();
-    let (seen, document) = parts.load(&mut referenced, &FileValues::new());
+    let (seen, document) = parts.load(
+        &mut referenced,
+        &FileValues::new(),
+        &mut MemoryGrant::default(),
+    );
     let document = document?;
     let file_values = file_values(&referenced);
     let resolved = resolve(&document, &parts.resolve_with(1, None))?;
@@ -114,7 +118,7 @@ pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
     let state = ActiveConfigState {
         revision: 1,
         startup: resolved.startup.clone(),
-        document,
+        document: Arc::new(document),
         ring: resolved.ring.clone(),
         tombstones: EntityTombstones::default(),
         file_keys: None,
@@ -123,6 +127,7 @@ pub fn start(parts: ReloaderParts) -> Result<InitialConfig, Vec<Problem>> {
         seen,
         settling: None,
         refused_at: None,
+        refused_with_free: None,
     };
     let running = Arc::new(ActiveConfig::new(parts, resolved.live, state));
     Ok(InitialConfig {
@@ -150,10 +155,13 @@ impl Reloader {
         let now = fingerprint_files(&self.running.parts.path, &state.referenced);
         if now == state.seen {
             state.settling = None;
-            if state
+            let has_new_entities = state
                 .refused_at
-                .is_none_or(|revision| revision == state.revision)
-            {
+                .is_some_and(|revision| revision != state.revision);
+            let has_more_memory = state
+                .refused_with_free
+                .is_some_and(|then| self.memory_grant().free() / 5 * 4 > then);
+            if !has_new_entities && !has_more_memory {
                 return FileCheck::Unchanged;
             }
         } else if state.settling != Some(now) {
@@ -237,17 +245,26 @@ impl Reloader {
         }
     }
 
+    pub(crate) fn memory_grant(&self) -> MemoryGrant {
+        self.running
+            .live
+            .load()
+            .memory_grant(MemoryUse::Administration)
+    }
+
     /// Reads, validates and activates the files.
     fn read(&self, state: &mut ActiveConfigState) -> Result<Reloaded, Vec<Problem>> {
         let parts = &self.running.parts;
-        let (seen, document) = parts.load(&mut state.referenced, &state.file_values);
+        let mut memory = self.memory_grant();
+        let (seen, document) = parts.load(&mut state.referenced, &state.file_values, &mut memory);
+        state.refused_with_free = memory.was_refused().then(|| memory.free());
         state.seen = seen;
         state.refused_at = None;
         state.settling = None;
         let read = document.and_then(|document| {
             let values = file_values(&document.referenced(&parts.environment));
             let resolved = self.resolve_with_files(state, &document, values)?;
-            Ok((document, resolved))
+            Ok((Arc::new(document), resolved))
         });
         match read {
             Ok((document, resolved)) => {
@@ -314,7 +331,7 @@ impl Reloader {
     fn rotate(&self, state: &mut ActiveConfigState, changed: &FileValues) -> bool {
         let mut values = state.file_values.clone();
         values.extend(changed.clone());
-        let document = state.document.clone();
+        let document = Arc::clone(&state.document);
         match self.resolve_with_files(state, &document, values) {
             Ok(resolved) => {
                 self.swap(state, document, resolved, |live| {
@@ -335,7 +352,7 @@ impl Reloader {
     fn swap(
         &self,
         state: &mut ActiveConfigState,
-        document: Document,
+        document: Arc<Document>,
         resolved: Resolved,
         event: fn(&LiveConfig) -> ConfigEvent<'_>,
     ) -> Reloaded {
@@ -412,16 +429,20 @@ impl ReloaderParts {
         &self,
         referenced: &mut BTreeSet<PathBuf>,
         in_use: &FileValues,
+        memory: &mut MemoryGrant,
     ) -> ([u8; 32], Result<Document, Vec<Problem>>) {
         let mut seen = fingerprint_files(&self.path, referenced);
-        let mut document = load(&self.path);
+        let mut document = load_within(&self.path, memory);
         if let Ok(first) = &document {
             let mut now = first.referenced(&self.environment);
             now.extend(in_use.keys().cloned());
             if now != *referenced {
                 *referenced = now;
                 seen = fingerprint_files(&self.path, referenced);
-                document = load(&self.path);
+                // The second document takes the memory of the first.
+                drop(document);
+                memory.release();
+                document = load_within(&self.path, memory);
             }
         }
         (seen, document)

@@ -59,6 +59,25 @@ fn each_user_of_a_trusted_sender_has_a_limit_of_its_own() {
 }
 
 #[test]
+fn users_beyond_the_bound_share_one_limit_and_raise_a_condition() {
+    let upstream = Upstream::chat();
+    let limits = "rate_limits: [{requests: 1, every: 1h}]";
+    let node = node(
+        &upstream,
+        &format!("trusted_from: [127.0.0.1], max_tracked: 1, {limits}"),
+    );
+    let of = |user: &str| node.ask(&chat().header("x-tyr-user", user)).status();
+    let is_raised = || {
+        node.shown("/api/status")
+            .to_string()
+            .contains("too_many_users")
+    };
+    assert_eq!((of("ann"), is_raised()), (200, false));
+    assert_eq!([of("bob"), of("eve")], [200, 429]);
+    assert!(is_raised());
+}
+
+#[test]
 fn a_name_in_an_untrusted_header_or_only_in_the_body_avoids_no_limit() {
     let upstream = Upstream::chat();
     let limits = "rate_limits: [{requests: 1, every: 1h}]";

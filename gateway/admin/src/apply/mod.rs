@@ -5,6 +5,7 @@
 
 mod authority;
 mod effects;
+pub(crate) mod memory;
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -99,6 +100,7 @@ pub(crate) async fn plan(
     Extension(caller): Extension<AdminCaller>,
     body: Bytes,
 ) -> Result<Json<ApplyPlan>, ApiError> {
+    let _grant = memory::for_body(&shared, &body)?;
     plan_of(&shared, &caller, OwnedProposal::Apply(parse(&body)?)).await
 }
 
@@ -107,6 +109,7 @@ pub(crate) async fn apply(
     Extension(caller): Extension<AdminCaller>,
     body: Bytes,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
+    let _grant = memory::for_body(&shared, &body)?;
     let body: ApplyBody = parse(&body)?;
     let length = body.watch.as_deref().map(watch::parse_length).transpose();
     let length = length.map_err(|error| ApiError::invalid(error.to_string()))?;
@@ -130,7 +133,9 @@ pub(crate) async fn plan_rollback(
     Extension(caller): Extension<AdminCaller>,
     id: PathName,
 ) -> Result<Json<ApplyPlan>, ApiError> {
-    plan_of(&shared, &caller, OwnedProposal::Rollback(id_of(id)?)).await
+    let id = id_of(id)?;
+    let _grant = memory::for_history(&shared, id)?;
+    plan_of(&shared, &caller, OwnedProposal::Rollback(id)).await
 }
 
 pub(crate) async fn rollback(
@@ -140,10 +145,12 @@ pub(crate) async fn rollback(
     body: Bytes,
 ) -> Result<Json<ApplyOutcome>, ApiError> {
     let body: RollbackBody = parse_or_default(&body)?;
+    let id = id_of(id?)?;
+    let _grant = memory::for_history(&shared, id)?;
     commit(
         &shared,
         &caller,
-        OwnedProposal::Rollback(id_of(id?)?),
+        OwnedProposal::Rollback(id),
         body.state,
         |_| None,
     )
@@ -215,6 +222,7 @@ pub(crate) async fn details(
         .into_iter()
         .find(|record| record.id == id)
         .ok_or(ApplyError::Unknown(id))?;
+    let _grant = memory::for_history(&shared, id)?;
     let changes = shared.read(move || changes_of_apply(&live, id)).await??;
     Ok(Json(ApplyDetails { record, changes }))
 }
@@ -241,11 +249,16 @@ pub(crate) async fn export(
 ) -> Result<Json<Export>, ApiError> {
     let live = shared.state.live.load_full();
     shared
-        .read(move || Json(exported(&live, &caller, query.source.as_deref())))
-        .await
+        .read(move || exported(&live, &caller, query.source.as_deref()).map(Json))
+        .await?
 }
 
-fn exported(live: &LiveConfig, caller: &AdminCaller, source: Option<&str>) -> Export {
+fn exported(
+    live: &LiveConfig,
+    caller: &AdminCaller,
+    source: Option<&str>,
+) -> Result<Export, ApiError> {
+    let mut grant = live.memory_grant(gateway_config::MemoryUse::Administration);
     let mut entities = Vec::new();
     for kind in EntityKind::ALL
         .into_iter()
@@ -271,6 +284,7 @@ fn exported(live: &LiveConfig, caller: &AdminCaller, source: Option<&str>) -> Ex
                 body,
             };
             if is_wanted && scope.sees(live, &view) {
+                grant.grow(memory::EXPORTED_BYTES)?;
                 entities.push(DesiredEntity {
                     kind: kind.path().to_owned(),
                     body: view.body,
@@ -278,7 +292,7 @@ fn exported(live: &LiveConfig, caller: &AdminCaller, source: Option<&str>) -> Ex
             }
         }
     }
-    Export { entities }
+    Ok(Export { entities })
 }
 
 pub(crate) fn service(entities: &dyn EntityBackend) -> Result<&EntityService, ApiError> {
@@ -301,6 +315,7 @@ impl From<ApplyError> for ApiError {
             ApplyError::Stale => ApiError::conflict("stale", message),
             ApplyError::Unknown(_) => ApiError::not_found(message),
             ApplyError::AlreadyUndone { .. } => ApiError::conflict("already_undone", message),
+            ApplyError::NoMemory(error) => error.into(),
             ApplyError::Write(error) => error.into(),
         }
     }

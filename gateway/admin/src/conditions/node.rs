@@ -21,6 +21,9 @@ pub const LEASES_STRANDED: &str = "leases_stranded";
 /// A failure that is not repeated ends after this time, as when its alert is over or another node sends it.
 const WEBHOOK_FAILURE_KEPT: std::time::Duration = std::time::Duration::from_secs(600);
 
+/// New end users may arrive only now and then, so the condition lasts this long after the latest one.
+const USER_OVERFLOW_KEPT: std::time::Duration = std::time::Duration::from_secs(300);
+
 /// The `degraded` values that webhooks receive. Most others accompany `node_down` or a rollout.
 const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Store, AlertKind::Store),
@@ -167,6 +170,23 @@ impl AdminContext {
         conditions.collect()
     }
 
+    fn user_overflow(&self, node: &str) -> Option<Condition> {
+        let latest = self.state.live.load().counters.users_overflowed_at()?;
+        let text = format!(
+            "Node {node} cannot count more end users, so new ones share the limits of one. Raise server.max_memory or governance.users.max_tracked."
+        );
+        (self.state.clock.now() < latest.plus(USER_OVERFLOW_KEPT)).then(|| Condition {
+            nodes: vec![node.to_owned()],
+            ..Condition::new(
+                AlertKind::Node,
+                "too_many_users",
+                node,
+                format!("users {node}"),
+                text,
+            )
+        })
+    }
+
     pub(super) fn node_conditions(&self, health: &ClusterResponse) -> Vec<Condition> {
         let problems = health.detail.iter().chain(&health.warnings);
         let mut conditions: Vec<_> = problems
@@ -181,6 +201,7 @@ impl AdminContext {
         });
         conditions.extend(holders.into_iter().map(stranded_leases));
         conditions.extend(self.webhook_conditions());
+        conditions.extend(self.user_overflow(&health.node));
         if let Some(cluster) = &self.state.cluster {
             let view = cluster.view();
             let down = view

@@ -15,9 +15,9 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
-use gateway_config::Problem;
 use gateway_config::difference::ConfigChange;
 use gateway_config::permissions::{AdminOperation, AdminResource};
+use gateway_config::{MemoryGrant, Problem};
 use gateway_entities::apply::{ApplyRequest, Proposal};
 use gateway_entities::preview::Preview;
 use policy::TimeZone;
@@ -92,6 +92,7 @@ pub(crate) async fn run(
     Extension(caller): Extension<AdminCaller>,
     body: Bytes,
 ) -> Result<Response, ApiError> {
+    let memory = apply::memory::for_body(&shared, &body)?;
     let request: PlanRequest = parse(&body)?;
     // The difference to an empty file is the whole configuration.
     caller.needs(AdminResource::Config, AdminOperation::Read)?;
@@ -117,7 +118,7 @@ pub(crate) async fn run(
     let (sender, receiver) = tokio::sync::watch::channel(Bytes::new());
     tokio::task::spawn_blocking(move || {
         let send = |line: PlanLine| sender.send(format!("{}\n", json!(line)).into()).is_ok();
-        let last = match preview(&shared, &caller, request) {
+        let last = match preview(&shared, &caller, request, memory) {
             Err(problems) => PlanLine::Invalid(problems),
             Ok(Preview {
                 changes,
@@ -125,6 +126,7 @@ pub(crate) async fn run(
                 mut warnings,
                 current,
                 proposed,
+                mut memory,
             }) => {
                 let budgets =
                     BudgetChanges::of_file(&current.config, &proposed.config, &shared.state);
@@ -135,7 +137,14 @@ pub(crate) async fn run(
                 let replay = since
                     .zip(shared.state.usage.as_deref())
                     .map(|(since, usage)| {
-                        replay::run([current, proposed], &changes, usage, since..now, send)
+                        replay::run(
+                            [current, proposed],
+                            &changes,
+                            usage,
+                            since..now,
+                            &mut memory,
+                            send,
+                        )
                     });
                 match replay.transpose() {
                     Ok(replay) => PlanLine::Plan(Box::new(Plan {
@@ -161,9 +170,14 @@ fn preview(
     shared: &AdminContext,
     caller: &AdminCaller,
     request: PlanRequest,
+    memory: MemoryGrant,
 ) -> Result<Preview, Vec<String>> {
     let preview = match &request.desired {
-        None => (shared.state.preview)(&Vec::from_iter(request.files)),
+        None => {
+            // Files are reserved for while they are parsed, because their aliases may expand.
+            drop(memory);
+            (shared.state.preview)(&Vec::from_iter(request.files))
+        }
         Some(_) if !request.files.is_empty() => {
             return Err(vec!["give either `files` or `desired`".to_owned()]);
         }
@@ -174,7 +188,7 @@ fn preview(
                 Proposal::Apply(desired),
                 &CallerAuthority::for_plan(shared, caller),
             );
-            service.preview(planned.map_err(|error| vec![error.to_string()])?)
+            service.preview(planned.map_err(|error| vec![error.to_string()])?, memory)
         }
     };
     preview.map_err(|problems| problems.iter().map(Problem::to_string).collect())

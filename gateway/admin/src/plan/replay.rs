@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster_store::UsageRecord;
+use gateway_config::MemoryGrant;
 use gateway_config::difference::ConfigChange;
 use gateway_entities::preview::PolicySandbox;
 use gateway_net::clock;
@@ -61,6 +62,9 @@ pub struct Replay {
     pub not_predicted: BTreeMap<String, String>,
 }
 
+/// The memory of one counter in a sandbox, which has no cells.
+const SANDBOX_COUNTER_BYTES: usize = 640;
+
 /// A replay in progress.
 struct Comparison {
     /// The current configuration, and the proposed one.
@@ -76,6 +80,7 @@ pub(super) fn run(
     changes: &[ConfigChange],
     usage: &dyn UsageReader,
     period: Range<Timestamp>,
+    memory: &mut MemoryGrant,
     report: impl Fn(PlanLine) -> bool,
 ) -> Result<Replay, UsageUnavailable> {
     let deadline = clock::monotonic() + TIME_MAX;
@@ -100,7 +105,7 @@ pub(super) fn run(
         gaps,
         calibration: Calibration::default(),
     };
-    comparison.add_period(usage, &period, |progress| {
+    comparison.add_period(usage, &period, memory, |progress| {
         report(PlanLine::Progress(progress)) && clock::monotonic() <= deadline
     })?;
     if is_relevant {
@@ -125,9 +130,10 @@ impl Comparison {
         &mut self,
         usage: &dyn UsageReader,
         period: &Range<Timestamp>,
+        memory: &mut MemoryGrant,
         may_continue: impl Fn(ReplayProgress) -> bool,
     ) -> Result<(), UsageUnavailable> {
-        let mut after = None;
+        let (mut after, mut reserved_counters) = (None, 0);
         for page in 1_u64.. {
             let records = usage.oldest(period, after.as_deref())?;
             let Some(last) = records.last() else {
@@ -143,6 +149,17 @@ impl Comparison {
             }
             after = Some(last.request_id.clone());
             self.replay.to = last.started_at.to_rfc3339();
+            // Clients choose the names of end users, so their counters grow with the period.
+            let counters: usize = self.sides.iter().map(|it| it.sandbox.user_counters()).sum();
+            let more = counters.saturating_sub(reserved_counters);
+            reserved_counters += more;
+            if memory.grow(more * SANDBOX_COUNTER_BYTES).is_err() {
+                self.gaps.add(
+                    "later requests",
+                    "the node has no memory to replay more end users",
+                );
+                return Ok(());
+            }
             if !may_continue(ReplayProgress {
                 requests: self.replay.requests,
                 at: self.replay.to.clone(),

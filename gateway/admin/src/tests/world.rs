@@ -395,6 +395,7 @@ pub(super) fn token(name: &str, rights: Permissions, value: &str) -> AdminToken 
 fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
     LiveConfig {
         discovered: Arc::default(),
+        memory: Arc::default(),
         content: Arc::default(),
         former_site_tokens: Default::default(),
         sites: Arc::default(),
@@ -434,17 +435,17 @@ fn live(admin_tokens: Vec<AdminToken>) -> LiveConfig {
         unresolved: RedBlackTreeMapSync::new_sync(),
         entity_conflict: None,
         dangling: Default::default(),
-        redacted: Arc::new(json!({
-            "version": 1,
-            "virtual_keys": [{
+        redacted: Arc::new(gateway_config::RedactedFile::new(
+            json!({"version": 1, "virtual_keys": []}),
+            [json!({
                 "name": "demo",
                 "value": "***",
                 "sha256": hex::encode(KeyHash::new(KEY_VALUE.as_bytes()).0),
                 "team": "search",
                 "rate_limits": [{"requests": 1000, "every": "1m"}],
                 "budgets": [{"limit_usd": 10, "every": "1d", "enforcement": "strict"}],
-            }],
-        })),
+            })],
+        )),
     }
 }
 

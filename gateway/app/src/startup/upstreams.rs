@@ -59,9 +59,8 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
         }
         let elapsed = now - evaluated;
         evaluated = now;
-        services
-            .overload
-            .set_memory(anonymous_bytes().unwrap_or_default());
+        let memory = anonymous_bytes().unwrap_or_default();
+        services.live.load().memory.set_measured(memory);
         for upstream in upstreams.iter() {
             upstream.maintain_health(elapsed, clock::monotonic());
             if let Some(checks) = upstream.due_checks(now) {

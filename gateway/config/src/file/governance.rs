@@ -173,7 +173,7 @@ pub struct Users {
     /// files and stored objects are exempt.
     pub required: bool,
     /// Maximum number of users that are counted individually. All further users share the counter
-    /// `user/(others)`.
+    /// `user/(others)`. The number is lower if a third of `server.max_memory` does not hold their counters.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_tracked: u32,
     /// JSON Web Tokens that name the user.

@@ -181,3 +181,39 @@ pub(crate) fn one() -> u32 {
 pub(crate) fn yes() -> bool {
     true
 }
+
+impl ConfigFile {
+    /// Returns a copy without the virtual keys, which may be a hundred times as large as the rest.
+    pub(crate) fn without_keys(&self) -> Self {
+        Self {
+            version: self.version,
+            revision: self.revision.clone(),
+            server: self.server.clone(),
+            admin: self.admin.clone(),
+            store: self.store.clone(),
+            retention: self.retention.clone(),
+            encryption: self.encryption.clone(),
+            providers: self.providers.clone(),
+            models: self.models.clone(),
+            customers: self.customers.clone(),
+            teams: self.teams.clone(),
+            virtual_keys: Vec::new(),
+            routing_rules: self.routing_rules.clone(),
+            prompts: self.prompts.clone(),
+            prompt_deployments: self.prompt_deployments.clone(),
+            mcp: self.mcp.clone(),
+            mcp_servers: self.mcp_servers.clone(),
+            mcp_tool_groups: self.mcp_tool_groups.clone(),
+            governance: self.governance.clone(),
+            telemetry: self.telemetry.clone(),
+            alerts: self.alerts.clone(),
+            cluster: self.cluster.clone(),
+            catalogue: self.catalogue.clone(),
+            hub: self.hub.clone(),
+            guardrails: self.guardrails.clone(),
+            access_profiles: self.access_profiles.clone(),
+            sites: self.sites.clone(),
+            site: self.site.clone(),
+        }
+    }
+}

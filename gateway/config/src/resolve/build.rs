@@ -356,6 +356,7 @@ impl PolicyBuilder<'_> {
         });
         let counters = Arc::clone(self.into.counters);
         UserLimits::new(templates.collect(), counters, plan.max_tracked)
+            .with_max_counters(plan.max_counters)
             .with_adjustments(of_users(self.entries))
     }
 }

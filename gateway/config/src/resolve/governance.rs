@@ -10,6 +10,7 @@ use policy::ScopeKind;
 
 use super::identity::{IssuerPlan, issuers};
 use super::limit::{LimitFields, ScopePlan, check_models, scope};
+use super::memory::MemoryBudget;
 use super::names::EntityNames;
 use super::url::parse_url;
 use super::{Checks, unknown};
@@ -39,6 +40,7 @@ pub(super) struct UsersPlan {
     pub(super) trusted_from: Vec<IpNet>,
     pub(super) required: bool,
     pub(super) max_tracked: usize,
+    pub(super) max_counters: usize,
     pub(super) token: Option<TokenPlan>,
     /// The template for the limits of each user.
     pub(super) scope: ScopePlan,
@@ -89,10 +91,14 @@ pub(super) fn governance(
         issuers: issuers(checks, &at.key("issuers"), &governance.issuers),
         models: models(checks, names, &at.key("models"), file),
         reserved: reserved(checks, names, &at.key("models"), file),
-        users: governance
-            .users
-            .as_ref()
-            .map(|users| self::users(checks, &at.key("users"), users)),
+        users: governance.users.as_ref().map(|users| {
+            self::users(
+                checks,
+                &at.key("users"),
+                users,
+                MemoryBudget::of(&file.server),
+            )
+        }),
     }
 }
 
@@ -169,7 +175,12 @@ fn reserved(
     reserved
 }
 
-fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
+fn users(
+    checks: &mut Checks<'_>,
+    at: &FieldPath,
+    users: &Users,
+    memory: MemoryBudget,
+) -> UsersPlan {
     let has_limits = !users.rate_limits.is_empty() || !users.budgets.is_empty();
     if users.trusted_from.is_empty() && users.jwt.is_none() {
         let message = "no client can identify a user: set `trusted_from` or `jwt`";
@@ -196,6 +207,7 @@ fn users(checks: &mut Checks<'_>, at: &FieldPath, users: &Users) -> UsersPlan {
         trusted_from: networks(checks, &at.key("trusted_from"), &users.trusted_from),
         required: users.required,
         max_tracked: users.max_tracked as usize,
+        max_counters: memory.user_counters(),
         token: users
             .jwt
             .as_ref()

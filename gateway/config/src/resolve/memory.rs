@@ -7,6 +7,8 @@ use crate::file::{ByteSize, Server};
 const MIB: u64 = 1 << 20;
 /// The rest of a container's memory is for the program's code, and the buffers of sockets and files.
 const CONTAINER_PERCENT: u64 = 90;
+/// What a counter of an end user takes on a node of a cluster, with its cells.
+const COUNTER_BYTES: u64 = 1_536;
 /// Version 1 of cgroups reports no limit as a number near 2^63.
 const NO_LIMIT_FROM: u64 = 1 << 60;
 
@@ -50,6 +52,11 @@ impl MemoryBudget {
     pub(super) fn cache(self, server: &Server) -> u64 {
         let size = server.cache_size.as_ref();
         size.map_or(self.part(8, 256), ByteSize::bytes)
+    }
+
+    /// The counters that all end users may have together.
+    pub(super) fn user_counters(self) -> usize {
+        usize::try_from(self.total / 3 / COUNTER_BYTES).unwrap_or(usize::MAX)
     }
 
     /// The prompts and responses that wait for the content log.

@@ -16,50 +16,17 @@ use crate::index::{EntityIndex, EntityKind, RecordKind};
 use crate::problem::{FieldPath, Problem, api_place};
 use crate::tree::{ConfigField, ConfigNode, Value};
 
-/// Virtual keys are not part of the base, so the section is left out.
-const LEFT_OUT: &str = "virtual_keys";
-
 /// Returns the document to resolve the base from.
 ///
 /// # Errors
 /// Reports stored entities that this version cannot deserialize.
 pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, Vec<Problem>> {
+    let Document { mut file, tree, .. } = document.without_keys();
     let mut merge = Merge {
-        tree: without_keys(&document.tree),
+        tree,
         own: &document.file,
         api,
         problems: Vec::new(),
-    };
-    let from = &document.file;
-    let mut file = ConfigFile {
-        version: from.version,
-        revision: from.revision.clone(),
-        server: from.server.clone(),
-        admin: from.admin.clone(),
-        store: from.store.clone(),
-        retention: from.retention.clone(),
-        encryption: from.encryption.clone(),
-        providers: from.providers.clone(),
-        models: from.models.clone(),
-        customers: from.customers.clone(),
-        teams: from.teams.clone(),
-        virtual_keys: Vec::new(),
-        routing_rules: from.routing_rules.clone(),
-        prompts: from.prompts.clone(),
-        prompt_deployments: from.prompt_deployments.clone(),
-        mcp: from.mcp.clone(),
-        mcp_servers: from.mcp_servers.clone(),
-        mcp_tool_groups: from.mcp_tool_groups.clone(),
-        governance: from.governance.clone(),
-        telemetry: from.telemetry.clone(),
-        alerts: from.alerts.clone(),
-        cluster: from.cluster.clone(),
-        catalogue: from.catalogue.clone(),
-        hub: from.hub.clone(),
-        guardrails: from.guardrails.clone(),
-        access_profiles: from.access_profiles.clone(),
-        sites: from.sites.clone(),
-        site: from.site.clone(),
     };
     for kind in EntityKind::ALL {
         if kind.is_base() {
@@ -219,21 +186,6 @@ fn placeholder(place: &Path) -> ConfigNode {
         file: Arc::from(place),
         line: 0,
         value: Value::Map(Vec::new()),
-    }
-}
-
-fn without_keys(tree: &ConfigNode) -> ConfigNode {
-    let value = match &tree.value {
-        Value::Map(entries) => {
-            let kept = entries.iter().filter(|entry| entry.key != LEFT_OUT);
-            Value::Map(kept.cloned().collect())
-        }
-        other => other.clone(),
-    };
-    ConfigNode {
-        file: Arc::clone(&tree.file),
-        line: tree.line,
-        value,
     }
 }
 

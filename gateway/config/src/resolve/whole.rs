@@ -105,7 +105,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         return Err(in_order(problems));
     }
     warnings.extend(replacement_warnings(document, &entries));
-    let redacted = crate::redacted(document);
+    let redacted = crate::RedactedFile::of(document);
     let document = merged.as_ref().unwrap_or(document);
     let (built, rest) = build_base(document, base, into, &entries)?;
     entries.set_names(Arc::new(rest.names));
@@ -134,6 +134,10 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         content: Arc::new(rest.content),
         tool_redaction: Arc::new(rest.tool_redaction),
         redacted: Arc::new(redacted),
+        memory: into
+            .previous
+            .map(|live| Arc::clone(&live.memory))
+            .unwrap_or_default(),
         entries,
         unresolved: unresolved.unwrap_or_default(),
         dangling,

@@ -184,7 +184,7 @@ fn a_provider_has_one_credential_with_the_name_of_its_cloud() {
             (1, 1)
         );
         assert!(upstream.cloud.is_some());
-        let shown = live.redacted["providers"][0]["auth"].to_string();
+        let shown = live.redacted.base["providers"][0]["auth"].to_string();
         assert!(
             shown.contains(name) && !shown.contains("secret-key"),
             "{shown}"

@@ -9,7 +9,7 @@ use policy::{CounterTable, Dialect, KeyHash, NanoUsd, PerMillion, PriceTermsRef,
 
 use super::{lines, resolved, variables};
 use crate::{
-    Environment, References, ResolveContext, StoreSettings, check, parse_all, redacted, resolve,
+    Environment, RedactedFile, References, ResolveContext, StoreSettings, check, parse_all, resolve,
 };
 
 const TEXT: &str = r#"
@@ -262,7 +262,7 @@ fn server_and_admin() {
 fn secrets_are_not_shown() {
     let texts = [(PathBuf::from("t.yaml"), TEXT.to_owned())];
     let document = parse_all(&texts).expect("it is right");
-    let shown = redacted(&document);
+    let shown = serde_json::json!(RedactedFile::of(&document));
     assert_eq!(
         shown["providers"][0]["keys"][0]["value"],
         "env.OPENAI_API_KEY"

@@ -12,6 +12,7 @@ use saphyr::Scalar;
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput, Tag};
 
 use super::{ConfigField, ConfigNode, Value};
+use crate::MemoryGrant;
 use crate::encoding::yaml_error;
 use crate::problem::{FieldPath, Problem};
 
@@ -21,11 +22,19 @@ const MAX_DEPTH: usize = 64;
 /// The memory for all copies of anchored values. Nested aliases could expand a small file to any size.
 const MAX_COPIED_MIB: usize = 64;
 
+/// A reload or plan takes this many times the memory of its tree: it also has the typed file, the form
+/// that the admin API shows, and the resolved entities.
+const PEAK_FACTOR: usize = 6;
+
 /// The field whose mappings supply the fields that its own mapping lacks.
 const MERGE_KEY: &str = "<<";
 
 /// Reads one file's text. `Err` holds everything that is wrong with it.
-pub(crate) fn parse(file: &Arc<Path>, text: &str) -> Result<ConfigNode, Vec<Problem>> {
+pub(crate) fn parse(
+    file: &Arc<Path>,
+    text: &str,
+    memory: &mut MemoryGrant,
+) -> Result<ConfigNode, Vec<Problem>> {
     let mut builder = Builder::new(Arc::clone(file));
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     // The parser ends a last line without a line break itself, and counts it.
@@ -38,6 +47,10 @@ pub(crate) fn parse(file: &Arc<Path>, text: &str) -> Result<ConfigNode, Vec<Prob
             Ok((event, span)) => {
                 if !builder.take(event, line_at(&span.start)) {
                     break;
+                }
+                let added = std::mem::take(&mut builder.added_bytes);
+                if let Err(error) = memory.grow(added * PEAK_FACTOR) {
+                    return Err(vec![Problem::of_file(file, error.to_string())]);
                 }
             }
             Err(error) => {
@@ -82,6 +95,8 @@ struct Builder {
     open_anchors: Vec<usize>,
     anchored: HashMap<usize, Value>,
     copied_bytes: usize,
+    /// By how much the tree has grown since memory was last reserved for it.
+    added_bytes: usize,
     root: Option<ConfigNode>,
     documents: usize,
     problems: Vec<Problem>,
@@ -95,6 +110,7 @@ impl Builder {
             open_anchors: Vec::new(),
             anchored: HashMap::new(),
             copied_bytes: 0,
+            added_bytes: 0,
             root: None,
             documents: 0,
             problems: Vec::new(),
@@ -109,6 +125,7 @@ impl Builder {
             Event::Scalar(text, style, anchor, tag) => {
                 self.refuse_tag(line, tag.as_deref());
                 let value = typed(&text, style);
+                self.added_bytes += text.len();
                 if !self.remember(anchor, line, &value) {
                     return false;
                 }
@@ -181,6 +198,7 @@ impl Builder {
 
     fn count_copy(&mut self, line: u32, bytes: usize) -> bool {
         self.copied_bytes += bytes;
+        self.added_bytes += bytes;
         let holds = self.copied_bytes <= MAX_COPIED_MIB << 20;
         if !holds {
             let message =
@@ -218,8 +236,10 @@ impl Builder {
 
     fn close(&mut self) -> bool {
         let (line, value) = match self.open.pop() {
-            Some(Open::List { line, items }) => (line, Value::List(items)),
-            Some(Open::Map { line, entries, .. }) => (line, Value::Map(self.merged(entries))),
+            Some(Open::List { line, items }) => (line, Value::List(exact(items))),
+            Some(Open::Map { line, entries, .. }) => {
+                (line, Value::Map(exact(self.merged(entries))))
+            }
             None => return true,
         };
         let anchor = self.open_anchors.pop().unwrap_or(0);
@@ -252,6 +272,7 @@ impl Builder {
 
     /// Puts a finished value where it belongs.
     fn add(&mut self, line: u32, value: Value) {
+        self.added_bytes += size_of::<ConfigField>();
         let node = ConfigNode {
             file: Arc::clone(&self.file),
             line,
@@ -319,6 +340,14 @@ impl Builder {
     }
 }
 
+/// Moves items to an allocation of their size. Most collections have one or two, and a `Vec` begins with
+/// room for four. `shrink_to_fit` would keep the allocation if half of it is used.
+fn exact<T>(mut items: Vec<T>) -> Vec<T> {
+    let mut exact = Vec::with_capacity(items.len());
+    exact.append(&mut items);
+    exact
+}
+
 /// Returns the memory of a value in bytes, and its depth.
 fn measure(value: &Value) -> (usize, usize) {
     let add = |(bytes, depth): (usize, usize), (name, node): (&str, &ConfigNode)| {
@@ -361,7 +390,12 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<ConfigNode, String> {
-        parse(&Path::new("t.yaml").into(), text).map_err(|problems| problems[0].to_string())
+        parse(
+            &Path::new("t.yaml").into(),
+            text,
+            &mut MemoryGrant::default(),
+        )
+        .map_err(|problems| problems[0].to_string())
     }
 
     #[test]

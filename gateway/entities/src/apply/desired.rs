@@ -14,6 +14,7 @@ use super::transaction::Transaction;
 use super::{ApplyError, ApplyRequest, Planner};
 use crate::body::invalid;
 use crate::{EntityKind, EntityWriteError, PointerProblem, shown};
+use gateway_config::MemoryUse;
 use gateway_config::problem::Problem;
 
 /// Bounds the transaction, and the responses that describe it.
@@ -33,6 +34,7 @@ impl Planner<'_> {
         check_request(request)?;
         let mut set = ChangeSet {
             source: request.source.clone(),
+            memory: self.live.memory_grant(MemoryUse::Administration),
             ..ChangeSet::default()
         };
         let mut positions = BTreeMap::new();
@@ -62,6 +64,7 @@ impl Planner<'_> {
                 Ok(compared) => {
                     set.unchanged += usize::from(compared.step.is_none());
                     set.steps.extend(compared.step);
+                    set.reserve_steps()?;
                     set.kept.extend(compared.kept);
                     set.warnings.extend(compared.warning);
                 }
@@ -84,6 +87,7 @@ impl Planner<'_> {
             if !positions.contains_key(&label(kind, name)) {
                 set.depend_on(self.live, kind, name);
                 set.steps.push(self.removal(request, kind, name)?);
+                set.reserve_steps()?;
             }
         }
         let revived = revived_secrets(self, &set.steps);

@@ -40,6 +40,9 @@ use gateway_config::index::RecordKind;
 use gateway_config::live::LiveConfig;
 use gateway_config::resolve::ResolveContext;
 
+/// The memory for planning and storing the change of one entity, measured with keys that have two limits.
+pub const CHANGE_BYTES: usize = 26 << 10;
+
 /// Attempts to store a transaction while other nodes store theirs.
 const ATTEMPTS: usize = 4;
 
@@ -159,6 +162,8 @@ pub enum ApplyError {
     Unknown(u64),
     #[error("apply {id} is already undone by {by}")]
     AlreadyUndone { id: u64, by: u64 },
+    #[error(transparent)]
+    NoMemory(#[from] gateway_config::NoMemory),
     #[error(transparent)]
     Write(#[from] EntityWriteError),
 }

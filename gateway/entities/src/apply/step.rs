@@ -85,9 +85,17 @@ pub(super) struct ChangeSet {
     pub(super) kept: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) state: Sha256,
+    /// The memory for the steps of an apply.
+    pub(super) memory: gateway_config::MemoryGrant,
 }
 
 impl ChangeSet {
+    /// Reserves the memory for planning and storing the steps so far.
+    pub(super) fn reserve_steps(&mut self) -> Result<(), gateway_config::NoMemory> {
+        self.memory
+            .grow_to((self.steps.len() * super::CHANGE_BYTES) as u64)
+    }
+
     /// Makes the plan stale once this entity changes.
     pub(super) fn depend_on(&mut self, live: &LiveConfig, kind: EntityKind, name: &str) {
         let revision = live

@@ -100,8 +100,8 @@ pub(super) async fn shed_load(
         let running = ctx.services.metrics.in_flight_now();
         overload::admit(
             session,
-            &ctx.services.overload,
             running,
+            ctx.live.memory.measured(),
             &ctx.live.bounds,
             &ctx.origin.timeline,
         )

@@ -37,11 +37,9 @@ thread_local! {
     static QUEUE: ThreadQueue = ThreadQueue::default();
 }
 
-/// What the threads of a node share to detect an overload.
+/// What the threads of a node share to prevent an overload.
 #[derive(Debug, Default)]
 pub struct Overload {
-    /// The memory of the process, in bytes.
-    memory: AtomicU64,
     /// The requests that go on although their clients have disconnected.
     completing: Arc<AtomicU64>,
 }
@@ -57,11 +55,6 @@ impl Drop for CompletionPermit {
 }
 
 impl Overload {
-    /// Records the memory of the process.
-    pub fn set_memory(&self, bytes: u64) {
-        self.memory.store(bytes, Ordering::Relaxed);
-    }
-
     /// Lets a request go on without its client, unless such requests take half of `max_requests`.
     /// Those at a provider that hangs would otherwise leave no room for other providers.
     pub(crate) fn permit_completion(&self, bounds: &RequestBounds) -> Option<CompletionPermit> {
@@ -69,17 +62,17 @@ impl Overload {
         let permit = CompletionPermit(Arc::clone(&self.completing));
         (others < bounds.max_requests / 2).then_some(permit)
     }
+}
 
-    /// Returns what the node has too much of for a new request. `running`: the requests in flight,
-    /// with the new one.
-    fn reason(&self, running: u64, bounds: &RequestBounds) -> Option<&'static str> {
-        if running > bounds.max_requests {
-            Some("too many requests are running on this node; retry later")
-        } else if self.memory.load(Ordering::Relaxed) > bounds.max_memory {
-            Some("this node has no memory left for new requests; retry later")
-        } else {
-            None
-        }
+/// Returns what the node has too much of for a new request. `running` counts the requests in flight,
+/// with the new one, and `memory` is that of the process in bytes.
+fn reason(running: u64, memory: u64, bounds: &RequestBounds) -> Option<&'static str> {
+    if running > bounds.max_requests {
+        Some("too many requests are running on this node; retry later")
+    } else if memory > bounds.max_memory {
+        Some("this node has no memory left for new requests; retry later")
+    } else {
+        None
     }
 }
 
@@ -99,12 +92,12 @@ pub fn delays_accept(open: usize) -> bool {
 /// kernel's backlog for so long that the clients behind them leave too.
 pub(crate) async fn admit(
     session: &ServerSession,
-    overload: &Overload,
     running: u64,
+    memory: u64,
     bounds: &RequestBounds,
     timeline: &Timeline,
 ) -> Result<(), RequestError> {
-    if let Some(message) = overload.reason(running, bounds) {
+    if let Some(message) = reason(running, memory, bounds) {
         return Err(refusal(message).into());
     }
     if QUEUE.with(|queue| queue.lock().try_admit()) {

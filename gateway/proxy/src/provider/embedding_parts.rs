@@ -3,12 +3,8 @@
 //! It lasts for all attempts at one model, so a retry sends only the parts without a response.
 //! Another model starts again, because vectors of different models cannot be compared.
 
-use std::sync::Arc;
-
+use gateway_config::{MemoryGrant, NoMemory};
 use gateway_embeddings::{Part, PartReader};
-
-use crate::state::held_bytes::HeldBytes;
-use crate::state::services::Services;
 
 /// The parts of one request, and the vectors that have arrived.
 pub(crate) struct EmbeddingParts {
@@ -18,20 +14,40 @@ pub(crate) struct EmbeddingParts {
     pub vectors: Vec<Vec<String>>,
     /// The tokens of the parts that have succeeded.
     pub tokens: u64,
-    /// Counts parts and vectors, so that a node that is full of them refuses new requests.
-    pub held: HeldBytes,
+    /// The memory for parts, vectors and the response.
+    pub memory: MemoryGrant,
 }
 
 impl EmbeddingParts {
-    pub(crate) fn new(requests: Vec<Part>, reader: PartReader, services: &Arc<Services>) -> Self {
-        let mut held = HeldBytes::new(services);
-        held.add(requests.iter().map(|part| part.body.len()).sum());
+    pub(crate) fn new(requests: Vec<Part>, reader: PartReader, memory: MemoryGrant) -> Self {
         EmbeddingParts {
             vectors: vec![Vec::new(); requests.len()],
             requests,
             reader,
             tokens: 0,
-            held,
+            memory,
         }
+    }
+
+    /// Reserves the likely memory before anything is sent, so that a refusal costs nothing. The model
+    /// may have fewer dimensions than assumed, so half of the node's memory is enough to begin.
+    pub(crate) fn reserve_estimate(
+        &mut self,
+        in_flight: usize,
+        max_memory: u64,
+    ) -> Result<(), NoMemory> {
+        let texts = |parts| {
+            self.requests
+                .iter()
+                .take(parts)
+                .map(|it| it.text_count)
+                .sum()
+        };
+        let likely = self
+            .reader
+            .likely_peak_bytes(texts(usize::MAX), texts(in_flight));
+        let sent: usize = self.requests.iter().map(|part| part.body.len()).sum();
+        self.memory
+            .grow_to((likely.saturating_add(sent as u64)).min(max_memory / 2))
     }
 }

@@ -226,7 +226,8 @@ impl ProviderRequest {
         let split = TRANSLATORS.run_if_large(self.body.len(), split).await?;
         self.path = split.path.into();
         self.ignored.extend(split.notes.header());
-        let parts = EmbeddingParts::new(split.parts, split.reader, &ctx.services);
+        let memory = ctx.live.memory_grant(gateway_config::MemoryUse::Response);
+        let parts = EmbeddingParts::new(split.parts, split.reader, memory);
         self.exchange = Exchange::Embeddings(Box::new(parts));
         Ok(())
     }

@@ -27,9 +27,7 @@ fn each_bound_refuses_new_requests() {
         (11, 0, Some("too many requests")),
         (1, 1_001, Some("no memory")),
     ] {
-        let overload = Overload::default();
-        overload.set_memory(memory);
-        let found = overload.reason(running, &bounds);
+        let found = super::reason(running, memory, &bounds);
         let is_right = match reason {
             None => found.is_none(),
             Some(reason) => found.is_some_and(|found| found.contains(reason)),

@@ -114,7 +114,10 @@ impl PartSender<'_> {
         parts: &mut EmbeddingParts,
         billed: &mut BilledTokens,
     ) -> Result<(), AttemptError> {
+        let reserved = parts.reserve_estimate(IN_FLIGHT_MAX, self.ctx.live.bounds.max_memory);
+        reserved.map_err(|_| AttemptError::NoMemory)?;
         let reader = parts.reader;
+        let texts: usize = parts.requests.iter().map(|part| part.text_count).sum();
         let mut unsent = parts.requests.iter().enumerate();
         let mut in_flight = FuturesUnordered::new();
         let mut first_failure = None;
@@ -144,9 +147,11 @@ impl PartSender<'_> {
                         billed.reported += tokens;
                     }
                     parts.tokens += response.tokens.unwrap_or(estimate);
-                    parts
-                        .held
-                        .add(response.vectors.iter().map(String::len).sum());
+                    // All vectors have about one size, and are in memory twice when the response is written.
+                    let size = response.vectors.first().map_or(0, String::len);
+                    if parts.memory.grow_to((2 * size * texts) as u64).is_err() {
+                        first_failure.get_or_insert(AttemptError::NoMemory);
+                    }
                     parts.vectors[index] = response.vectors;
                 }
                 Err(failure) => {

@@ -10,7 +10,7 @@ use http::response::Parts;
 use super::AttemptOutcome;
 use crate::provider::provider_error::{self, ErrorSource, ProviderError};
 use crate::provider::upstream_response::Body;
-use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::reply::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
 
 pub(crate) const KEPT_BY_GUARDRAIL: &str = "a guardrail keeps the request from its provider";
 pub(crate) const LIKELY_TO_FAIL: &str = "it has failed lately, so it comes last";
@@ -45,6 +45,8 @@ pub(crate) enum AttemptError {
     ClientLeft,
     /// This node shuts down, or has an internal error.
     Aborted,
+    /// This node has no memory to hold the response.
+    NoMemory,
     /// The provider wants no request yet.
     Paused(Duration),
     /// The provider is likely to fail, and was not asked.
@@ -145,6 +147,7 @@ impl AttemptError {
             Self::Hung => "no response before the client gave up",
             Self::ClientLeft => "the client has disconnected",
             Self::Aborted => "the gateway is shutting down",
+            Self::NoMemory => "this node has no memory left for so large a response; retry later",
             Self::Paused(_) => "its rate limit is reached, and it asked for a pause",
             Self::Avoided => LIKELY_TO_FAIL,
             Self::Full => "all its endpoints are at their capacity",
@@ -189,12 +192,15 @@ impl AttemptError {
             Self::Guardrail(refusal) => return ErrorReply::clone(refusal),
             Self::Send(SendError::Credential(_)) => provider_error::not_available(provider),
             Self::Send(_) => format!("cannot get a response from provider '{provider}'"),
+            Self::NoMemory => self.message(),
             other => format!("provider '{provider}': {}", other.message()),
         };
         let reason = self.outcome().reason;
         let mut reply = ErrorReply::new(reason.unwrap_or(ErrorReason::UpstreamFailed), message);
-        if let Self::Paused(pause) = self {
-            reply.retry_after = Some(*pause);
+        match self {
+            Self::Paused(pause) => reply.retry_after = Some(*pause),
+            Self::NoMemory => reply.retry_after = Some(SHED_RETRY),
+            _ => {}
         }
         reply.should_retry = match self {
             Self::Send(error) => Some(error.is_retryable()),

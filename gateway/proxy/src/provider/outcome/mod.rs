@@ -180,6 +180,12 @@ impl AttemptOutcome {
             },
             E::ClientLeft => abandoned(None, EndReason::ClientGone),
             E::Aborted => abandoned(Some(Concern::Node), EndReason::Shutdown),
+            // Another model's response would be as large. What the provider has served is billed.
+            E::NoMemory => Self {
+                action: Some(RetryAction::Stop),
+                is_billed: observed.is_relayed,
+                ..untried("no_memory", Concern::Node, ErrorReason::Overloaded)
+            },
             E::Paused(_) => untried(
                 "paused",
                 Concern::Credential,

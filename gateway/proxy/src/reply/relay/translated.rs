@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cluster_store::Phase;
+use gateway_config::MemoryUse;
 use gateway_protocol::meter::{Events, Meter};
 use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
 use gateway_protocol::vendor::FinishClass;
@@ -12,11 +13,18 @@ use policy::Usage;
 use super::guarded::StreamFilter;
 use super::{RelayEvent, ResponseRelay};
 use crate::provider::outcome::error::AttemptError;
+use crate::settlement::account::AttemptTarget;
 use crate::state::request_error::RequestError;
 use gateway_net::encoding::{Coding, ResponseDecoder};
 
 /// Largest response, and largest event of a stream, that is translated.
 const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
+
+/// A response that is read as a whole takes this many times its size while it is translated or checked.
+const PEAK_FACTOR: u64 = 4;
+
+/// Smaller responses are the usual ones, and the count of requests bounds their memory.
+const RESERVED_FROM: usize = 256 * 1024;
 
 /// Translates the events of a stream.
 #[derive(Debug)]
@@ -155,7 +163,7 @@ impl ResponseRelay<'_> {
             return Err(self.refuse(&AttemptError::Invalid("it cannot be decompressed")));
         };
         let mut tap = ResponseDecoder::new(coding);
-        let mut document = Vec::new();
+        let (mut document, mut memory) = (Vec::new(), None);
         self.arm();
         self.account.await_provider();
         loop {
@@ -172,6 +180,14 @@ impl ResponseRelay<'_> {
             }
             if document.len() > DOCUMENT_MAX {
                 return Err(self.refuse(&AttemptError::Invalid("it is too large")));
+            }
+            if document.len() >= RESERVED_FROM
+                && let Some(AttemptTarget { live, .. }) = &self.account.served
+            {
+                let memory = memory.get_or_insert_with(|| live.memory_grant(MemoryUse::Response));
+                if memory.grow_to(document.len() as u64 * PEAK_FACTOR).is_err() {
+                    return Err(self.refuse(&AttemptError::NoMemory));
+                }
             }
             if let Some(meter) = self.account.meter.as_mut().filter(|_| !self.is_metered) {
                 meter.on_chunk(&document[before..]);
