@@ -12,8 +12,11 @@ use super::resolution::DAY_MS;
 use super::statement::{SqlStore, Statement};
 use crate::error::StoreError;
 
-/// The most names in one statement.
+/// The most names in one lookup of the last use.
 const BATCH_KEYS: usize = 250;
+
+/// The most names by which the sums are filtered. It covers the machines of a full page of people.
+const FILTER_KEYS: usize = 5_000;
 
 /// A number that the store has for each key.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +69,7 @@ fn spend(keys: &[String], since: Timestamp) -> Statement {
         .push(" AND began_ms >= ")
         .push_number(since.0);
     // The sums have no index by key, so each further batch would read them all again.
-    if keys.len() <= BATCH_KEYS {
+    if keys.len() <= FILTER_KEYS {
         select
             .push(" AND virtual_key IN ")
             .push_list(keys.iter().map(String::as_str));
