@@ -66,6 +66,7 @@ mod guided_forms;
 mod harness;
 mod image_tool;
 mod import;
+mod intents;
 mod isolated;
 mod key_names;
 mod keys_state;

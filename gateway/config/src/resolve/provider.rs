@@ -638,9 +638,10 @@ fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi
         Some(false) => return ResponsesApi::Missing,
         None => {}
     }
-    // A server at another address may have the API that the vendor of this name lacks.
     let vendor = Vendor::of(checks.references, provider);
-    let name = vendor.name.filter(|_| vendor.is_direct);
+    let name = vendor
+        .name
+        .filter(|_| vendor.is_direct || vendor.is_hosted(Dialect::OpenAi));
     let known = provider.profile.as_deref().or(name).and_then(vendor::find);
     provider
         .server()

@@ -22,6 +22,15 @@ pub const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-versio
 /// Its value when the client sends none.
 pub const DEFAULT_VERSION: &str = "2023-06-01";
 
+/// From this version on, the API refuses `temperature`, `top_p` and `top_k` at every model.
+const WITHOUT_SAMPLING_FROM: &str = "2026-10-21";
+
+/// Returns true if the API version in a request's headers has no sampling parameters.
+pub fn refuses_sampling(headers: &http::HeaderMap) -> bool {
+    let version = headers.get(VERSION_HEADER);
+    version.is_some_and(|it| it.as_bytes() >= WITHOUT_SAMPLING_FROM.as_bytes())
+}
+
 /// The field by which a request has the provider keep its conversation.
 pub const THREAD: &str = "thread";
 

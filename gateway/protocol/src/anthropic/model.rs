@@ -1,6 +1,7 @@
 //! What the Claude models accept. The API refuses parameters that a model does not know.
 
-use crate::conversation::Target;
+use crate::conversation::{Effort, Target};
+
 /// A model, as far as its name tells what it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Model {
@@ -94,9 +95,14 @@ impl Model {
         self.is_adaptive() && (self.is_fable || !self.takes_forced_tools())
     }
 
-    /// It knows the effort `xhigh`.
-    pub(super) fn takes_xhigh(self) -> bool {
-        self.version >= (4, 7)
+    /// Returns the nearest effort that it knows, if it takes one.
+    pub(crate) fn effort(self, wanted: Effort) -> Option<Effort> {
+        self.takes_effort().then_some(match wanted {
+            Effort::None | Effort::Minimal => Effort::Low,
+            Effort::XHigh if self.version < (4, 7) => Effort::High,
+            Effort::Max if !self.is_adaptive() => Effort::High,
+            other => other,
+        })
     }
 
     /// It takes a `tool_choice` that forces a call.
@@ -115,7 +121,7 @@ impl Model {
     }
 
     /// It can be held to a JSON schema.
-    pub(super) fn takes_schemas(self) -> bool {
+    pub(crate) fn takes_schemas(self) -> bool {
         match self.is_at_bedrock {
             true => self.takes_schemas_at_bedrock(),
             false => self.is_claude && self.version >= (4, 1),

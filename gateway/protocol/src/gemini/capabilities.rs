@@ -6,7 +6,7 @@ use crate::conversation::{Effort, Reasoning};
 
 /// The rules of one model, by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Capabilities<'a> {
+pub(crate) struct Capabilities<'a> {
     name: &'a str,
     /// Major and minor version. `None`: not a Gemini model, such as Gemma.
     version: Option<(u32, u32)>,
@@ -25,7 +25,7 @@ pub(super) struct Thinking {
 
 impl<'a> Capabilities<'a> {
     /// `model`: the name at the provider, such as `gemini-3.8-flash`.
-    pub(super) fn of(model: &'a str) -> Self {
+    pub(crate) fn of(model: &'a str) -> Self {
         let name = model.rsplit('/').next().unwrap_or(model);
         let version = name.strip_prefix("gemini-").map(|rest| {
             let mut numbers = rest.split('-').next().unwrap_or_default().splitn(2, '.');
@@ -34,6 +34,15 @@ impl<'a> Capabilities<'a> {
             number().map_or((u32::MAX, 0), |major| (major, number().unwrap_or(0)))
         });
         Capabilities { name, version }
+    }
+
+    /// Its name is that of Gemini, with a version.
+    pub(crate) fn is_known(self) -> bool {
+        self.version.is_some_and(|(major, _)| major != u32::MAX)
+    }
+
+    pub(crate) fn thinks(self) -> bool {
+        self.is_since(2, 5)
     }
 
     fn is_since(self, major: u32, minor: u32) -> bool {
@@ -64,7 +73,7 @@ impl<'a> Capabilities<'a> {
     /// The configuration for an amount of reasoning. `None`: the default.
     pub(super) fn thinking(self, reasoning: Reasoning) -> Option<Thinking> {
         let is_default = reasoning == Reasoning::default();
-        if is_default || !self.is_since(2, 5) {
+        if is_default || !self.thinks() {
             return None;
         }
         let mut thinking = Thinking::default();
@@ -79,6 +88,25 @@ impl<'a> Capabilities<'a> {
         }
         thinking.include_thoughts = reasoning.is_shown && thinking.thinking_budget != Some(0);
         Some(thinking)
+    }
+
+    /// If the model refuses a client's thinking level or budget, returns the field and the JSON to send instead.
+    pub(crate) fn replacement(
+        self,
+        level: Option<&str>,
+        budget: Option<u64>,
+    ) -> Option<(&'static str, String)> {
+        let effort = level.and_then(Effort::parse);
+        if !self.is_third_generation() {
+            let sent = self.budget(budget.or(effort.map(Effort::budget_tokens))?);
+            return (effort.is_some() || Some(sent) != budget)
+                .then(|| ("thinkingBudget", sent.to_string()));
+        }
+        // These models still take budgets, but only those with the level `MINIMAL` take a budget of 0.
+        let off = (budget == Some(0) && !self.has_minimal()).then_some(Effort::None);
+        let sent = self.level(effort.or(off)?);
+        (!level.is_some_and(|it| it.eq_ignore_ascii_case(sent)))
+            .then(|| ("thinkingLevel", format!("\"{sent}\"")))
     }
 
     /// The model has the thinking level `MINIMAL`.

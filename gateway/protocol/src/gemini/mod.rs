@@ -30,6 +30,7 @@ pub(crate) use adapt::{
     sign_foreign_calls,
 };
 pub(crate) use binary::is_marked;
+pub(crate) use capabilities::Capabilities;
 pub(crate) use method::COUNTED;
 pub(crate) use method::{counted_request, path};
 pub use method::{endpoint_of_method, model_path, resource_name, with_model};

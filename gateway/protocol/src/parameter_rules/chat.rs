@@ -124,6 +124,8 @@ fn fit_openai(request: &mut Parameters<'_>) {
     if model == ReasoningModel::Unknown && !request.is_translated() {
         return;
     }
+    request.lower_to_maximum("max_tokens");
+    request.lower_to_maximum("max_completion_tokens");
     let wanted = effort(request);
     let must_not_reason = request.has_tools
         && model.reasons()

@@ -8,6 +8,7 @@
 //! vendor is known to refuse it.
 
 mod chat;
+mod gemini;
 mod messages;
 mod responses;
 #[cfg(test)]
@@ -16,6 +17,7 @@ mod tests;
 use std::borrow::Cow;
 use std::ops::Range;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 
@@ -24,9 +26,12 @@ use crate::json_index::JsonIndex;
 use crate::{ApiOperation, JsonObject, json_view};
 
 /// The fields that the rules read or change.
-const FIELDS: [&str; 22] = [
+const FIELDS: [&str; 26] = [
     "frequency_penalty",
+    "generationConfig",
+    "generation_config",
     "max_completion_tokens",
+    "max_output_tokens",
     "max_tokens",
     "metadata",
     "output_config",
@@ -40,6 +45,7 @@ const FIELDS: [&str; 22] = [
     "stop",
     "store",
     "stream_options",
+    "system",
     "temperature",
     "thinking",
     "tool_choice",
@@ -75,6 +81,35 @@ pub struct Splices {
     pub(crate) edits: Vec<(Range<usize>, Cow<'static, str>)>,
     /// The fields that are removed, renamed or replaced.
     pub fields: Vec<String>,
+}
+
+impl Splices {
+    /// Returns the changed body.
+    pub fn apply(mut self, body: &Bytes) -> Bytes {
+        if self.edits.is_empty() {
+            return body.clone();
+        }
+        // Two insertions at one place keep their order.
+        self.edits.sort_by_key(|(span, _)| (span.start, span.end));
+        let added: usize = self.edits.iter().map(|edit| edit.1.len()).sum();
+        let mut out = Vec::with_capacity(body.len() + added);
+        let mut copied = 0;
+        for (span, text) in &self.edits {
+            out.extend_from_slice(&body[copied..span.start]);
+            out.extend_from_slice(text.as_bytes());
+            copied = span.end;
+        }
+        out.extend_from_slice(&body[copied..]);
+        Bytes::from(out)
+    }
+}
+
+/// Fits a body that has no index yet, because Tyr has changed it. Returns it with the changed fields.
+pub fn fitted(body: &Bytes, fitting: Fitting<'_>) -> (Bytes, Vec<String>) {
+    let splices = JsonIndex::new(body).map(|index| splices(body, &index, fitting));
+    let mut splices = splices.unwrap_or_default();
+    let fields = std::mem::take(&mut splices.fields);
+    (splices.apply(body), fields)
 }
 
 impl<'a> Parameters<'a> {
@@ -116,12 +151,17 @@ impl<'a> Parameters<'a> {
         if endpoint == ApiOperation::ChatCompletions {
             chat::name_output_bound(self);
         }
-        if !self.is_translated() && profile.name.is_none() && !profile.uses_raw_predict {
+        // Only Google has its protocol, and the rules for it know its models by their names.
+        let is_known = profile.name.is_some()
+            || profile.uses_raw_predict
+            || endpoint == ApiOperation::GenerateContent;
+        if !self.is_translated() && !is_known {
             return;
         }
         match endpoint {
             ApiOperation::ChatCompletions => chat::fit(self),
             ApiOperation::Responses => responses::fit(self),
+            ApiOperation::GenerateContent => gemini::fit(self),
             _ => messages::fit(self),
         }
     }
@@ -134,10 +174,24 @@ impl<'a> Parameters<'a> {
         self.fields.value(name)?.parse().ok()
     }
 
-    /// Returns a text within an object, such as the `type` of `thinking`.
-    fn inner_text(&self, name: &str, inner: &str) -> Option<String> {
+    /// Returns the JSON of a field within an object, such as the `budget_tokens` of `thinking`.
+    fn inner(&self, name: &str, inner: &str) -> Option<&str> {
         let object = self.fields.value(name)?.as_bytes();
-        json_view::owned_text(json_view::field(object, inner.as_bytes())?)
+        str::from_utf8(json_view::field(object, inner.as_bytes())?).ok()
+    }
+
+    fn inner_text(&self, name: &str, inner: &str) -> Option<String> {
+        json_view::owned_text(self.inner(name, inner)?.as_bytes())
+    }
+
+    /// Lowers an output bound that was meant for a model with longer responses.
+    fn lower_to_maximum(&mut self, name: &'static str) {
+        if let Some(most) = self.target.max_output_tokens
+            && self.number(name).is_some_and(|asked| asked > most as f64)
+        {
+            self.fields.set(name, most.to_string());
+            self.lost.push(name);
+        }
     }
 
     fn remove(&mut self, name: &'static str) {
@@ -162,16 +216,30 @@ impl<'a> Parameters<'a> {
     }
 }
 
-/// Returns the changes that fit a client's body, which `index` was made of.
-pub fn splices(
-    endpoint: ApiOperation,
-    body: &[u8],
-    index: &JsonIndex,
-    target: Target<'_>,
-    author: Author,
-) -> Splices {
-    use ApiOperation::{ChatCompletions, Messages, Responses};
-    let has_rules = matches!(endpoint, ChatCompletions | Responses | Messages);
+/// What a complete body is fitted to.
+#[derive(Clone, Copy, Debug)]
+pub struct Fitting<'a> {
+    pub endpoint: ApiOperation,
+    /// Its `max_output_tokens` must be the vendor's own, because longer requests are lowered to it.
+    pub target: Target<'a>,
+    pub author: Author,
+    /// The request goes to a version of Anthropic's API that has no sampling parameters.
+    pub refuses_sampling: bool,
+}
+
+/// Returns the changes that fit a complete body, which `index` was made of.
+pub fn splices(body: &[u8], index: &JsonIndex, fitting: Fitting<'_>) -> Splices {
+    use ApiOperation::{ChatCompletions, GenerateContent, Messages, Responses};
+    let Fitting {
+        endpoint,
+        target,
+        author,
+        refuses_sampling,
+    } = fitting;
+    let has_rules = matches!(
+        endpoint,
+        ChatCompletions | Responses | Messages | GenerateContent
+    );
     let Some(root) = has_rules.then(|| index.root(body)).flatten() else {
         return Splices::default();
     };
@@ -193,6 +261,9 @@ pub fn splices(
         let Some(name) = name else { continue };
         parameters.has_tools |= name == "tools" && value.items().next().is_some();
         parameters.fields.push(name, value.get());
+    }
+    if refuses_sampling && endpoint == Messages && target.base_model.contains("claude") {
+        messages::remove_sampling(&mut parameters);
     }
     parameters.fit(endpoint);
     let mut splices = Splices::default();
@@ -230,7 +301,7 @@ pub fn splices(
         splices
             .edits
             .push((end..end, format!(r#","{name}":{value}"#).into()));
-        if name == "thinking" {
+        if matches!(name, "thinking" | "system") {
             splices.fields.push(name.to_owned());
         }
     }

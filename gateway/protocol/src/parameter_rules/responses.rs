@@ -10,6 +10,7 @@ pub(super) fn fit(request: &mut Parameters<'_>) {
     if model == ReasoningModel::Unknown {
         return;
     }
+    request.lower_to_maximum("max_output_tokens");
     let wanted = request.inner_text("reasoning", "effort");
     let wanted = wanted.as_deref().and_then(Effort::parse);
     let sent = wanted.and_then(|effort| model.effort(effort));

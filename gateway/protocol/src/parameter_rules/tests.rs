@@ -18,13 +18,13 @@ fn sent(endpoint: ApiOperation, provider: &str, model: &str, body: &str) -> (Str
         max_depth: 64,
     };
     let facts = reader.facts(body.as_bytes()).unwrap();
-    let splices = splices(
+    let fitting = Fitting {
         endpoint,
-        body.as_bytes(),
-        &facts.index,
-        target(provider, model),
-        Author::Client,
-    );
+        target: target(provider, model),
+        author: Author::Client,
+        refuses_sampling: false,
+    };
+    let splices = splices(body.as_bytes(), &facts.index, fitting);
     let fields = splices.fields.join(" ");
     let sent = upstream_body_with(&Bytes::from(body.to_owned()), &facts, "m", true, splices);
     (String::from_utf8(sent.to_vec()).unwrap(), fields)
@@ -55,7 +55,12 @@ fn what_a_vendor_refuses_is_changed() {
         (Messages, "anthropic", "claude-sonnet-4-5", r#""temperature":0.5,"top_p":1"#, r#""temperature":0.5"#, "top_p"),
         (Messages, "anthropic", "claude-opus-4-7", r#""top_k":5,"thinking":{"type":"enabled","budget_tokens":2000}"#, r#""thinking":{"type":"adaptive"}"#, "top_k thinking"),
         (Messages, "anthropic", "claude-haiku-4-5", r#""max_tokens":32000,"thinking":{"type":"adaptive"},"output_config":{"effort":"high"}"#,
-            r#""max_tokens":32000,"thinking":{"type":"enabled","budget_tokens":8192},"output_config":{}"#, "thinking output_config"),
+            r#""max_tokens":32000,"thinking":{"type":"enabled","budget_tokens":16384},"output_config":{}"#, "thinking output_config"),
+        (Messages, "anthropic", "claude-sonnet-4-6", r#""output_config":{"effort":"xhigh"}"#, r#""output_config":{"effort":"high"}"#, "output_config"),
+        (Messages, "anthropic", "claude-sonnet-5-5", r#""system":"Be brief.","tool_choice":{"type":"tool","name":"f"}"#,
+            r#""system":[{"text":"Be brief.","type":"text"},{"text":"Answer with a call of the tool `f`.","type":"text"}],"tool_choice":{"type":"auto"}"#, "system tool_choice"),
+        (Messages, "anthropic", "claude-sonnet-4-20250514", r#""output_config":{"format":{"type":"json_schema","schema":{}}}"#,
+            r#""output_config":{},"system":[{"text":"Answer with JSON only, without Markdown. It must match this schema: {}","type":"text"}]"#, "output_config system"),
     ];
     for (endpoint, provider, model, given, expected, fields) in cases {
         let found = sent(endpoint, provider, model, &body(given));

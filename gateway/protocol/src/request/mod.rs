@@ -407,32 +407,14 @@ pub fn upstream_body_with(
     facts: &RequestFacts,
     upstream_model: &str,
     ask_usage: bool,
-    splices: Splices,
+    mut splices: Splices,
 ) -> Bytes {
     let model = (facts.model != upstream_model).then(|| facts.model_edit(body, upstream_model));
     let model = model.flatten();
     let usage = ask_usage.then(|| facts.usage_splice.as_edit()).flatten();
     let usage = usage.map(|(span, text)| (span, Cow::Borrowed(text)));
-    let mut edits: Vec<Edit> = model
-        .into_iter()
-        .chain(usage)
-        .chain(splices.edits)
-        .collect();
-    if edits.is_empty() {
-        return body.clone();
-    }
-    // Two insertions at one place keep their order.
-    edits.sort_by_key(|(span, _)| (span.start, span.end));
-    let added: usize = edits.iter().map(|edit| edit.1.len()).sum();
-    let mut out = Vec::with_capacity(body.len() + added);
-    let mut copied = 0;
-    for (span, text) in &edits {
-        out.extend_from_slice(&body[copied..span.start]);
-        out.extend_from_slice(text.as_bytes());
-        copied = span.end;
-    }
-    out.extend_from_slice(&body[copied..]);
-    Bytes::from(out)
+    splices.edits.splice(..0, model.into_iter().chain(usage));
+    splices.apply(body)
 }
 
 /// The bytes to replace, none where the span is empty, and their text.

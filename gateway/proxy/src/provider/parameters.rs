@@ -7,10 +7,11 @@ use bytes::Bytes;
 use gateway_config::content::RequestChanges;
 use gateway_config::live::{Destination, LiveConfig};
 use gateway_content::parameters::{self, Changed, Stage};
-use gateway_protocol::ApiOperation;
-use gateway_protocol::conversation::{Parameter, TranslationError};
+use gateway_protocol::conversation::{Parameter, Target, TranslationError};
 use gateway_protocol::openai::chat::{prefers_newer_bound, with_newer_bound};
+use gateway_protocol::parameter_rules::{Author, Fitting};
 use gateway_protocol::request::{BodyReader, PathModel, RequestFacts};
+use gateway_protocol::{ApiOperation, anthropic};
 use http::{HeaderMap, HeaderValue};
 use moka::sync::Cache;
 use policy::ModelId;
@@ -189,6 +190,31 @@ pub(crate) fn change_body(
         changed.body = body;
     }
     Ok(changed)
+}
+
+/// Describes what `to` accepts at `endpoint`, for a request that it gets with these headers.
+pub(crate) fn fitting<'a>(
+    endpoint: ApiOperation,
+    to: Destination<'a>,
+    author: Author,
+    headers: &HeaderMap,
+) -> Fitting<'a> {
+    let model = to.model;
+    Fitting {
+        endpoint,
+        target: Target {
+            model: &model.upstream_name,
+            base_model: &model.base_model,
+            profile: *to.profile,
+            // An operator's own figure may only be meant to lower reservations.
+            max_output_tokens: model
+                .max_output_tokens
+                .filter(|_| model.is_max_output_listed),
+        },
+        author,
+        refuses_sampling: endpoint == ApiOperation::Messages
+            && anthropic::refuses_sampling(headers),
+    }
 }
 
 /// Identifies the requests that a model refuses alike; `None` unless it has `drop_refused`.

@@ -29,7 +29,7 @@ use policy::{Capability, Choice, Dialect, Model};
 use crate::limits::clamp::Clamp;
 use crate::limits::output_bound::UnboundedBody;
 use crate::provider::embedding_parts::EmbeddingParts;
-use crate::provider::parameters::Omissions;
+use crate::provider::parameters::{Omissions, fitting};
 use crate::routing::provider_api::{count_api, provider_dialect, provider_endpoint};
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
@@ -319,6 +319,20 @@ impl OutgoingRequest<'_> {
         if let Some(changes) = destination.changes {
             request.apply(changes, self.endpoint)?;
         }
+        // The rules have not seen what `apply` adds, and a translator does not know the version of the API.
+        if destination.changes.is_some() || !is_native && self.endpoint == endpoint {
+            let no_headers = HeaderMap::new();
+            let is_forwarded = self.endpoint.dialect() == endpoint.dialect();
+            let headers = if is_forwarded {
+                self.client_headers
+            } else {
+                &no_headers
+            };
+            let fitting = fitting(request.endpoint, destination, Author::Client, headers);
+            let (body, changed) = parameter_rules::fitted(&request.body, fitting);
+            request.body = body;
+            request.ignored.extend(changed);
+        }
         if !is_native && self.endpoint.counts_tokens() {
             request.adapt_to_count(self.endpoint, destination)?;
         }
@@ -430,17 +444,12 @@ impl OutgoingRequest<'_> {
 
     /// The changes of the parameters that a provider with the caller's protocol is known to refuse.
     fn splices_for(&self, ctx: &RequestContext, to: Destination<'_>) -> Splices {
-        let target = Target {
-            model: &to.model.upstream_name,
-            base_model: &to.model.base_model,
-            profile: *to.profile,
-            max_output_tokens: to.model.max_output_tokens,
-        };
         let author = ctx
             .prompt
             .as_ref()
             .map_or(Author::Client, |_| Author::ClientWithPrompt);
-        parameter_rules::splices(self.endpoint, self.body, &self.facts.index, target, author)
+        let fitting = fitting(self.endpoint, to, author, self.client_headers);
+        parameter_rules::splices(self.body, &self.facts.index, fitting)
     }
 
     /// The body for a provider with the caller's protocol.

@@ -42,9 +42,12 @@ fn rules_apply_with_and_without_translation_and_in_batches() {
         let before = upstream.count();
         node.ask(&request);
         let sent = last_body(&upstream);
-        assert_contains(
-            &sent,
-            &[r#""temperature":0.25"#, r#""top_p":0.75"#, r#"_tokens":7"#],
+        assert_contains(&sent, &[r#""temperature":0.25"#, r#"_tokens":7"#]);
+        // Claude refuses `top_p` beside the added `temperature`, also in a batch.
+        assert_eq!(
+            sent.contains(r#""top_p":0.75"#),
+            !sent.contains(CLAUDE),
+            "{sent}"
         );
         assert!(upstream.count() > before && !sent.contains("END"), "{sent}");
     }

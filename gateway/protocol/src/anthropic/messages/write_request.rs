@@ -352,11 +352,7 @@ fn write_thinking(
         return (model.is_adaptive().then_some(Thinking::Disabled), None);
     }
     if model.is_adaptive() {
-        let effort = effort.map(|effort| match effort {
-            Effort::None | Effort::Minimal => Effort::Low,
-            Effort::XHigh if !model.takes_xhigh() => Effort::High,
-            other => other,
-        });
+        let effort = effort.and_then(|effort| model.effort(effort));
         let display = wanted.is_shown.then_some("summarized");
         let thinking = Thinking::Adaptive { display };
         return (Some(thinking), effort.map(Effort::as_str));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gateway_content::parameters::Stage;
+use gateway_protocol::parameter_rules::{Author, fitted};
 use gateway_protocol::request::batch::{BatchGroup, BatchItem, BatchRequests};
 use http::HeaderMap;
 use pingora_core::protocols::http::ServerSession;
@@ -16,6 +17,7 @@ use policy::{
 use crate::endpoints::objects::ObjectHolder;
 use crate::limits::demand::RequestProfile;
 use crate::limits::output_bound;
+use crate::provider::parameters::{change_body, fitting};
 use crate::provider::side_call::SideTargets;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, invalid_body};
 use crate::routing::named_models;
@@ -81,34 +83,36 @@ impl Planner {
         })?;
         let live = &self.call.live;
         let changed;
-        let (requests, body, models) = if models
-            .iter()
-            .any(|id| live.content.changes(*id).is_some())
-        {
-            let change = |item: &BatchItem, text: &str| {
-                let (to, endpoint) = (
-                    live.destination(models[item.group]),
-                    requests.groups[item.group].endpoint(),
-                );
-                Ok(crate::provider::parameters::change_body(to, Stage::All, endpoint, text)?.body)
+        let (requests, body, models) =
+            if models.iter().any(|id| live.content.changes(*id).is_some()) {
+                let change = |item: &BatchItem, text: &str| {
+                    let (to, endpoint) = (
+                        live.destination(models[item.group]),
+                        requests.groups[item.group].endpoint(),
+                    );
+                    let changed = change_body(to, Stage::All, endpoint, text)?.body;
+                    let mut fitting = fitting(endpoint, to, Author::Client, &self.headers);
+                    // Batches may have longer responses than single requests.
+                    fitting.target.max_output_tokens = None;
+                    Ok(String::from_utf8_lossy(&fitted(&changed.into(), fitting).0).into_owned())
+                };
+                changed = requests
+                    .changed(body, live.bounds.max_json_depth, change)
+                    .map_err(invalid_body)?;
+                let of_groups = changed
+                    .0
+                    .items
+                    .iter()
+                    .zip(&requests.items)
+                    .map(|(new, old)| (new.group, models[old.group]));
+                (
+                    &changed.0,
+                    &changed.1,
+                    BTreeMap::from_iter(of_groups).into_values().collect(),
+                )
+            } else {
+                (requests, body, models)
             };
-            changed = requests
-                .changed(body, live.bounds.max_json_depth, change)
-                .map_err(invalid_body)?;
-            let of_groups = changed
-                .0
-                .items
-                .iter()
-                .zip(&requests.items)
-                .map(|(new, old)| (new.group, models[old.group]));
-            (
-                &changed.0,
-                &changed.1,
-                BTreeMap::from_iter(of_groups).into_values().collect(),
-            )
-        } else {
-            (requests, body, models)
-        };
         let policy = &live.policy;
         let names = models.iter().map(|id| &*policy.model(*id).upstream_name);
         let names: Vec<&str> = names.collect();
