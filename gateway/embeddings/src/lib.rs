@@ -5,11 +5,16 @@
 //! response with a [`PartReader`], and passes all vectors in order to [`write_response`].
 //!
 //! The model's profile in `vendors.yaml` has the wire format and the size of a part.
+//!
+//! Other providers get the client's request. [`with_form`] corrects their response if it is not what
+//! the client has requested.
 
+mod form;
 mod parts;
 mod request;
 mod response;
 
+pub use form::{has_form, with_form};
 pub use parts::{Part, SplitRequest, split};
-pub use request::has_more_texts;
+pub use request::{Encoding, has_more_texts};
 pub use response::{PartReader, PartResponse, write_response};

@@ -14,11 +14,20 @@ const OPTION_BYTES_MAX: usize = 1_024;
 /// How the client wants its vectors.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Encoding {
+pub enum Encoding {
     #[default]
     Float,
     /// Little-endian 32-bit floats. OpenAI's SDKs request this by default.
     Base64,
+}
+
+impl Encoding {
+    /// Returns the encoding that a request states or implies, or `None` for one of a vendor's own.
+    pub fn of_request(body: &[u8]) -> Option<Self> {
+        let stated = json_view::field(body, b"encoding_format").unwrap_or(b"null");
+        let stated: Option<Self> = serde_json::from_slice(stated).ok()?;
+        Some(stated.unwrap_or_default())
+    }
 }
 
 /// Returns true if a request has more than `count` texts.

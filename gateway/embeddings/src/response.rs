@@ -108,12 +108,15 @@ impl PartReader {
             Encoding::Float => {
                 Vec::from_iter(str::from_utf8(vector).ok()?.split_ascii_whitespace()).concat()
             }
-            Encoding::Base64 => {
-                let bytes: Vec<u8> = numbers.into_iter().flat_map(f32::to_le_bytes).collect();
-                ["\"", &STANDARD.encode(bytes), "\""].concat()
-            }
+            Encoding::Base64 => to_base64(numbers),
         })
     }
+}
+
+/// Returns a vector as a JSON string.
+pub(crate) fn to_base64(numbers: Vec<f32>) -> String {
+    let bytes: Vec<u8> = numbers.into_iter().flat_map(f32::to_le_bytes).collect();
+    ["\"", &STANDARD.encode(bytes), "\""].concat()
 }
 
 fn value_at<'a>(object: &'a [u8], path: &str) -> Option<&'a [u8]> {

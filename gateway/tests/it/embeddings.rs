@@ -1,4 +1,4 @@
-//! Embeddings that a provider gets in parts: failures, usage and warnings.
+//! Embeddings that a provider gets in parts, and the form of those that it gets whole.
 //!
 //! `gateway/tests/sdk/translation/test_clouds.py` checks the wire formats against the SDKs.
 
@@ -170,5 +170,103 @@ fn guardrails_the_cache_and_a_strict_limit_apply_to_all_parts() {
     assert_eq!(upstream.count(), 2);
     for part in upstream.seen() {
         assert!(part.json()["inputText"].to_string().contains("[EMAIL_"));
+    }
+}
+
+/// The provider responds with the text of the request's `input`, as often as `copies` says.
+fn start_compatible(server: &str) -> (Upstream, Node) {
+    let upstream = Upstream::start(|exchange| {
+        let request = exchange.seen.json();
+        let copies = request["copies"].as_u64().unwrap_or(1);
+        let items = (0..copies).map(|index| {
+            let item = request["input"].as_str().unwrap();
+            item.replace('#', &index.to_string())
+        });
+        let body = format!(
+            r#"{{"model": "data", "data": [{}], "usage": {{"prompt_tokens": 7}}}}"#,
+            Vec::from_iter(items).join(", ")
+        );
+        let json = ("content-type", "application/json");
+        if request["gzip"] == true {
+            let headers = [json, ("content-encoding", "gzip")];
+            return exchange.reply(200, &headers, &crate::framing::gzip(&body));
+        }
+        exchange.reply(200, &[json], body.as_bytes());
+    });
+    let mut conf = Conf::for_upstream(upstream.address).server(server);
+    conf.models += &conf::model("embed", "openai", "{input: 1, output: 0}", 1);
+    (upstream, Node::start(&conf))
+}
+
+#[test]
+fn vectors_have_the_requested_encoding_and_every_index() {
+    let (_upstream, node) = start_compatible("max_memory: 1GiB");
+    let (floats, encoded) = (json!([1.0, -0.1]), json!("AACAP83MzL0="));
+    let [as_floats, as_base64] = [&floats, &encoded].map(|it| format!(r#""embedding": {it}"#));
+    let mut requests = 0;
+    for (format, vector) in [
+        (Value::Null, &floats),
+        (json!("float"), &floats),
+        (json!("base64"), &encoded),
+    ] {
+        // The largest response is longer than what Tyr reads ahead.
+        for (copies, gzip) in [(1, false), (3, true), (2_000, false), (9_000, false)] {
+            for sent in [&as_floats, &as_base64] {
+                for index in [
+                    r#", "index": #"#,
+                    "",
+                    r#", "index": null"#,
+                    r#", "index": 0"#,
+                ] {
+                    let input = format!(r#"{{"object": "embedding", {sent}{index}}}"#);
+                    let request = json!({"model": "embed", "input": input, "encoding_format": format, "copies": copies, "gzip": gzip});
+                    let data = (0..copies)
+                        .map(|at| json!({"object": "embedding", "index": at, "embedding": vector}));
+                    let expected = json!({"model": "data", "data": Value::from_iter(data), "usage": {"prompt_tokens": 7}});
+                    let response = node.post("/v1/embeddings", &request);
+                    assert!(response.json() == expected, "{request}");
+                    requests += 1;
+                }
+            }
+        }
+    }
+    for record in node.records_exactly(requests) {
+        assert_eq!(record.cost_nano_usd, 7_000);
+    }
+}
+
+#[test]
+fn only_what_is_wrong_changes_and_a_broken_vector_is_an_error() {
+    let (_upstream, node) = start_compatible("max_memory: 1GiB");
+    for (format, input, expected) in [
+        ("float", r#"{"index": 0, "embedding": [1E0]}"#, None),
+        ("int8", r#"{"embedding": "AQ=="}"#, None),
+        (
+            "float",
+            r#"{"index": 1, "embedding": [2]}, {"embedding": [1]}"#,
+            Some(r#"[{"index":1,"embedding":[2]},{"index":0,"embedding":[1]}]"#),
+        ),
+        ("float", r#"{"embedding": "AQ=="}"#, Some("is not valid")),
+        (
+            "float",
+            r#"{"embedding": "AADAfw=="}"#,
+            Some("is not valid"),
+        ),
+        ("base64", r#"{"embedding": [null]}"#, Some("is not valid")),
+    ] {
+        let request = json!({"model": "embed", "input": input, "encoding_format": format});
+        let text = node.post("/v1/embeddings", &request).text();
+        assert!(text.contains(expected.unwrap_or(input)), "{input}: {text}");
+    }
+}
+
+#[test]
+fn only_a_large_response_that_needs_correction_takes_memory() {
+    let (_upstream, node) = start_compatible("max_memory: 256MiB");
+    let input = format!(r#"{{"index": #, "embedding": "{}"}}"#, "A".repeat(32_768));
+    for (format, status) in [("base64", 200), ("float", 503)] {
+        let request =
+            json!({"model": "embed", "input": input, "encoding_format": format, "copies": 2_048});
+        assert_eq!(node.post("/v1/embeddings", &request).status(), status);
     }
 }

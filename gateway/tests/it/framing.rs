@@ -159,7 +159,7 @@ fn a_web_page_or_an_empty_body_is_no_answer() {
     }
 }
 
-fn gzip(text: &str) -> Vec<u8> {
+pub fn gzip(text: &str) -> Vec<u8> {
     let mut writer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     writer.write_all(text.as_bytes()).expect("gzip");
     writer.finish().expect("gzip")

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use gateway_embeddings::Encoding;
 use gateway_net::upstream::{ResponseBody, ResponseError, Upstream};
 use gateway_protocol::ApiOperation;
 use gateway_protocol::translation::ResponseTranslation;
@@ -24,6 +25,8 @@ pub(crate) struct UpstreamResponse {
     pub endpoint: ApiOperation,
     /// How to translate the response; `None` if it passes unmodified.
     pub translation: Option<Arc<ResponseTranslation>>,
+    /// For embeddings that the provider has written: the encoding that the client expects.
+    pub vector_encoding: Option<Encoding>,
     /// When the timeout of the whole request expires.
     pub deadline: Instant,
     /// When the head was received.

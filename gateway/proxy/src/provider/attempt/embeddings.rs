@@ -41,7 +41,7 @@ const IN_FLIGHT_MAX: usize = 8;
 const VECTOR_BYTES_MAX: usize = 256 * 1024;
 
 /// Reads and writes large responses.
-static CONVERTERS: Offload = Offload::new();
+pub(crate) static CONVERTERS: Offload = Offload::new();
 
 /// Sends the parts of one attempt.
 pub(super) struct PartSender<'a> {

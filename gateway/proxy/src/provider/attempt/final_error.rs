@@ -82,6 +82,7 @@ pub(crate) async fn final_response(
         hide_usage: false,
         endpoint,
         translation: None,
+        vector_encoding: None,
         deadline,
         head_at: clock::monotonic(),
     };

@@ -11,7 +11,7 @@ mod capacity;
 mod changed;
 mod choice_queue;
 mod document;
-mod embeddings;
+pub(crate) mod embeddings;
 mod final_error;
 mod guarded;
 mod opening;

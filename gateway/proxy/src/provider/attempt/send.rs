@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use cluster_store::Phase;
 use gateway_config::live::LiveConfig;
+use gateway_embeddings::Encoding;
 use gateway_net::clock;
 use gateway_net::upstream::{
     Endpoint, ResponseBody, SendError, SendProgress, Upstream, add_configured_headers,
@@ -153,9 +154,17 @@ pub(super) async fn send_once(
         hide_usage: written.hides_usage,
         endpoint: written.endpoint,
         translation: written.translation.clone(),
+        vector_encoding: vector_encoding(outgoing, written),
         deadline,
         head_at: account.accept_response(meter),
     }))
+}
+
+fn vector_encoding(outgoing: &OutgoingRequest<'_>, written: &ProviderRequest) -> Option<Encoding> {
+    match (written.endpoint, &written.exchange) {
+        (ApiOperation::Embeddings, Exchange::Relayed) => Encoding::of_request(outgoing.body),
+        _ => None,
+    }
 }
 
 /// Reads an unsuccessful response.

@@ -36,6 +36,7 @@ pub(super) fn without_provider(
         hide_usage: false,
         endpoint: account.request.profile.endpoint,
         translation: None,
+        vector_encoding: None,
         deadline: choice.time_limits.deadline,
         head_at: clock::monotonic(),
     }

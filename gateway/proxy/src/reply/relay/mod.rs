@@ -9,6 +9,7 @@
 //! discarded. If the provider fails during a stream, the stream ends with an
 //! error event or a closed connection, never as if it were complete.
 
+mod embeddings;
 mod guarded;
 mod translated;
 mod wait;
@@ -146,6 +147,8 @@ pub(crate) async fn relay(
             .translate(translation, &mut parts, events, coding)
             .await?;
         events = relay.account.request.stream;
+    } else if let Some(encoding) = from.vector_encoding.filter(|_| !events) {
+        document = Box::pin(relay.corrected_embeddings(encoding, &mut parts, coding)).await?;
     }
     if let Some(guardrails) = &ctx.guardrails {
         if !from.endpoint.is_input_only() && from.endpoint != ApiOperation::Speech {

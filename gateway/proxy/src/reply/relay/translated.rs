@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cluster_store::Phase;
-use gateway_config::MemoryUse;
+use gateway_config::{MemoryGrant, MemoryUse};
 use gateway_protocol::meter::{Events, Meter};
 use gateway_protocol::translation::{ResponseTranslation, StreamTranslator};
 use gateway_protocol::vendor::FinishClass;
@@ -103,7 +103,7 @@ impl EventTranslator {
 }
 
 /// Replaces the headers that describe the provider's body.
-fn describe(headers: &mut HeaderMap, length: Option<usize>) {
+pub(super) fn describe(headers: &mut HeaderMap, length: Option<usize>) {
     headers.remove(header::CONTENT_ENCODING);
     headers.remove(header::CONTENT_LENGTH);
     let kind = match length {
@@ -159,6 +159,15 @@ impl ResponseRelay<'_> {
         &mut self,
         coding: Option<Coding>,
     ) -> Result<Vec<u8>, RequestError> {
+        Ok(self.read_reserved(coding, DOCUMENT_MAX).await?.0)
+    }
+
+    /// The same for a response of up to `most` bytes. Also returns the memory that is reserved for it.
+    pub(super) async fn read_reserved(
+        &mut self,
+        coding: Option<Coding>,
+        most: usize,
+    ) -> Result<(Vec<u8>, Option<MemoryGrant>), RequestError> {
         let Some(coding) = coding else {
             return Err(self.refuse(&AttemptError::Invalid("it cannot be decompressed")));
         };
@@ -178,7 +187,7 @@ impl ResponseRelay<'_> {
                 Some(tap) => tap.push(&chunk, |piece| document.extend_from_slice(piece)),
                 None => document.extend_from_slice(&chunk),
             }
-            if document.len() > DOCUMENT_MAX {
+            if document.len() > most {
                 return Err(self.refuse(&AttemptError::Invalid("it is too large")));
             }
             if document.len() >= RESERVED_FROM
@@ -196,7 +205,7 @@ impl ResponseRelay<'_> {
         }
         self.end_meter();
         self.account.guard.origin.timeline.enter(Phase::Processing);
-        Ok(document)
+        Ok((document, memory))
     }
 
     /// Reads a whole response and translates it. Nothing was sent yet, so that a failure leads to
