@@ -243,6 +243,11 @@ mod tests {
             ("Prompt exceeds max length", true),
             ("The input is longer than the model's context length", true),
             ("Range of input length should be [1, 8]", true),
+            (
+                "Input length (9 tokens) exceeds the maximum allowed length (8 tokens).",
+                true,
+            ),
+            ("The tool's name exceeds the maximum allowed length", false),
             ("Too many tokens, please wait", false),
         ] {
             assert_eq!(
