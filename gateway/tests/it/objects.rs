@@ -369,3 +369,48 @@ fn a_background_response_whose_model_is_removed_costs_its_estimate() {
         "{result:?}"
     );
 }
+
+#[test]
+fn files_that_the_provider_has_removed_leave_the_list() {
+    // A file's id is its content.
+    let upstream = Upstream::start(|exchange| {
+        let body = String::from_utf8_lossy(&exchange.seen.body).into_owned();
+        let expiries = [
+            ("expired", json!(1_000)),
+            ("expiring", json!(u32::MAX)),
+            ("removed", Value::Null),
+            ("failing", Value::Null),
+        ];
+        match expiries.iter().find(|(id, _)| body.contains(id)) {
+            Some((id, at)) => exchange.json(200, &json!({"id": id, "expires_at": at})),
+            None if exchange.seen.path.ends_with("failing") => exchange.fail(400, &[]),
+            None => exchange.json(404, &json!({"error": {"message": "No such File object"}})),
+        }
+    });
+    let node = Node::start(&Conf::for_upstream(upstream.address));
+    for id in ["expired", "expiring", "removed", "failing"] {
+        let form = format!(
+            "--b\r\ncontent-disposition: form-data; name=\"purpose\"\r\n\r\nuser_data\r\n\
+            --b\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a\"\r\n\r\n{id}\r\n--b--\r\n"
+        );
+        let upload = Ask::post_bytes("/v1/files", form).bearer(KEY);
+        let upload = upload.without("content-type");
+        let file = node.ask(&upload.header("content-type", "multipart/form-data; boundary=b"));
+        assert_eq!(file.status(), 200, "{}", file.text());
+    }
+    let await_list = |expected: &[&str]| {
+        eventually("the list has these files", || {
+            let list = node.ask(&Ask::get("/v1/files").bearer(KEY)).json();
+            let files = list["data"].as_array()?.iter();
+            let mut ids = Vec::from_iter(files.filter_map(|file| file["id"].as_str()));
+            ids.sort_unstable();
+            (ids == expected).then_some(())
+        });
+    };
+    await_list(&["expiring", "failing", "removed"]);
+    for (id, status) in [("failing", 400), ("removed", 404)] {
+        let deleted = node.ask(&Ask::new("DELETE", &format!("/v1/files/{id}")).bearer(KEY));
+        assert_eq!(deleted.status(), status);
+    }
+    await_list(&["expiring", "failing"]);
+}

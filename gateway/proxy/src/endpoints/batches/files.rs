@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_store::{OBJECT_TEXT_BYTES, StoredObject};
+use gateway_protocol::json_view;
 use http_body_util::{BodyExt, Limited};
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,9 @@ use crate::state::services::Services;
 
 /// How long the description of a file is waited for.
 const DESCRIPTION_WAIT: Duration = Duration::from_secs(5);
+
+/// How long a file keeps its owner after it has expired. The provider may remove it later.
+const OWNED_AFTER_EXPIRY: Duration = Duration::from_secs(86_400);
 
 /// The text of `StoredObject::body` for a file. Part of the store's format: add fields with a
 /// default, never rename them.
@@ -36,10 +40,31 @@ impl StoredFile {
 
     /// Writes the body of a stored object; `None` if the provider's description is no JSON or
     /// absurdly long.
-    pub(super) fn write(description: &[u8], batch: Option<BatchEstimate>) -> Option<String> {
+    fn write(description: &[u8], batch: Option<BatchEstimate>) -> Option<String> {
         let file = serde_json::from_slice(description).ok()?;
         let text = serde_json::to_string(&Self { file, batch }).ok()?;
         (text.len() <= OBJECT_TEXT_BYTES).then_some(text)
+    }
+}
+
+/// Returns when the provider removes a file, if its description states that.
+pub(super) fn expiry(description: &[u8]) -> Option<Timestamp> {
+    let seconds = json_view::count(json_view::field(description, b"expires_at")?)?;
+    let seconds = u32::try_from(seconds).ok().filter(|it| *it > 0)?;
+    Some(Timestamp(u64::from(seconds) * 1_000))
+}
+
+/// Adds the provider's description to a new file.
+pub(super) fn with_description(
+    file: StoredObject,
+    description: &[u8],
+    batch: Option<BatchEstimate>,
+) -> StoredObject {
+    let owned_until = |at: Timestamp| at.max(file.created_at).plus(OWNED_AFTER_EXPIRY);
+    StoredObject {
+        body: StoredFile::write(description, batch),
+        expires_at: expiry(description).map_or(file.expires_at, owned_until),
+        ..file
     }
 }
 
@@ -55,10 +80,8 @@ pub(crate) async fn described_file(
     let described = description(services, account, id);
     let described = tokio::time::timeout(DESCRIPTION_WAIT, described).await;
     let description = described.ok().flatten();
-    StoredObject {
-        body: description.and_then(|it| StoredFile::write(&it, None)),
-        ..account.object(ObjectKind::File, owner, id, now)
-    }
+    let file = account.object(ObjectKind::File, owner, id, now);
+    with_description(file, &description.unwrap_or_default(), None)
 }
 
 async fn description(services: &Services, account: &ObjectAccount, id: &str) -> Option<Bytes> {

@@ -6,13 +6,15 @@
 use bytes::Bytes;
 use cluster_store::{ObjectQuery, StoredObject};
 use futures_util::future::join_all;
+use gateway_protocol::json_view::Json;
 use http::Method;
 use pingora_core::protocols::http::ServerSession;
+use policy::Timestamp;
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
 use super::exchange::exchange;
-use super::files::StoredFile;
+use super::files::{StoredFile, expiry};
 use super::read::shown_batch;
 use crate::endpoints::objects::{self, ClientHead, ObjectAccount};
 use crate::intake::auth::CallerIdentity;
@@ -30,7 +32,7 @@ const PAGE_MAX: usize = 100;
 /// Maximum number of files in a page. OpenAI allows 10,000.
 const FILES_MAX: usize = 1_000;
 
-/// Most reads of the store for one page, if few files have the requested purpose.
+/// Most reads of the store for one page, if few files are shown.
 const READS_MAX: usize = 20;
 
 /// Most batches of one page that are asked for at the same time.
@@ -129,7 +131,10 @@ async fn read(
         let read = reading.await.map_err(objects::store_error)?;
         let is_last = read.len() < limit;
         after = read.last().map(|object| object.id.clone());
-        found.extend(read.into_iter().filter(|object| has_purpose(object, page)));
+        let is_shown = |object: &StoredObject| {
+            kind != ObjectKind::File || is_file_shown(object, page, ctx.started_at)
+        };
+        found.extend(read.into_iter().filter(is_shown));
         if is_last || found.len() > page.limit {
             has_more = found.len() > page.limit;
             break;
@@ -142,13 +147,14 @@ async fn read(
     Ok((found, has_more))
 }
 
-fn has_purpose(object: &StoredObject, page: &Page) -> bool {
-    let Some(purpose) = &page.purpose else {
-        return true;
-    };
-    let file = StoredFile::read(object);
-    let file = file.and_then(|file| serde_json::from_str::<Value>(file.file.get()).ok());
-    file.is_some_and(|file| file["purpose"] == **purpose)
+/// Returns true if a file has the requested purpose and has not expired.
+fn is_file_shown(object: &StoredObject, page: &Page, now: Timestamp) -> bool {
+    StoredFile::read(object).is_some_and(|stored| {
+        let description = stored.file.get().as_bytes();
+        let purpose = Json(description).at("purpose").word();
+        page.purpose.as_ref().is_none_or(|it| it == purpose)
+            && expiry(description).is_none_or(|at| now < at)
+    })
 }
 
 /// Returns an object as the provider describes it.

@@ -1,13 +1,12 @@
 //! `POST /v1/files`: uploads a file, and checks it if it has the requests of a batch.
 
 use bytes::Bytes;
-use cluster_store::StoredObject;
 use gateway_protocol::request::batch::{BatchRequests, Upload};
 use gateway_protocol::request::{Separator, StoredState};
 use pingora_core::protocols::http::ServerSession;
 
 use super::exchange::{exchange, reply};
-use super::files::StoredFile;
+use super::files::with_description;
 use super::plan::{PlannedBatch, Planner, READERS};
 use super::read::id_of;
 use crate::endpoints::objects::{self, ClientHead, ObjectAccount};
@@ -64,10 +63,8 @@ pub(super) async fn serve(
     let (account, response) = until_disconnect(session, sending).await??.record(guard);
     if let Some(id) = id_of(&response) {
         let owner = caller.owner();
-        let file = StoredObject {
-            body: StoredFile::write(response.body(), batch),
-            ..account.object(ObjectKind::File, owner, &id, ctx.started_at)
-        };
+        let file = account.object(ObjectKind::File, owner, &id, ctx.started_at);
+        let file = with_description(file, response.body(), batch);
         objects::store(guard, vec![file]);
     }
     reply(session, ctx, &account, response).await

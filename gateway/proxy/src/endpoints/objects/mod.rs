@@ -27,7 +27,7 @@ use bytes::Bytes;
 use cluster_store::{EndReason, StoredObject};
 use gateway_protocol::meter::Meter;
 use gateway_protocol::request::StoredState;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method, Response, StatusCode};
 use pingora_core::protocols::http::ServerSession;
 
 pub(crate) use self::reference::{ObjectHolder, holder};
@@ -125,6 +125,10 @@ pub(crate) async fn serve(
             job: None,
             ..StoredObject::clone(object)
         };
+        // The provider has removed the file by itself, and the key's list must not keep it.
+        if request.kind == ObjectKind::File && response.status() == StatusCode::NOT_FOUND {
+            note(guard, vec![gone.clone()]);
+        }
         store(guard, vec![gone]);
     }
     let checking = Box::pin(guarded::check_response(ctx, request, &account, response));
@@ -242,10 +246,14 @@ pub(crate) async fn send(
 /// client learns their ids.
 pub(crate) fn store(guard: &mut RequestGuard, objects: Vec<StoredObject>) {
     if guard.end == EndReason::Success {
-        for object in &objects {
-            guard.services.objects.note(object.clone());
-        }
-        guard.outcome.objects = objects;
+        note(guard, objects);
     }
     guard.settle();
+}
+
+fn note(guard: &mut RequestGuard, objects: Vec<StoredObject>) {
+    for object in &objects {
+        guard.services.objects.note(object.clone());
+    }
+    guard.outcome.objects = objects;
 }
