@@ -285,6 +285,15 @@ fn a_drain_under_load_cuts_no_request_that_was_begun() {
 }
 
 #[test]
+fn the_data_port_reports_health_until_a_drain_begins() {
+    let node = Node::start(&Conf::empty().server("shutdown_delay: 5m"));
+    let health = || node.ask(&Ask::get("/health")).status();
+    assert_eq!(health(), 200);
+    node.process.signal("TERM");
+    eventually("it is unhealthy", || (health() == 503).then_some(()));
+}
+
+#[test]
 fn a_drain_closes_the_port_while_a_stream_goes_on() {
     let (upstream, next) = Upstream::paused(&[]);
     let mut node = Node::start(&Conf::for_upstream(upstream.address));

@@ -117,8 +117,13 @@ pub(super) async fn validate(
 ) -> HookResult {
     validate_http2_head(session)?;
     match &request.target {
-        // Some clients probe this path before their first request.
-        RequestTarget::Root => {
+        // A load balancer may check this path too.
+        RequestTarget::Health if !request.ctx.services.readiness.wants_traffic() => {
+            let message = "this node is starting or shutting down";
+            Err(ErrorReply::new(ErrorReason::NotReady, message).into())
+        }
+        // Some clients probe these paths before their first request.
+        RequestTarget::Root | RequestTarget::Health => {
             let body = Bytes::from_static(br#"{"service":"tyr"}"#);
             Box::pin(response::send_json(session, &request.ctx, body)).await?;
             Ok(Flow::Responded)

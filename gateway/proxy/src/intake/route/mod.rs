@@ -32,6 +32,8 @@ pub(crate) enum RequestTarget {
     WebSocket,
     /// `GET /` or a base path, which some clients probe first.
     Root,
+    /// `GET /health`, without which GuideLLM does not start.
+    Health,
     /// The path exists, but does not support the method.
     WrongMethod {
         /// The value of the `Allow` header.
@@ -219,6 +221,7 @@ fn target(method: &Method, path: &str) -> RequestTarget {
     let read = *method == Method::GET || *method == Method::HEAD;
     let found = match path {
         "" | "/" => RequestTarget::Root,
+        "/health" => RequestTarget::Health,
         "/v1/models" => RequestTarget::Models,
         "/v1/usage" => RequestTarget::Usage,
         "/v1/realtime" => RequestTarget::Upstream(ApiOperation::Realtime),

@@ -59,6 +59,8 @@ fn paths() {
     check(get(), "/v1/usage", false, RequestTarget::Usage, OpenAi);
     check(Method::HEAD, "/anthropic/v1/usage", false, RequestTarget::Usage, Anthropic);
     check(post(), "/v1/usage", false, RequestTarget::WrongMethod { allow: "GET, HEAD" }, OpenAi);
+    check(get(), "/health", false, RequestTarget::Health, OpenAi);
+    check(get(), "/openai/health", false, RequestTarget::Health, OpenAi);
     check(Method::HEAD, "/anthropic", false, RequestTarget::Root, Anthropic);
     check(get(), "/v1/messages", false, RequestTarget::WrongMethod { allow: "POST" }, Anthropic);
     check(post(), "/v1/models", false, RequestTarget::WrongMethod { allow: "GET, HEAD" }, OpenAi);
