@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
 use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
@@ -22,7 +22,7 @@ use prost::Message;
 use serde_json::json;
 use tokio::runtime::Runtime;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::harness::client::Ask;
 use crate::harness::conf::{Conf, KEY, model, provider};
@@ -291,6 +291,81 @@ fn a_collector_that_refuses_is_logged_and_counted() {
     assert_eq!(node.ask(&Ask::post(CHAT, &body).bearer(KEY)).status(), 200);
     node.await_log(&["cannot send traces to the OpenTelemetry collector"]);
     assert_eq!(node.metric("tyr_traces_total", "failed"), 1.0);
+}
+
+/// Gives these responses in turn: a number of rejected spans, or a status of gRPC.
+struct Scripted(Mutex<std::vec::IntoIter<Result<i64, Code>>>);
+
+impl Scripted {
+    fn next(&self) -> Result<ExportTraceServiceResponse, Code> {
+        let next = self.0.lock().expect("no panic holds it").next();
+        Ok(ExportTraceServiceResponse {
+            partial_success: Some(ExportTracePartialSuccess {
+                rejected_spans: next.unwrap_or(Ok(0))?,
+                error_message: "an attribute is too long".to_owned(),
+            }),
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl TraceService for Scripted {
+    async fn export(
+        &self,
+        _: Request<ExportTraceServiceRequest>,
+    ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        let next = self.next().map_err(|code| Status::new(code, ""));
+        next.map(Response::new)
+    }
+}
+
+#[test]
+fn rejected_spans_count_as_lost_over_both_transports() {
+    let script = || {
+        let (passing, lasting) = (Err(Code::Unavailable), Err(Code::Unauthenticated));
+        let responses = vec![Ok(2), Ok(0), passing, Ok(0), lasting, Ok(1)];
+        Scripted(Mutex::new(responses.into_iter()))
+    };
+    let runtime = Runtime::new().expect("a runtime");
+    let grpc = runtime.block_on(async {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = incoming.local_addr().expect("an address");
+        let server = tonic::transport::Server::builder();
+        tokio::spawn(server.serve_with_incoming(TraceServiceServer::new(script()), incoming));
+        address
+    });
+    let responses = script();
+    let http = Upstream::start(move |exchange| {
+        if exchange.seen.path != "/v1/traces" {
+            return exchange.reply(200, &[], b"");
+        }
+        match responses.next() {
+            Ok(response) => exchange.reply(200, &[], &response.encode_to_vec()),
+            Err(Code::Unavailable) => exchange.fail(503, &[]),
+            Err(_) => exchange.fail(401, &[]),
+        }
+    });
+    let good = Upstream::chat();
+    let body = json!({"model": "any", "messages": [{"role": "user", "content": "hi"}]});
+    for (protocol, address, refusal) in [
+        ("grpc", grpc, "Unauthenticated"),
+        ("http", http.address, "401"),
+    ] {
+        let otlp = format!("{{endpoint: 'http://{address}', protocol: {protocol}}}");
+        let node = Node::start(&conf(&[good.address], &otlp));
+        for expected in [[0, 1], [1, 1], [2, 1], [2, 2], [2, 3]] {
+            assert_eq!(node.ask(&Ask::post(CHAT, &body).bearer(KEY)).status(), 200);
+            eventually("the trace is counted", || {
+                let counts = ["sent", "failed"].map(|it| node.metric("tyr_traces_total", it));
+                (counts == expected.map(f64::from)).then_some(())
+            });
+        }
+        node.await_log(&[
+            "cannot send traces",
+            "rejected 2 spans: an attribute is too long",
+        ]);
+        node.await_log(&["cannot send traces", refusal]);
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod instruments;
 mod span;
 #[cfg(test)]
 mod tests;
+mod traces;
 mod transport;
 
 use std::io;
@@ -24,15 +25,15 @@ use gateway_protocol::ApiOperation;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use instruments::Instruments;
 use opentelemetry::KeyValue;
-use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
+use opentelemetry_otlp::ExporterBuildError;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
-use opentelemetry_sdk::trace::SpanExporter as _;
 use policy::{Dialect, NanoUsd, Timestamp, Usage};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
+use traces::TraceSender;
 
 use crate::Metrics;
 use crate::tags::Tags;
@@ -46,8 +47,6 @@ const BATCH: usize = 512;
 const BATCH_CONTENT: usize = 2 * 1024 * 1024;
 /// How long requests wait for others, to be sent in one message.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest time for one export of spans, with its retries.
-const EXPORT_DEADLINE: Duration = Duration::from_secs(30);
 /// Maximum time for the last requests when the process ends.
 const LAST_EXPORT: Duration = Duration::from_secs(5);
 
@@ -294,12 +293,12 @@ pub fn start(
 
 /// Makes spans of finished requests and sends them.
 struct Worker {
-    spans: SpanExporter,
+    spans: TraceSender,
     instruments: Instruments,
     redaction: Redaction,
     content_bytes: Arc<AtomicUsize>,
     metrics: Arc<Metrics>,
-    /// The last message did not reach the collector.
+    /// The collector did not accept all of the last message.
     is_failing: bool,
 }
 
@@ -355,16 +354,21 @@ impl Worker {
         }
         let traces = batch.iter().filter(|request| request.trace.is_sampled());
         let traces = traces.count() as u64;
-        let sent = transport::within(EXPORT_DEADLINE, self.spans.export(spans)).await;
-        let result = if sent.is_ok() { "sent" } else { "failed" };
-        self.metrics.exported(result, traces);
+        let sent = self.spans.send(spans).await;
+        // The collector does not say which spans it has rejected, so each counts as one of another trace.
+        let lost = sent.as_ref().err().map_or(0, |loss| loss.spans.min(traces));
+        for (result, count) in [("sent", traces - lost), ("failed", lost)] {
+            if count > 0 {
+                self.metrics.exported(result, count);
+            }
+        }
         if std::mem::replace(&mut self.is_failing, sent.is_err()) == sent.is_err() {
             return;
         }
         match sent {
             Ok(()) => tracing::info!("the OpenTelemetry collector accepts traces again"),
-            Err(error) => {
-                tracing::warn!(%error, "cannot send traces to the OpenTelemetry collector")
+            Err(loss) => {
+                tracing::warn!(error = %loss.cause, "cannot send traces to the OpenTelemetry collector")
             }
         }
     }

@@ -11,11 +11,12 @@ use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
-    MetricExporter, Protocol, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig,
+    MetricExporter, Protocol, WithExportConfig, WithHttpConfig, WithTonicConfig,
 };
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use tonic::metadata::MetadataMap;
 
+use super::traces::{Route, TraceSender};
 use super::{OtlpError, OtlpProtocol, OtlpSettings};
 
 /// Maximum time for one message, with its retries.
@@ -28,46 +29,39 @@ const ANSWER_MAX: usize = 64 * 1024;
 pub(super) fn connect(
     settings: &OtlpSettings,
     clients: &ClientPool,
-) -> Result<(SpanExporter, MetricExporter), OtlpError> {
+) -> Result<(TraceSender, MetricExporter), OtlpError> {
     match settings.protocol {
         OtlpProtocol::Grpc => {
             let channel = grpc_channel(&settings.endpoint, CONNECT_TIME, EXPORT_TIME)?;
             let headers: HeaderMap = settings.headers.iter().cloned().collect();
-            let spans = SpanExporter::builder()
-                .with_tonic()
-                .with_channel(channel.clone())
-                .with_metadata(MetadataMap::from_headers(headers.clone()))
-                .with_timeout(EXPORT_TIME);
+            let spans = TraceSender::new(settings, Route::Grpc(channel.clone()))?;
             let metrics = MetricExporter::builder()
                 .with_tonic()
                 .with_channel(channel)
                 .with_metadata(MetadataMap::from_headers(headers))
                 .with_timeout(EXPORT_TIME);
-            Ok((spans.build()?, metrics.build()?))
+            Ok((spans, metrics.build()?))
         }
         OtlpProtocol::Http => {
             let collector = Collector::new(&settings.endpoint, clients)?;
-            let text = |value: &http::HeaderValue| value.to_str().unwrap_or_default().to_owned();
-            let headers = settings.headers.iter();
-            let headers = headers.map(|(name, value)| (name.to_string(), text(value)));
-            let headers: HashMap<String, String> = headers.collect();
-            let spans = SpanExporter::builder()
-                .with_http()
-                .with_http_client(collector.clone())
-                .with_protocol(Protocol::HttpBinary)
-                .with_endpoint(url(&settings.endpoint, "v1/traces"))
-                .with_headers(headers.clone())
-                .with_timeout(EXPORT_TIME);
+            let spans = TraceSender::new(settings, Route::Http(collector.clone()))?;
             let metrics = MetricExporter::builder()
                 .with_http()
                 .with_http_client(collector)
                 .with_protocol(Protocol::HttpBinary)
                 .with_endpoint(url(&settings.endpoint, "v1/metrics"))
-                .with_headers(headers)
+                .with_headers(text_headers(settings))
                 .with_timeout(EXPORT_TIME);
-            Ok((spans.build()?, metrics.build()?))
+            Ok((spans, metrics.build()?))
         }
     }
+}
+
+/// The configured headers, as the exporters for HTTP take them.
+pub(super) fn text_headers(settings: &OtlpSettings) -> HashMap<String, String> {
+    let text = |value: &http::HeaderValue| value.to_str().unwrap_or_default().to_owned();
+    let headers = settings.headers.iter();
+    HashMap::from_iter(headers.map(|(name, value)| (name.to_string(), text(value))))
 }
 
 /// Limits the time of an export. The timeout of a gRPC call ends with the head of its response, so a
@@ -81,7 +75,7 @@ pub(super) async fn within(
 }
 
 /// The URL of a signal. People also set that of traces.
-fn url(endpoint: &Uri, path: &str) -> String {
+pub(super) fn url(endpoint: &Uri, path: &str) -> String {
     let text = endpoint.to_string();
     let base = text.trim_end_matches('/').trim_end_matches("/v1/traces");
     format!("{base}/{path}")
@@ -89,7 +83,7 @@ fn url(endpoint: &Uri, path: &str) -> String {
 
 /// Sends with the HTTP client of the gateway.
 #[derive(Clone, Debug)]
-struct Collector(Endpoint);
+pub(super) struct Collector(Endpoint);
 
 impl Collector {
     fn new(uri: &Uri, clients: &ClientPool) -> Result<Self, OtlpError> {
