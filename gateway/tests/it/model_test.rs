@@ -7,7 +7,7 @@ use crate::harness::conf::{OPENAI_SECRET, model, provider};
 use crate::harness::upstream::{Exchange, chat_chunk, chat_completion, chat_end};
 use crate::harness::{Conf, Node, Upstream};
 
-const FAULTS: [&str; 9] = [
+const FAULTS: [&str; 12] = [
     "none",
     "refuses",
     "echoes-key",
@@ -17,6 +17,9 @@ const FAULTS: [&str; 9] = [
     "declines-tools",
     "refuses-tools",
     "refuses-results",
+    "refuses-streamed-tools",
+    "cuts-arguments",
+    "leaks-calls",
 ];
 
 /// The name of the model is its fault.
@@ -30,6 +33,9 @@ fn respond(exchange: &mut Exchange) {
         "echoes-key" => Some(format!("bad request of {OPENAI_SECRET}")),
         "refuses-tools" if has_tools => Some("this server has no template for calls".to_owned()),
         "refuses-results" if has_result => Some("unknown role".to_owned()),
+        "refuses-streamed-tools" if has_tools && body["stream"] == true => {
+            Some("Cannot use tools with stream".to_owned())
+        }
         _ => None,
     };
     if let Some(message) = refusal {
@@ -41,7 +47,13 @@ fn respond(exchange: &mut Exchange) {
     let text = if fault == "no-text" { "" } else { "Hello" };
     if body["stream"] == true {
         exchange.stream();
-        exchange.event(&chat_chunk(text));
+        let calls = has_tools && fault != "declines-tools";
+        match fault {
+            "leaks-calls" if calls => exchange.event(&chat_chunk(r#"{"name": "get_weather"}"#)),
+            "cuts-arguments" if calls => stream_call(exchange, &["{}"]),
+            _ if calls => stream_call(exchange, &[r#"{"city":"#, r#""Oslo"}"#]),
+            _ => exchange.event(&chat_chunk(text)),
+        };
         if fault == "cuts-streams" {
             return exchange.hang_up();
         }
@@ -63,6 +75,18 @@ fn respond(exchange: &mut Exchange) {
         response.as_object_mut().unwrap().remove("usage");
     }
     exchange.json(200, &response);
+}
+
+fn stream_call(exchange: &mut Exchange, arguments: &[&str]) -> bool {
+    let first = json!({"index": 0, "id": "call_1", "type": "function", "function": {"name": "get_weather"}});
+    let rest = arguments
+        .iter()
+        .map(|it| json!({"index": 0, "function": {"arguments": it}}));
+    std::iter::once(first).chain(rest).all(|call| {
+        let mut chunk: Value = chat_chunk("").parse().unwrap();
+        chunk["choices"][0]["delta"] = json!({"tool_calls": [call]});
+        exchange.event(&chunk.to_string())
+    })
 }
 
 /// No key may use the provider, and a rule would send everything to the model that works.
@@ -89,41 +113,20 @@ fn start() -> (Upstream, Node) {
 #[test]
 fn each_fault_shows_in_its_check_in_every_protocol() {
     let (_upstream, node) = start();
+    let (ok, bad, none) = ("passed", "failed", "not_shown");
     for (fault, code, results, detail) in [
-        ("none", 0, ["passed", "passed", "passed"], ""),
-        (
-            "refuses",
-            1,
-            ["failed", "failed", "failed"],
-            "400: no conversations here",
-        ),
-        (
-            "echoes-key",
-            1,
-            ["failed", "failed", "failed"],
-            "bad request of",
-        ),
-        ("cuts-streams", 1, ["passed", "failed", "passed"], ""),
-        ("no-usage", 0, ["passed", "passed", "passed"], ""),
-        ("no-text", 1, ["failed", "failed", "passed"], ""),
-        (
-            "declines-tools",
-            0,
-            ["passed", "passed", "not_shown"],
-            "called no tool",
-        ),
-        (
-            "refuses-tools",
-            1,
-            ["passed", "passed", "failed"],
-            "no template",
-        ),
-        (
-            "refuses-results",
-            1,
-            ["passed", "passed", "failed"],
-            "unknown role",
-        ),
+        ("none", 0, [ok; 4], ""),
+        ("refuses", 1, [bad; 4], "400: no conversations here"),
+        ("echoes-key", 1, [bad; 4], "bad request of"),
+        ("cuts-streams", 1, [ok, bad, ok, bad], ""),
+        ("no-usage", 0, [ok; 4], ""),
+        ("no-text", 1, [bad, bad, ok, ok], ""),
+        ("declines-tools", 0, [ok, ok, none, none], "called no tool"),
+        ("refuses-tools", 1, [ok, ok, bad, bad], "no template"),
+        ("refuses-results", 1, [ok, ok, bad, ok], "unknown role"),
+        ("refuses-streamed-tools", 1, [ok, ok, ok, bad], "Cannot use"),
+        ("cuts-arguments", 1, [ok, ok, ok, bad], "invalid arguments"),
+        ("leaks-calls", 1, [ok, ok, ok, bad], "as text"),
     ] {
         let finished = node.command(&format!("providers test --model {fault} --json"));
         assert!(
@@ -155,11 +158,11 @@ fn a_broken_fallback_shows_and_the_cost_is_recorded() {
         &[
             "reported",
             "no conversations here",
-            "12 of 24 checks passed",
+            "16 of 32 checks passed",
         ],
     );
-    assert_eq!(upstream.count(), 16 + 12);
-    node.records_exactly(16 + 12);
+    assert_eq!(upstream.count(), 20 + 16);
+    node.records_exactly(20 + 16);
     let usage = node.shown("/api/usage?limit=100");
     let records = usage["data"].as_array().unwrap();
     assert!(records.iter().all(|it| it["key"] == "(model test)"));
@@ -167,7 +170,7 @@ fn a_broken_fallback_shows_and_the_cost_is_recorded() {
         .iter()
         .map(|it| it["cost_nano_usd"].as_u64().unwrap())
         .sum();
-    assert_eq!(cost, 16 * (10 * 1_000 + 5 * 2_000));
+    assert_eq!(cost, 20 * (10 * 1_000 + 5 * 2_000));
 }
 
 #[test]
@@ -199,4 +202,58 @@ fn a_provider_that_bills_more_than_expected_stops_at_the_cap() {
     let finished = node.command("providers test --model dear --max-cost 0.5");
     assert_contains(&finished.stdout, &["the cap on the cost is reached"]);
     assert_eq!((finished.code, upstream.count()), (1, 1));
+}
+
+#[test]
+fn each_credential_of_the_model_is_tested_and_a_refused_one_is_named() {
+    let upstream = Upstream::start(|exchange| {
+        if exchange
+            .seen
+            .header("authorization")
+            .unwrap()
+            .contains("wrong")
+        {
+            return exchange.json(401, &json!({"error": {"code": "invalid_api_key"}}));
+        }
+        respond(exchange);
+    });
+    let keys = "keys: [{name: spare, value: right-secret-0001, weight: 0}, \
+        {name: mistyped, value: wrong-secret-0001}, {name: other, value: wrong-secret-0002, models: [no-text]}, ";
+    let node = Node::start(&Conf {
+        providers: provider(
+            "gpu",
+            "openai",
+            upstream.address,
+            OPENAI_SECRET,
+            "responses_api: false",
+        )
+        .replace("keys: [", keys),
+        models: ["none", "no-text"]
+            .map(|it| model(it, "gpu", "free", 4_096))
+            .concat(),
+        ..Conf::empty()
+    });
+    let finished = node.command("providers test --model none");
+    assert_eq!(finished.code, 1, "{finished:?}");
+    assert_contains(&finished.stdout, &["18 of 19 checks passed"]);
+    let failed = finished.stdout.lines().find(|it| it.contains(" failed "));
+    assert_contains(failed.unwrap(), &["credential mistyped"]);
+}
+
+#[test]
+fn only_a_list_of_models_passes_the_test_of_a_connection() {
+    for (body, code) in [
+        ("<!doctype html><title>Sign in</title>", 1),
+        (r#"{"error": "Unexpected endpoint or method."}"#, 1),
+        (r#""ok""#, 1),
+        (r#"{"object": "list", "data": null}"#, 0),
+        (r#"{"models": []}"#, 0),
+    ] {
+        let upstream = Upstream::start(move |exchange| exchange.reply(200, &[], body.as_bytes()));
+        let node = Node::start(&Conf {
+            providers: provider("gpu", "openai", upstream.address, OPENAI_SECRET, ""),
+            ..Conf::empty()
+        });
+        assert_eq!(node.command("providers test").code, code, "{body}");
+    }
 }

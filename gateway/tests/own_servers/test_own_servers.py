@@ -233,7 +233,7 @@ def test_the_test_of_a_model_passes_although_it_declines_the_tool(gateway):
         check=False,
     )
     checks = json.loads(finished.stdout)["checks"]
-    texts = [check for check in checks if check["check"] != "tools"]
+    texts = [check for check in checks if "tools" not in check["check"]]
     assert [check["result"] for check in texts] == ["passed"] * 8, checks
     assert not any(check["is_usage_estimated"] for check in texts), checks
     # This model has no template for tools. Ollama refuses them, and llama.cpp lets the model go on.

@@ -19,7 +19,7 @@ pub(crate) enum ProvidersCommand {
     Test {
         /// The providers [default: all]
         names: Vec<String>,
-        /// Send a request, a stream and a tool round trip in each client protocol to every choice of this model.
+        /// Test requests, streams and tool calls in each client protocol, and each credential, at every choice of this model.
         #[arg(long, conflicts_with = "names")]
         model: Option<String>,
         /// The most dollars that the test of a model may cost.
@@ -141,7 +141,7 @@ fn test_model(model: &str, max_cost: &str, node: &NodeClient<'_>) -> Result<Stri
             [
                 it.model.clone(),
                 it.protocol.as_str().to_owned(),
-                it.check.as_str().to_owned(),
+                it.title(),
                 it.result.as_str().to_owned(),
                 it.tokens.to_string(),
                 it.usage_basis().to_owned(),

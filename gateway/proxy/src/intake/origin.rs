@@ -39,6 +39,8 @@ pub(crate) struct Origin {
 #[derive(Debug)]
 pub(crate) struct PinnedRequest {
     pub model: ModelId,
+    /// The only credential to use; `None` allows any.
+    pub credential: Option<Arc<str>>,
     /// Gets its usage record, and its cost with that of earlier attempts.
     pub settlements: tokio::sync::mpsc::Sender<(cluster_store::UsageRecord, policy::NanoUsd)>,
 }

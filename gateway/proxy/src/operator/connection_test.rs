@@ -150,7 +150,8 @@ async fn list_models(
         .await;
     let response = response.map_err(AttemptError::Send)?;
     if response.status().is_success() {
-        return Ok(match model_list::read_body(response.into_body()).await {
+        let body = model_list::read_body(response.into_body()).await;
+        return Ok(match body.filter(model_list::is_list) {
             Some(listed) => (
                 ConnectionResult::Passed,
                 "the provider lists its models".to_owned(),

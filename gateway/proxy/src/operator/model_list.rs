@@ -15,13 +15,21 @@ pub async fn read_body(body: ResponseBody) -> Option<Value> {
     serde_json::from_slice(&body.to_bytes()).ok()
 }
 
-/// Returns the usable names. OpenAI and Anthropic list them in `data`, Gemini in `models`, and
-/// some vendors in a bare array.
-pub fn names(listed: &Value) -> impl Iterator<Item = &str> {
-    let models = [&listed["data"], &listed["models"], listed]
+/// OpenAI and Anthropic list models in `data`, Gemini in `models`, and some vendors in a bare array.
+fn entries(listed: &Value) -> Option<&Vec<Value>> {
+    [&listed["data"], &listed["models"], listed]
         .into_iter()
-        .find_map(Value::as_array);
-    models
+        .find_map(Value::as_array)
+}
+
+/// Returns false for other JSON, such as an error with the status 200. Ollama's empty list has no array.
+pub(crate) fn is_list(listed: &Value) -> bool {
+    entries(listed).is_some() || listed["object"] == "list"
+}
+
+/// Returns the usable names.
+pub fn names(listed: &Value) -> impl Iterator<Item = &str> {
+    entries(listed)
         .into_iter()
         .flatten()
         .filter_map(|model| model["id"].as_str().or(model["name"].as_str()))

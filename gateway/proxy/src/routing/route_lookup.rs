@@ -82,7 +82,7 @@ fn route(
         return RouteExplanation {
             outcome: Ok(vec![Choice {
                 model: pinned.model,
-                credential: None,
+                credential: pinned.credential.clone(),
             }]),
             trace: Vec::new(),
             skipped: Vec::new(),

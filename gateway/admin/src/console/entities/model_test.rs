@@ -25,7 +25,7 @@ pub(super) fn form(api: &Api, provider: &str, models: &[&str]) -> Markup {
                 input type="hidden" name="name" value=(provider);
                 label { "Model" select name="model" { @for model in models { option { (model) } } } }
                 button name="action" value="test_model" { "Test the model" }
-                span.quiet { "Sends 16 real requests, for at most $" (DEFAULT_MAX_COST) "." }
+                span.quiet { "Sends 20 or more real requests, for at most $" (DEFAULT_MAX_COST) "." }
             }
         }
     }
@@ -52,7 +52,7 @@ pub(super) async fn show(api: &Api, provider: &str, model: &str) -> Result<Page,
     let rows = checks.iter().map(|it| {
         row![
             it.protocol.as_str(),
-            it.check.as_str(),
+            it.title(),
             badge(it.result.as_str()),
             it.detail,
             it.ignored.join(", "),

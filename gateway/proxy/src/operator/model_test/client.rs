@@ -1,5 +1,7 @@
 //! The requests of a test as a client of each protocol writes them, and what it reads from the responses.
 
+use std::collections::BTreeMap;
+
 use gateway_protocol::percent_encoded;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,9 +26,34 @@ pub enum Protocol {
 /// What a client has read from a response or a stream.
 #[derive(Default)]
 pub(super) struct Reply {
-    pub(super) has_text: bool,
+    pub(super) text: String,
+    /// By their index in the response.
+    calls: BTreeMap<u64, Call>,
     pub(super) is_complete: bool,
     pub(super) error: Option<String>,
+}
+
+/// A call of a tool, or the part of one that an event has.
+#[derive(Default)]
+struct Call {
+    name: String,
+    arguments: String,
+}
+
+impl Reply {
+    /// Returns true if the model has called the tool, or why a client cannot use the call.
+    pub(super) fn has_call(&self) -> Result<bool, &'static str> {
+        if self.calls.is_empty() && self.text.contains(TOOL) && self.text.contains('{') {
+            return Err("the call has arrived as text; check the server's parser for tools");
+        }
+        for call in self.calls.values() {
+            let arguments: Value = serde_json::from_str(&call.arguments).unwrap_or_default();
+            if call.name != TOOL || arguments.get("city").is_none() {
+                return Err("the call has a wrong name or invalid arguments");
+            }
+        }
+        Ok(!self.calls.is_empty())
+    }
 }
 
 impl Protocol {
@@ -94,9 +121,9 @@ impl Protocol {
         }
     }
 
-    /// Adds a response and the results of its calls to a request. Returns false if it calls no tool.
-    pub(super) fn add_results(self, request: &mut Value, response: &Value) -> bool {
-        let (field, turns, results) = match self {
+    /// Adds a response and the results of its calls to a request.
+    pub(super) fn add_results(self, request: &mut Value, response: &Value) {
+        let (field, turns, results): (_, _, Vec<Value>) = match self {
             Self::Chat => {
                 let message = &response["choices"][0]["message"];
                 let results = items(&message["tool_calls"])
@@ -134,13 +161,11 @@ impl Protocol {
                 ("contents", vec![turn.clone()], user_turn("parts", results))
             }
         };
-        let has_calls = !Vec::<Value>::is_empty(&results);
         request[field] = items(&request[field])
             .cloned()
             .chain(turns)
             .chain(results)
             .collect();
-        has_calls
     }
 
     /// Reads a whole response, or the events of a stream.
@@ -153,10 +178,17 @@ impl Protocol {
             .into_iter()
             .filter_map(|it| serde_json::from_slice::<Value>(it).ok())
         {
-            reply.has_text |= self
-                .texts(&document)
-                .iter()
-                .any(|it| it.as_str().is_some_and(|it| !it.is_empty()));
+            let texts = self.texts(&document);
+            reply
+                .text
+                .extend(texts.into_iter().filter_map(Value::as_str));
+            for (index, part) in self.calls(&document, reply.calls.len()) {
+                let call = reply.calls.entry(index).or_default();
+                call.arguments += &part.arguments;
+                if !part.name.is_empty() {
+                    call.name = part.name;
+                }
+            }
             reply.is_complete |= self.is_end(&document);
             let errors = [
                 "/error/message",
@@ -189,6 +221,59 @@ impl Protocol {
                 .collect(),
             Self::Gemini => text_of(&document["candidates"][0]["content"]["parts"]).collect(),
         }
+    }
+
+    /// Returns the calls in a response or an event, with their indexes. Those without an index follow the
+    /// `known` ones.
+    fn calls(self, document: &Value, known: usize) -> Vec<(u64, Call)> {
+        let (choice, event) = (&document["choices"][0], document["type"].as_str());
+        let of_type = |kind: &'static str| move |item: &&Value| item["type"] == kind;
+        let (none, block) = (&Value::Null, &document["content_block"]);
+        let parts: Vec<[&Value; 3]> = match (self, event) {
+            (Self::Chat, _) => items(&choice["message"]["tool_calls"])
+                .chain(items(&choice["delta"]["tool_calls"]))
+                .map(|it| {
+                    [
+                        &it["index"],
+                        &it["function"]["name"],
+                        &it["function"]["arguments"],
+                    ]
+                })
+                .collect(),
+            (Self::Responses, Some("response.output_item.added")) => Vec::new(),
+            (Self::Responses, _) => items(&document["output"])
+                .chain([&document["item"]])
+                .filter(of_type("function_call"))
+                .map(|it| [none, &it["name"], &it["arguments"]])
+                .collect(),
+            (Self::Messages, _) if block["type"] == "tool_use" => {
+                vec![[&document["index"], &block["name"], none]]
+            }
+            (Self::Messages, _) if document["delta"]["type"] == "input_json_delta" => {
+                vec![[&document["index"], none, &document["delta"]["partial_json"]]]
+            }
+            (Self::Messages, _) => items(&document["content"])
+                .filter(of_type("tool_use"))
+                .map(|it| [none, &it["name"], &it["input"]])
+                .collect(),
+            (Self::Gemini, _) => items(&document["candidates"][0]["content"]["parts"])
+                .filter_map(|part| part.get("functionCall"))
+                .map(|it| [none, &it["name"], &it["args"]])
+                .collect(),
+        };
+        let text = |value: &Value| match value {
+            Value::Null => String::new(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let numbered = parts.into_iter().zip(known as u64..);
+        let calls = numbered.map(|([index, name, arguments], next)| {
+            let (name, arguments) = (text(name), text(arguments));
+            // Without an index, a part that has no name continues the last call.
+            let implied = next.saturating_sub(name.is_empty().into());
+            (index.as_u64().unwrap_or(implied), Call { name, arguments })
+        });
+        calls.collect()
     }
 
     fn is_end(self, document: &Value) -> bool {

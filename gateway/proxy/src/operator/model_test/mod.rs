@@ -1,4 +1,5 @@
-//! Tests a model with real requests: a plain one, a stream and a tool round trip in each client protocol.
+//! Tests a model with real requests: a plain one, a stream, a tool round trip and a streamed tool call
+//! in each client protocol. If the provider has several credentials, each gets a further request.
 //!
 //! They take the path of any request, so they are translated, retried, metered and counted against the
 //! limits of the provider. But each is pinned to one choice, because a failover would hide the fault
@@ -48,6 +49,8 @@ pub enum CheckKind {
     Request,
     Stream,
     Tools,
+    StreamedTools,
+    Credential,
 }
 
 /// `not_shown`: nothing failed, but the model called no tool or wrote no text.
@@ -69,6 +72,9 @@ pub struct Check {
     pub profile: Option<String>,
     pub protocol: Protocol,
     pub check: CheckKind,
+    /// The name of the credential, if the check is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential: Option<String>,
     pub result: CheckResult,
     /// The provider's error, or why nothing was shown.
     pub detail: String,
@@ -98,12 +104,18 @@ enum Stop {
 }
 
 impl CheckKind {
-    pub fn as_str(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Request => "request",
             Self::Stream => "stream",
             Self::Tools => "tools",
+            Self::StreamedTools => "streamed tools",
+            Self::Credential => "credential",
         }
+    }
+
+    fn is_streamed(self) -> bool {
+        matches!(self, Self::Stream | Self::StreamedTools)
     }
 }
 
@@ -119,6 +131,14 @@ impl CheckResult {
 }
 
 impl Check {
+    /// Returns what the check is about, for a table.
+    pub fn title(&self) -> String {
+        match &self.credential {
+            Some(name) => format!("{} {name}", self.check.as_str()),
+            None => self.check.as_str().to_owned(),
+        }
+    }
+
     /// Returns `reported`, `estimated`, or nothing if no tokens were used.
     pub fn usage_basis(&self) -> &'static str {
         match (self.tokens, self.is_usage_estimated) {
@@ -156,12 +176,16 @@ impl ModelTest {
     }
 
     pub fn max_cost(&self) -> NanoUsd {
-        // A round trip has two requests.
-        let requests = 4 * Protocol::ALL.len() as u64;
-        let costs = self
-            .choices
-            .iter()
-            .map(|model| NanoUsd(self.max_cost_of(*model).0.saturating_mul(requests)));
+        let costs = self.choices.iter().flat_map(|model| {
+            self.checks_of(*model).into_iter().map(|check| {
+                let requests = if check.check == CheckKind::Tools {
+                    2
+                } else {
+                    1
+                };
+                NanoUsd(self.max_cost_of(*model).0.saturating_mul(requests))
+            })
+        });
         costs.fold(NanoUsd(0), NanoUsd::saturating_add)
     }
 
@@ -174,12 +198,7 @@ impl ModelTest {
                 .live
                 .is_only_at_sites(provider)
                 .then_some("only edge sites connect to this provider");
-            let kinds = [CheckKind::Request, CheckKind::Stream, CheckKind::Tools];
-            for (protocol, kind) in Protocol::ALL
-                .into_iter()
-                .flat_map(|protocol| kinds.map(|kind| (protocol, kind)))
-            {
-                let mut check = self.empty_check(model, protocol, kind);
+            for mut check in self.checks_of(model) {
                 let started = clock::monotonic();
                 let ended = match skip {
                     Some(why) => Err(Stop::With(CheckResult::Skipped, why.to_owned())),
@@ -206,12 +225,37 @@ impl ModelTest {
         }
     }
 
+    /// Returns the checks of a choice before they have run.
+    fn checks_of(&self, model: ModelId) -> Vec<Check> {
+        use CheckKind::{Credential, Request, Stream, StreamedTools, Tools};
+        let policy = &self.live.policy;
+        let credentials = &policy.provider(policy.model(model).provider).credentials;
+        let mut checks: Vec<Check> = credentials
+            .iter()
+            .filter(|credential| credential.models.allows(&policy.model(model).name))
+            .map(|credential| Check {
+                credential: Some(credential.name.to_string()),
+                ..self.empty_check(model, Protocol::Chat, Credential)
+            })
+            .collect();
+        // The other checks pass with any credential that works, so they test only a single one.
+        if checks.len() == 1 {
+            checks.clear();
+        }
+        for protocol in Protocol::ALL {
+            let kinds = [Request, Stream, Tools, StreamedTools];
+            checks.extend(kinds.map(|kind| self.empty_check(model, protocol, kind)));
+        }
+        checks
+    }
+
     fn empty_check(&self, model: ModelId, protocol: Protocol, check: CheckKind) -> Check {
         Check {
             model: self.name_of(model),
             profile: self.live.destination(model).profile.name.map(str::to_owned),
             protocol,
             check,
+            credential: None,
             result: CheckResult::Skipped,
             detail: String::new(),
             ignored: Vec::new(),
@@ -223,27 +267,27 @@ impl ModelTest {
     }
 
     async fn check(&mut self, model: ModelId, check: &mut Check) -> Result<(), Stop> {
-        let (protocol, stream) = (check.protocol, check.check == CheckKind::Stream);
-        let mut request = protocol.request(&check.model, stream, check.check == CheckKind::Tools);
+        let (protocol, kind) = (check.protocol, check.check);
+        let has_tool = matches!(kind, CheckKind::Tools | CheckKind::StreamedTools);
+        let mut request = protocol.request(&check.model, kind.is_streamed(), has_tool);
         let (body, record) = self.send(model, check, &request).await?;
-        if check.check == CheckKind::Tools {
-            if !protocol.add_results(
-                &mut request,
-                &serde_json::from_slice(&body).unwrap_or_default(),
-            ) {
-                return Err(Stop::With(
-                    CheckResult::NotShown,
-                    "the model called no tool".to_owned(),
-                ));
+        let reply = protocol.read(&body, kind.is_streamed());
+        let not_shown = |why: String| Err(Stop::With(CheckResult::NotShown, why));
+        if has_tool {
+            if !reply.has_call().map_err(failed)? {
+                return not_shown("the model called no tool".to_owned());
             }
-            return self.send(model, check, &request).await.map(drop);
-        }
-        if protocol.read(&body, stream).has_text {
+            if kind == CheckKind::Tools {
+                let response = serde_json::from_slice(&body).unwrap_or_default();
+                protocol.add_results(&mut request, &response);
+                self.send(model, check, &request).await?;
+            }
+            Ok(())
+        } else if kind == CheckKind::Credential || !reply.text.is_empty() {
             Ok(())
         } else if record.usage.total() >= MAX_TOKENS {
-            Err(Stop::With(
-                CheckResult::NotShown,
-                format!("the model used its {MAX_TOKENS} tokens before it wrote text"),
+            not_shown(format!(
+                "the model used its {MAX_TOKENS} tokens before it wrote text"
             ))
         } else {
             Err(failed("the response has no text"))
@@ -265,13 +309,17 @@ impl ModelTest {
                 "the cap on the cost is reached".to_owned(),
             )
         })?);
-        let stream = check.check == CheckKind::Stream;
+        let stream = check.check.is_streamed();
         let request = Request::post(check.protocol.path(&check.model, stream))
             .header(header::CONTENT_TYPE, "application/json")
             .body(body.to_string())
             .map_err(failed)?;
         let (settlements, mut settled) = mpsc::channel(1);
-        let ctx = self.context(PinnedRequest { model, settlements });
+        let ctx = self.context(PinnedRequest {
+            model,
+            credential: check.credential.as_deref().map(Arc::from),
+            settlements,
+        });
         let exchange = async {
             let (head, body) = send_in_process(ctx, request)
                 .await
