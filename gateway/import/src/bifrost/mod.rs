@@ -25,6 +25,7 @@ mod virtual_key;
 
 use std::collections::BTreeMap;
 
+use gateway_config::prices::builtin;
 use limits::SharedList;
 use permissions::{ModelListOwner, Permissions};
 pub(crate) use reason::reason;
@@ -32,8 +33,9 @@ use split::Split;
 
 use crate::amount::is_amount;
 use crate::names::{INVALID_MODEL, NameAllocator, is_model};
-use crate::plan::{ImportPlan, Model};
+use crate::plan::{ImportPlan, Model, find_listed};
 use crate::source::{Notes, SourceNode};
+use crate::vendor::vendor;
 use crate::yaml::plain;
 
 /// State of an import.
@@ -237,16 +239,33 @@ impl<'a> BifrostImport<'a> {
 
     /// Removes a provider's name from the start of a model name, because Bifrost also
     /// finds `openai/gpt-4o` as `gpt-4o`. Returns the full name too if the provider of
-    /// the model is another one and may need it.
+    /// the model may need it.
     fn without_provider<'n>(&self, provider: usize, name: &'n str) -> (&'n str, Option<&'n str>) {
         let Some((first, rest)) = name.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
             return (name, None);
         };
         match self.places[provider] == first {
-            true => (rest, None),
-            false if self.sources.contains(&first) => (rest, Some(name)),
-            false => (name, None),
+            true if self.is_name_at(provider, rest) => (rest, None),
+            _ if self.sources.contains(&first) => (rest, Some(name)),
+            _ => (name, None),
         }
+    }
+
+    /// Returns true if a provider knows a model without the provider's own name in front. Others have
+    /// it as a part of their names, as in `nvidia/nemotron` and `openrouter/auto`.
+    fn is_name_at(&self, provider: usize, name: &str) -> bool {
+        let (source, plan) = (self.places[provider], &self.plan.providers[provider]);
+        let mut models = self.plan.models.iter();
+        let is_known = models.any(|model| model.provider == plan.name && model.name == name);
+        let is_at_vendor = vendor(source).and_then(|it| it.base_url) == Some(&*plan.base_url);
+        let is_listed = || {
+            let full = self.listed(provider, name);
+            full.is_some_and(|full| find_listed(&builtin(), &full).is_some())
+        };
+        is_known
+            || plan.kind != "openai"
+            || source == "azure"
+            || is_at_vendor && (source == "openai" || is_listed())
     }
 
     /// Returns the name of a model in the price list.

@@ -1,5 +1,7 @@
 //! Aliases and fallbacks of models.
 
+use std::collections::BTreeMap;
+
 use super::LiteLlmImport;
 use super::settings::{SECTIONS, alias_lists};
 use crate::names::is_model;
@@ -8,6 +10,12 @@ use crate::source::SourceNode;
 
 /// Priority after the rules for single models.
 const LAST: u64 = 1_000;
+
+/// LiteLLM's default for how many fallbacks deep it follows a chain.
+const DEPTH_MAX: usize = 5;
+
+/// The fallbacks that the source states for each model name.
+type Fallbacks<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
 /// Lists of fallbacks for a provider's refusal, each with the codes of that error.
 pub(super) const ON_REFUSAL: [(&str, &str); 2] = [
@@ -37,6 +45,17 @@ fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
         }],
         fallbacks,
         ..Rule::default()
+    }
+}
+
+/// Adds `names` in the order in which LiteLLM tries them: each is followed by its own fallbacks.
+fn follow<'a>(names: &[&'a str], stated: &Fallbacks<'a>, depth: usize, tried: &mut Vec<&'a str>) {
+    for name in names {
+        if depth < DEPTH_MAX && !tried.contains(name) {
+            tried.push(name);
+            let next = stated.get(name).map_or(&[][..], Vec::as_slice);
+            follow(next, stated, depth + 1, tried);
+        }
     }
 }
 
@@ -90,17 +109,25 @@ impl<'a> LiteLlmImport<'a> {
             }
             general = general.or_else(|| section.field("default_fallbacks"));
         }
-        let everywhere = general.map_or_else(Vec::new, |node| self.models_of(node));
+        let general_names = general.map_or_else(Vec::new, |node| self.names_in(node));
+        let mut stated: Fallbacks<'a> = own
+            .iter()
+            .map(|(name, node)| (*name, self.names_in(node)))
+            .collect();
+        stated.retain(|_, names| !names.is_empty());
+        let with_own = Vec::from_iter(stated.keys().copied());
+        for name in self.order.clone() {
+            let on_refusal = self.on_refusal(root, name);
+            stated.entry(name).or_default().extend(on_refusal);
+        }
+        let everywhere = self.chain(None, &general_names, &stated);
         for name in self.order.clone() {
             let own = own.iter().find(|(model, _)| *model == name);
-            let fallbacks = own.map(|(_, node)| self.models_of(node));
-            let has_own = fallbacks.as_ref().is_some_and(|own| !own.is_empty());
-            let mut fallbacks = fallbacks.unwrap_or_default();
-            self.add_on_refusal(root, name, &mut fallbacks);
+            let fallbacks = self.chain(Some(name), &stated[name], &stated);
             let Some(mut rule) = self.routes(name, fallbacks) else {
                 continue;
             };
-            if !has_own {
+            if !with_own.contains(&name) {
                 rule.fallbacks.retain(|it| !everywhere.contains(it));
                 rule.fallbacks = [everywhere.clone(), rule.fallbacks].concat();
             }
@@ -110,7 +137,8 @@ impl<'a> LiteLlmImport<'a> {
         for (name, node) in own {
             let is_entry = self.groups.contains_key(name);
             if let Some(full) = self.by_wildcard(name).filter(|_| !is_entry) {
-                let fallbacks = self.models_of(node);
+                let names = stated.get(name).map_or(&[][..], Vec::as_slice);
+                let fallbacks = self.chain(Some(name), names, &stated);
                 self.plan
                     .rules
                     .push((node.at.clone(), by_full_name(name, &full, fallbacks)));
@@ -133,8 +161,29 @@ impl<'a> LiteLlmImport<'a> {
         }
     }
 
-    /// Adds the fallbacks that a model has for long prompts and refused content.
-    fn add_on_refusal(&mut self, root: &'a SourceNode, name: &str, fallbacks: &mut Vec<String>) {
+    /// Returns the full names of the fallbacks `names` of the model `failed`, with their own fallbacks.
+    /// Tyr tries only those of the rule that has matched, so that rule needs the whole chain.
+    fn chain(
+        &self,
+        failed: Option<&'a str>,
+        names: &[&'a str],
+        stated: &Fallbacks<'a>,
+    ) -> Vec<String> {
+        let mut tried = Vec::from_iter(failed);
+        follow(names, stated, 0, &mut tried);
+        let others = tried.into_iter().filter(|name| Some(*name) != failed);
+        let mut models = Vec::new();
+        for choice in others.flat_map(|name| self.choices(name)) {
+            if !models.contains(&choice) {
+                models.push(choice);
+            }
+        }
+        models
+    }
+
+    /// Returns the fallbacks that a model has for long prompts and refused content.
+    fn on_refusal(&mut self, root: &'a SourceNode, name: &str) -> Vec<&'a str> {
+        let mut names = Vec::new();
         let sections = SECTIONS.iter().filter_map(|section| root.field(section));
         let items = sections
             .flat_map(|section| ON_REFUSAL.iter().flat_map(|(list, _)| section.items(list)));
@@ -142,15 +191,14 @@ impl<'a> LiteLlmImport<'a> {
             let why = "a model has one list of fallbacks in Tyr, which also follows other failures; \
                        `retries.rules` gets OpenAI's codes of this refusal, for all models";
             self.notes.at(&targets.at, why);
-            let mut added = self.models_of(targets);
-            added.retain(|model| !fallbacks.contains(model));
-            fallbacks.append(&mut added);
+            names.extend(self.names_in(targets));
         }
+        names
     }
 
-    /// Returns the full names of the models in a list of fallbacks.
-    fn models_of(&mut self, node: &'a SourceNode) -> Vec<String> {
-        let mut models = Vec::new();
+    /// Returns the imported models in a list of fallbacks, in place of their aliases.
+    fn names_in(&mut self, node: &'a SourceNode) -> Vec<&'a str> {
+        let mut names = Vec::new();
         let one = std::slice::from_ref(node);
         let items = match node.as_items() {
             [] => one,
@@ -160,17 +208,14 @@ impl<'a> LiteLlmImport<'a> {
             let name = item.as_text().or_else(|| item.text("model"));
             let alias = self.aliases.iter().find(|(alias, _)| Some(*alias) == name);
             let name = alias.map(|(_, model)| *model).or(name);
-            let found = name.map(|name| self.choices(name)).unwrap_or_default();
-            if found.is_empty() {
-                let why = "not imported: no imported model has this name";
-                self.notes.add(item, why);
-            }
-            for choice in found {
-                if !models.contains(&choice) {
-                    models.push(choice);
+            match name.filter(|name| !self.choices(name).is_empty()) {
+                Some(name) => names.push(name),
+                None => {
+                    let why = "not imported: no imported model has this name";
+                    self.notes.add(item, why);
                 }
             }
         }
-        models
+        names
     }
 }

@@ -252,3 +252,27 @@ fn a_price_applies_to_its_request_types() {
     }
     assert!(!yaml.contains("moderation"), "{yaml}");
 }
+
+#[test]
+fn a_model_keeps_the_name_of_its_provider_if_that_is_part_of_its_own() {
+    let own_server = json!({"base_url": "https://models.example.org"});
+    for (provider, network, model, is_kept) in [
+        ("nvidia", &own_server, "nemotron", true),
+        ("openai", &own_server, "gpt-oss-20b", true),
+        ("openrouter", &json!({}), "auto", true),
+        ("groq", &json!({}), "compound", true),
+        ("openai", &json!({}), "gpt-4o", false),
+        ("openai", &json!({}), "private", false),
+        ("anthropic", &json!({}), "private", false),
+    ] {
+        let full = format!("{provider}/{model}");
+        let key = json!({"name": "k", "value": "env.K", "weight": 1, "models": [full]});
+        let source = json!({"providers": {provider: {"network_config": network, "keys": [key]}}});
+        let yaml = super::imported(Format::Bifrost, &source.to_string()).yaml;
+        let kept = [
+            format!("upstream_name: {full}"),
+            format!("name: {provider}/{full}"),
+        ];
+        assert_eq!(kept.map(|it| yaml.contains(&it)), [is_kept; 2], "{yaml}");
+    }
+}

@@ -508,3 +508,54 @@ fn each_model_that_is_not_served_is_named() {
     );
     assert!(result.yaml.contains("kind: gemini") && result.yaml.contains("litellm_session_id"));
 }
+
+#[test]
+fn a_model_keeps_the_name_of_its_maker() {
+    for (params, upstream) in [
+        ("model: openrouter/openrouter/auto", "openrouter/auto"),
+        ("model: groq/groq/compound", "groq/compound"),
+        ("model: nvidia_nim/nvidia/nemotron", "nvidia/nemotron"),
+        (
+            "model: openai/openai/oss, api_base: 'http://10.0.0.1/v1'",
+            "openai/oss",
+        ),
+        (
+            "model: nvidia/nemotron, custom_llm_provider: nvidia_nim",
+            "nvidia/nemotron",
+        ),
+    ] {
+        let params = format!("{params}, api_key: os.environ/K");
+        entry(&params, "", &[&format!("upstream_name: {upstream}")]);
+    }
+}
+
+#[test]
+fn fallbacks_include_their_own_fallbacks() {
+    let models = "abcdefg".chars().map(|name| {
+        format!("  - {{model_name: {name}, litellm_params: {{model: openai/gpt-4o, api_key: os.environ/K}}}}\n")
+    });
+    let models: String = models.collect();
+    for (settings, expected) in [
+        ("fallbacks: [a: [b], b: [c], c: [b, a]]", "bc"),
+        ("fallbacks: [a: [b, d], b: [c]]", "bcd"),
+        (
+            "fallbacks: [a: [x], b: [c]], model_group_alias: {x: b}",
+            "bc",
+        ),
+        ("fallbacks: [b: [c]], default_fallbacks: [b]", "bc"),
+        (
+            "context_window_fallbacks: [a: [b], b: [c]], fallbacks: [c: [d]]",
+            "bcd",
+        ),
+        (
+            "fallbacks: [a: [b], b: [c], c: [d], d: [e], e: [f], f: [g]]",
+            "bcdef",
+        ),
+    ] {
+        let names = Vec::from_iter(expected.chars().map(|name| format!("openai/{name}")));
+        check(
+            &format!("model_list:\n{models}router_settings: {{{settings}}}\n"),
+            &[&format!("fallbacks: [{}]", names.join(", "))],
+        );
+    }
+}

@@ -234,7 +234,7 @@ routing_rules:
     targets:
       - {provider: openai, model: gpt-4o, weight: 2}
       - {provider: azure, model: gpt-4o, weight: 1}
-    fallbacks: [anthropic/claude, openai-2/mini, openai-3/mini]
+    fallbacks: [anthropic/claude, groq/groq/llama-3.1-8b-instant, openai-2/mini, openai-3/mini]
   - name: "routes of mini"
     scope: global
     priority: 0
@@ -242,7 +242,7 @@ routing_rules:
     targets:
       - {provider: openai-2, model: mini, weight: 2}
       - {provider: openai-3, model: mini, weight: 1}
-    fallbacks: [anthropic/claude, openai/gpt-4o, azure/gpt-4o]
+    fallbacks: [anthropic/claude, groq/groq/llama-3.1-8b-instant, openai/gpt-4o, azure/gpt-4o]
   - name: "routes of claude"
     scope: global
     priority: 0
@@ -256,7 +256,7 @@ routing_rules:
     when: "true"
     targets:
       - {weight: 1}
-    fallbacks: [anthropic/claude]
+    fallbacks: [anthropic/claude, groq/groq/llama-3.1-8b-instant]
 governance:
   global:
     budgets:
