@@ -44,6 +44,13 @@ pub struct NodeClock {
     started: Instant,
     steady: SlewedClock,
     cluster: OnceLock<Arc<dyn Clock>>,
+    hub: OnceLock<Arc<dyn Clock>>,
+}
+
+impl Default for NodeClock {
+    fn default() -> Self {
+        Self::new(Arc::new(SystemClock))
+    }
 }
 
 impl NodeClock {
@@ -54,6 +61,7 @@ impl NodeClock {
             started: Instant::now(),
             steady: SlewedClock::default(),
             cluster: OnceLock::new(),
+            hub: OnceLock::new(),
         }
     }
 
@@ -65,6 +73,18 @@ impl NodeClock {
     /// Uses the time of the cluster from now on. Only the first call has an effect.
     pub fn follow(&self, cluster: Arc<dyn Clock>) {
         let _ = self.cluster.set(cluster);
+    }
+
+    /// Like `follow`, for a site, which corrects a wrong clock by that of its hub.
+    pub fn follow_hub(&self, corrected: Arc<dyn Clock>) {
+        let _ = self.hub.set(Arc::clone(&corrected));
+        self.follow(corrected);
+    }
+
+    /// The time for signatures that a cloud checks. Unlike `now`, it goes back at once when the
+    /// machine's clock is set back.
+    pub fn signing_time(&self) -> Timestamp {
+        self.hub.get().unwrap_or(&self.wall).now()
     }
 }
 

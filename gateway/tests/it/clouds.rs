@@ -3,9 +3,12 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
+use crate::harness::client::Connection;
 use crate::harness::conf::{self, KEY, OPENAI_SECRET};
 use crate::harness::sigv4::Signer;
 use crate::harness::upstream::{Seen, chat_chunk, chat_completion};
@@ -212,6 +215,42 @@ fn without_a_credential_another_provider_answers() {
         upstream.count(),
         3,
         "no request without a credential was sent"
+    );
+}
+
+#[test]
+fn a_request_waits_for_the_token_that_replaces_an_expired_one() {
+    let renewal = Arc::new(Mutex::new(()));
+    let held = renewal.lock().unwrap();
+    let (gate, is_first) = (renewal.clone(), AtomicBool::new(true));
+    let tokens = Upstream::start(move |exchange| {
+        let (token, seconds) = if is_first.swap(false, Ordering::SeqCst) {
+            ("first", 1)
+        } else {
+            drop(gate.lock());
+            ("second", 3_600)
+        };
+        exchange.json(200, &json!({"access_token": token, "expires_in": seconds}));
+    });
+    let upstream = Upstream::chat();
+    let conf = one_model(provider("openai", upstream.address, "{type: google}"));
+    let mut variables = nothing();
+    variables.push(("GCE_METADATA_HOST", tokens.address.to_string()));
+    let node = Node::start_with(&conf, variables);
+    eventually("the first token has expired", || {
+        (tokens.count() > 1).then_some(())
+    });
+    let mut client = Connection::open(node.data);
+    client.ask(&Ask::post(CHAT, &chat("gpt", false, "ping")));
+    eventually("the request waits", || {
+        (node.metric("tyr_in_flight_requests", "") > 0.0).then_some(())
+    });
+    drop(held);
+    let answer = client.answer();
+    assert_eq!(answer.status(), 200, "{}", answer.text());
+    assert_eq!(
+        upstream.seen()[0].header("authorization"),
+        Some("Bearer second")
     );
 }
 

@@ -336,7 +336,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         path: conf.to_owned(),
         environment: Environment::of_process(),
         counters: counters.clone(),
-        clients: Arc::new(ClientPool::new()),
+        clients: Arc::new(ClientPool::with_clock(time.clone())),
         clock: clock.clone(),
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });

@@ -42,7 +42,7 @@ pub(super) fn start(
             clock.wall(),
         )
         .context("site")?;
-        clock.follow(site.clock());
+        clock.follow_hub(site.clock());
         return Ok(SiteRole {
             site: Some(site),
             hub: None,

@@ -180,6 +180,9 @@ impl Endpoint {
         progress: &SendProgress,
     ) -> Result<Response<ResponseBody>, SendError> {
         if let Some(cloud) = &self.cloud {
+            if let Some(lookup) = cloud.awaited_lookup(&request) {
+                lookup.await;
+            }
             cloud.authorize(&mut request)?;
         }
         let operation = StreamOperation::of_path(request.uri().path());

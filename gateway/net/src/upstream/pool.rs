@@ -23,7 +23,7 @@ use super::error::UpstreamError;
 use super::health::TargetHealth;
 use super::health_check::HealthChecks;
 use super::{RetryBudget, Upstream, UpstreamConfig};
-use crate::clock;
+use crate::clock::{self, NodeClock};
 
 /// The states of endpoints, by the provider's name and the base URL.
 type EndpointStates = HashMap<(Arc<str>, Uri), Arc<EndpointState>>;
@@ -42,12 +42,21 @@ pub struct ClientPool {
     credentials: Mutex<CredentialStates>,
     retry_budgets: Mutex<HashMap<Arc<str>, Arc<RetryBudget>>>,
     cloud_credentials: Mutex<CloudCredentials>,
+    clock: Arc<NodeClock>,
 }
 
 impl ClientPool {
     /// An empty pool.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty pool whose cloud credentials use the time of this node.
+    pub fn with_clock(clock: Arc<NodeClock>) -> Self {
+        Self {
+            clock,
+            ..Self::default()
+        }
     }
 
     /// Returns a provider's client. Existing connections with the same origin and
@@ -93,7 +102,8 @@ impl ClientPool {
             *provider == config.name && credential.is_valid(now)
         });
         let earlier = earlier.map(|(_, credential)| &**credential);
-        let new = CloudCredential::new(config.name.clone(), auth.clone(), earlier);
+        let clock = Arc::clone(&self.clock);
+        let new = CloudCredential::new(config.name.clone(), auth.clone(), clock, earlier);
         let new = Arc::new(new);
         known.insert(of, Arc::clone(&new));
         Some(new)

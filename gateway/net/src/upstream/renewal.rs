@@ -60,6 +60,11 @@ impl Renewal {
         true
     }
 
+    /// Returns true if a fetch is due or running.
+    pub fn is_pending(&self, now: Instant) -> bool {
+        self.due.is_none_or(|due| due <= now)
+    }
+
     /// `lifetime`: how long the credential is valid from `now` on.
     pub fn succeeded(&mut self, now: Instant, lifetime: Option<Duration>) {
         let wait = lifetime.map_or(REREAD_INTERVAL, |lifetime| {

@@ -70,10 +70,22 @@ impl AwsAuth {
     }
 
     pub(super) async fn fetch(&self, context: &Context) -> Result<Issued, CloudError> {
-        let source = self.source(context).await?;
+        let configured = self.source(context).await?;
+        let is_of_instance = configured.is_none();
+        let source = match configured {
+            Some(found) => found,
+            None => instance_credential(context)
+                .await?
+                .ok_or(CloudError::Missing)?,
+        };
         match &self.role {
             Some(role) => self.assume(context, source, role).await.map(issued),
-            None => Ok(issued(source)),
+            // While the metadata service cannot renew an instance's credentials, AWS accepts the
+            // expired ones. Its SDKs call this static stability.
+            None => Ok(Issued {
+                outlives_expiry: is_of_instance,
+                ..issued(source)
+            }),
         }
     }
 
@@ -102,20 +114,20 @@ impl AwsAuth {
     }
 
     /// The first credentials in the order of the SDKs. A source that is configured and fails
-    /// ends the search, so that no other identity is used instead.
-    async fn source(&self, context: &Context) -> Result<Credential, CloudError> {
+    /// ends the search, so that no other identity is used instead. `None` leaves the instance's.
+    async fn source(&self, context: &Context) -> Result<Option<Credential>, CloudError> {
         if let Some(keys) = &self.keys {
-            return Ok(keys.credential());
+            return Ok(Some(keys.credential()));
         }
         if self.profile.is_none()
             && let Some(found) = EnvCredentialProvider::new()
                 .provide_credential(context)
                 .await?
         {
-            return Ok(found);
+            return Ok(Some(found));
         }
         if let Some(found) = self.profile_credential(context).await? {
-            return Ok(found);
+            return Ok(Some(found));
         }
         let local = DefaultCredentialProvider::builder()
             .no_env()
@@ -128,7 +140,7 @@ impl AwsAuth {
             None => local,
         };
         if let Some(found) = local.build().provide_credential(context).await? {
-            return Ok(found);
+            return Ok(Some(found));
         }
         if let Some(profile) = &self.profile {
             return Err(CloudError::Profile(profile.clone()));
@@ -140,17 +152,10 @@ impl AwsAuth {
             .with_region(self.region.clone())
             .with_regional_sts_endpoint();
         if let Some(found) = web_identity.provide_credential(context).await? {
-            return Ok(found);
+            return Ok(Some(found));
         }
         let container = ECSCredentialProvider::new();
-        if let Some(found) = container.provide_credential(context).await? {
-            return Ok(found);
-        }
-        let instance = IMDSv2CredentialProvider::new();
-        let found = instance.provide_credential(context).await;
-        found
-            .map_err(CloudError::Metadata)?
-            .ok_or(CloudError::Missing)
+        Ok(container.provide_credential(context).await?)
     }
 
     /// Signs a request as it will be sent. Only headers that no proxy changes are signed.
@@ -205,6 +210,12 @@ impl AwsKeys {
     }
 }
 
+async fn instance_credential(context: &Context) -> Result<Option<Credential>, CloudError> {
+    let instance = IMDSv2CredentialProvider::new();
+    let found = instance.provide_credential(context).await;
+    found.map_err(CloudError::Metadata)
+}
+
 /// AWS requires `host`, which the library adds, and its own headers.
 fn signed_headers(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let signed = headers
@@ -223,6 +234,7 @@ fn issued(credential: Credential) -> Issued {
     Issued {
         secrets: secrets.collect(),
         expires_at,
+        outlives_expiry: false,
         form: IssuedForm::Aws(Credentials::new(
             credential.access_key_id,
             credential.secret_access_key,

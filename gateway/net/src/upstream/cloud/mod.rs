@@ -1,8 +1,8 @@
 //! Credentials that clouds issue.
 //!
 //! They are looked up when a node starts, and renewed in the background well before they expire.
-//! A request reads the current one and never waits. Nothing is looked up for providers without
-//! `auth`.
+//! A request waits for a lookup only if there is no valid one, as after a serverless platform has
+//! frozen the process. Nothing is looked up for providers without `auth`.
 
 mod aws;
 mod azure;
@@ -23,23 +23,27 @@ pub use aws::{AwsAuth, AwsKeys, AwsRole, is_region, region_in};
 use aws_credential_types::Credentials;
 pub use azure::{AzureAuth, EntraApplication, EntraProof, ManagedIdentity};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 pub use google::GoogleAuth;
 use http::{HeaderName, HeaderValue, Request, header};
 use http_body_util::Full;
 use lookup::FilesRead;
 use parking_lot::Mutex;
-use policy::Clock;
+use policy::{Clock, Timestamp};
 use reqsign_core::StaticEnv;
+use tokio::sync::Notify;
 
 use super::error::{Causes, SendError};
 use super::renewal::Renewal;
 use super::secret::Secret;
-use crate::clock::{self, SystemClock};
+use crate::clock::{self, NodeClock, SystemClock};
 
 /// Timeout of a whole lookup, which may ask several services.
 const LOOKUP_TIME: Duration = Duration::from_secs(15);
-/// Shortest time between two lookups because a file has changed.
-const FILE_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time that a request waits for a lookup.
+const REQUEST_WAIT: Duration = Duration::from_secs(5);
+/// Shortest time between two lookups because a file has changed or the credential has expired.
+const CHANGE_PAUSE: Duration = Duration::from_secs(1);
 /// The same because a provider has refused the credential.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
@@ -68,7 +72,9 @@ pub struct CloudCredential {
     provider: Arc<str>,
     auth: CloudAuth,
     current: ArcSwapOption<CurrentCredential>,
+    clock: Arc<NodeClock>,
     lookups: Mutex<Lookups>,
+    lookup_ended: Notify,
     has_tried: AtomicBool,
     was_refused: AtomicBool,
 }
@@ -78,6 +84,8 @@ struct Lookups {
     renewal: Renewal,
     /// What the last one has read.
     files: FilesRead,
+    /// The last one has failed, and there was no valid credential when it began.
+    is_in_outage: bool,
 }
 
 /// A credential as a cloud issued it.
@@ -86,6 +94,8 @@ struct Issued {
     form: IssuedForm,
     /// In seconds since 1970; `None` if it does not expire.
     expires_at: Option<i64>,
+    /// True if the cloud goes on accepting it while it cannot issue another one.
+    outlives_expiry: bool,
     /// What must not be shown of it.
     secrets: Vec<Secret>,
 }
@@ -101,7 +111,8 @@ enum IssuedForm {
 #[derive(Debug)]
 struct CurrentCredential {
     issued: Arc<Issued>,
-    valid_until: Option<Instant>,
+    /// On both clocks, because the monotonic one stands still while a machine is suspended.
+    valid_until: Option<(Instant, Timestamp)>,
 }
 
 /// Why there is no credential. The text contains no secret.
@@ -207,7 +218,12 @@ impl fmt::Debug for CloudAuth {
 impl CloudCredential {
     /// `earlier`: the provider's credential before a change of its `auth`. It is used until
     /// there is another one.
-    pub(super) fn new(provider: Arc<str>, auth: CloudAuth, earlier: Option<&Self>) -> Self {
+    pub(super) fn new(
+        provider: Arc<str>,
+        auth: CloudAuth,
+        clock: Arc<NodeClock>,
+        earlier: Option<&Self>,
+    ) -> Self {
         let current = match auth.fixed() {
             Some(fixed) => Some(Arc::new(CurrentCredential {
                 issued: Arc::new(fixed),
@@ -221,18 +237,30 @@ impl CloudCredential {
             provider,
             auth,
             current: ArcSwapOption::new(current),
+            clock,
             lookups: Mutex::new(Lookups {
                 renewal: Renewal::starting(clock::monotonic()),
                 files: FilesRead::default(),
+                is_in_outage: false,
             }),
+            lookup_ended: Notify::new(),
             has_tried: AtomicBool::new(false),
             was_refused: AtomicBool::new(false),
         }
     }
 
-    /// Returns true if requests can be sent with it.
+    /// Returns true if there is a credential that has not expired.
     pub fn is_valid(&self, now: Instant) -> bool {
-        self.at(now).is_some()
+        let current = self.current.load();
+        current
+            .as_ref()
+            .is_some_and(|it| !self.has_expired(it, now))
+    }
+
+    /// Returns true if requests should prefer other providers. A credential that has merely expired
+    /// does not count, because requests wait for the next one.
+    pub(super) fn is_unavailable(&self, now: Instant) -> bool {
+        self.at(now).is_none() && self.lookups.lock().is_in_outage
     }
 
     /// Returns true once the first lookup is over, whether it succeeded or not.
@@ -255,9 +283,10 @@ impl CloudCredential {
     /// Returns true if it is time for a lookup. The caller then calls `renew`.
     pub fn take_due(&self, now: Instant) -> bool {
         let mut lookups = self.lookups.lock();
-        let Lookups { renewal, files } = &mut *lookups;
+        let has_lapsed = !lookups.is_in_outage && !self.is_valid(now);
+        let Lookups { renewal, files, .. } = &mut *lookups;
         let was_refused = self.was_refused.load(Ordering::Relaxed);
-        renewal.take_due(now, FILE_PAUSE, || files.have_changed())
+        renewal.take_due(now, CHANGE_PAUSE, || has_lapsed || files.have_changed())
             || renewal.take_due(now, REFUSED_PAUSE, || was_refused)
     }
 
@@ -265,23 +294,17 @@ impl CloudCredential {
     /// `now`: the time of the call.
     pub async fn renew(&self, now: Instant) {
         self.was_refused.store(false, Ordering::Relaxed);
-        let wall = i64::try_from(SystemClock.now().millis() / 1_000).unwrap_or(i64::MAX);
+        let was_valid = self.is_valid(now);
         let files = FilesRead::default();
+        let began = (self.clock.signing_time(), SystemClock.now());
         let fetched = self.auth.fetch(&files).await;
         let mut lookups = self.lookups.lock();
         lookups.files = files;
-        match fetched {
-            Ok(issued) => {
-                let lifetime = issued.expires_at.map(|at| {
-                    let seconds = u64::try_from(at.saturating_sub(wall)).unwrap_or_default();
-                    // Longer ones do not exist, and this can be added to any time.
-                    Duration::from_secs(seconds.min(365 * 86_400))
-                });
+        let stored = fetched.and_then(|issued| self.store(issued, now, began));
+        lookups.is_in_outage = stored.is_err() && !was_valid;
+        match stored {
+            Ok(lifetime) => {
                 lookups.renewal.succeeded(now, lifetime);
-                self.current.store(Some(Arc::new(CurrentCredential {
-                    issued: Arc::new(issued),
-                    valid_until: lifetime.map(|lifetime| now + lifetime),
-                })));
                 let seconds = lifetime.map(|lifetime| lifetime.as_secs());
                 tracing::debug!(provider = %self.provider, auth = self.auth.name(), seconds,
                     "signed in to a cloud");
@@ -294,13 +317,79 @@ impl CloudCredential {
         }
         drop(lookups);
         self.has_tried.store(true, Ordering::Release);
+        self.lookup_ended.notify_waiters();
+    }
+
+    /// Makes `issued` the current credential, and returns its lifetime. Its lookup began at `now`, which
+    /// was `corrected` on the node's clock and `system` on the machine's.
+    fn store(
+        &self,
+        issued: Issued,
+        now: Instant,
+        (corrected, system): (Timestamp, Timestamp),
+    ) -> Result<Option<Duration>, CloudError> {
+        let began = match self.auth.method {
+            CloudMethod::Aws(_) | CloudMethod::Azure(AzureAuth::Managed(_)) => corrected,
+            // These state a lifetime, which the lookup has added to the machine's time.
+            CloudMethod::Azure(_) | CloudMethod::Google(_) => system,
+        };
+        let lifetime = issued.expires_at.map(|at| {
+            let at = u64::try_from(at).unwrap_or_default();
+            // Longer ones do not exist, and this can be added to any time.
+            Duration::from_secs(at.saturating_sub(began.millis() / 1_000).min(365 * 86_400))
+        });
+        self.current.store(Some(Arc::new(CurrentCredential {
+            issued: Arc::new(issued),
+            valid_until: lifetime.map(|lifetime| (now + lifetime, corrected.plus(lifetime))),
+        })));
+        match lifetime {
+            Some(Duration::ZERO) => Err(CloudError::Response("the issued credential has expired")),
+            lifetime => Ok(lifetime),
+        }
+    }
+
+    /// Returns what a request should await before `authorize`, if it lacks a valid credential. The
+    /// future is boxed, because few requests need it.
+    pub(super) fn awaited_lookup(
+        &self,
+        request: &Request<Full<Bytes>>,
+    ) -> Option<BoxFuture<'_, ()>> {
+        if self.is_valid(clock::monotonic()) || placeholder_header(request).is_none() {
+            return None;
+        }
+        let waiting = async {
+            // Created before the check, so that the end of a lookup is not missed.
+            let mut ended = self.lookup_ended.notified();
+            while self.expects_credential(clock::monotonic()) {
+                ended.await;
+                ended = self.lookup_ended.notified();
+                if self.lookups.lock().is_in_outage {
+                    break;
+                }
+            }
+        };
+        Some(Box::pin(async {
+            // `authorize` reports that there is no credential.
+            let _ = tokio::time::timeout(REQUEST_WAIT, waiting).await;
+        }))
+    }
+
+    /// Returns true if there is no valid credential, and a lookup may soon bring one.
+    fn expects_credential(&self, now: Instant) -> bool {
+        let lookups = self.lookups.lock();
+        match lookups.is_in_outage {
+            true => self.at(now).is_none() && lookups.renewal.is_pending(now),
+            false => !self.is_valid(now),
+        }
     }
 
     fn warn(&self, error: &CloudError, now: Instant) {
         let (provider, auth) = (&self.provider, self.auth.name());
         match self.at(now) {
             Some(current) => {
-                let left = current.valid_until.map(|until| (until - now).as_secs());
+                let left = current
+                    .valid_until
+                    .map(|(until, _)| until.saturating_duration_since(now).as_secs());
                 tracing::warn!(%provider, auth, %error, valid_for_seconds = left,
                     "cannot renew the credential of a provider; the last one is still used");
             }
@@ -312,9 +401,7 @@ impl CloudCredential {
     /// Replaces the placeholder in a request by the credential, for exactly this request. One
     /// that carries the client's own credential is left as it is.
     pub(super) fn authorize(&self, request: &mut Request<Full<Bytes>>) -> Result<(), SendError> {
-        let headers = request.headers();
-        let ours = headers.iter().find(|(_, value)| value.is_sensitive());
-        let Some(name) = ours.map(|(name, _)| name.clone()) else {
+        let Some(name) = placeholder_header(request).cloned() else {
             return Ok(());
         };
         request.headers_mut().remove(name);
@@ -323,7 +410,7 @@ impl CloudCredential {
         let current = current.ok_or_else(|| refuse("it is missing or has expired"))?;
         match (&current.issued.form, &self.auth.method) {
             (IssuedForm::Aws(credentials), CloudMethod::Aws(aws)) => {
-                let time = UNIX_EPOCH + Duration::from_millis(SystemClock.now().millis());
+                let time = UNIX_EPOCH + Duration::from_millis(self.clock.signing_time().millis());
                 aws.sign(request, credentials, time)
                     .map_err(SendError::Credential)
             }
@@ -335,9 +422,15 @@ impl CloudCredential {
         }
     }
 
+    /// The credential with which requests are sent.
     fn at(&self, now: Instant) -> Option<Arc<CurrentCredential>> {
         let current = self.current.load_full();
-        current.filter(|it| it.valid_until.is_none_or(|until| now < until))
+        current.filter(|it| it.issued.outlives_expiry || !self.has_expired(it, now))
+    }
+
+    fn has_expired(&self, current: &CurrentCredential, now: Instant) -> bool {
+        let is_over = |(until, time)| until <= now || time <= self.clock.signing_time();
+        current.valid_until.is_some_and(is_over)
     }
 }
 
@@ -360,9 +453,16 @@ impl Issued {
         Issued {
             form: IssuedForm::Header(name, value),
             expires_at,
+            outlives_expiry: false,
             secrets: vec![secret],
         }
     }
+}
+
+/// The header that holds the placeholder; `None` if the request has the client's own credential.
+fn placeholder_header(request: &Request<Full<Bytes>>) -> Option<&HeaderName> {
+    let mut headers = request.headers().iter();
+    headers.find_map(|(name, value)| value.is_sensitive().then_some(name))
 }
 
 /// A token for `Authorization: Bearer`.

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 
+use futures_util::FutureExt;
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use policy::ManualClock;
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::*;
@@ -114,16 +117,21 @@ async fn entra(refused: &'static [usize]) -> CloudAuth {
 }
 
 fn credential(auth: &CloudAuth, earlier: Option<&CloudCredential>) -> CloudCredential {
-    CloudCredential::new("azure".into(), auth.clone(), earlier)
+    CloudCredential::new("azure".into(), auth.clone(), Arc::default(), earlier)
 }
 
-/// What a request carries once it is authorized.
-fn sent(credential: &CloudCredential) -> Result<String, SendError> {
+fn unauthorized(credential: &CloudCredential) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(Bytes::from_static(b"{}")));
     let mut placeholder = HeaderValue::from_str(credential.auth.placeholder().expose()).unwrap();
     placeholder.set_sensitive(true);
     let name = HeaderName::from_static("x-api-key");
     request.headers_mut().insert(name, placeholder);
+    request
+}
+
+/// What a request carries once it is authorized.
+fn sent(credential: &CloudCredential) -> Result<String, SendError> {
+    let mut request = unauthorized(credential);
     credential.authorize(&mut request)?;
     assert_eq!(request.headers().len(), 1, "{:?}", request.headers());
     let value = &request.headers()[header::AUTHORIZATION];
@@ -239,6 +247,7 @@ fn the_credential_of_a_client_is_left_as_it_is() {
     request
         .headers_mut()
         .insert(header::AUTHORIZATION, theirs.clone());
+    assert!(credential.awaited_lookup(&request).is_none());
     credential.authorize(&mut request).unwrap();
     assert_eq!(request.headers()[header::AUTHORIZATION], theirs);
 }
@@ -269,4 +278,133 @@ fn no_secret_is_printed() {
     let secrets = credential.secrets();
     let secrets: Vec<&str> = secrets.iter().map(Secret::expose).collect();
     assert_eq!(secrets, ["AKIDEXAMPLE", "session"]);
+}
+
+/// A credential on a machine whose clock the test sets.
+fn with_clock(auth: CloudAuth) -> (CloudCredential, Arc<ManualClock>) {
+    let time = Arc::new(ManualClock::new(SystemClock.now()));
+    let clock = Arc::new(NodeClock::new(time.clone()));
+    (
+        CloudCredential::new("cloud".into(), auth, clock, None),
+        time,
+    )
+}
+
+/// Returns the wait of a request, unless it goes on at once.
+fn waiting(credential: &CloudCredential) -> Option<BoxFuture<'_, ()>> {
+    let mut lookup = credential.awaited_lookup(&unauthorized(credential))?;
+    (&mut lookup).now_or_never().is_none().then_some(lookup)
+}
+
+#[tokio::test]
+async fn a_request_after_a_suspension_waits_for_the_next_credential() {
+    let (credential, time) = with_clock(entra(&[]).await);
+    let start = clock::monotonic();
+    assert!(credential.take_due(start));
+    credential.renew(start).await;
+    assert!(waiting(&credential).is_none());
+    time.advance(minutes(61));
+    let request = waiting(&credential).expect("it has expired");
+    let now = start + CHANGE_PAUSE;
+    assert!(!credential.is_unavailable(now) && credential.take_due(now));
+    credential.renew(now).await;
+    assert!(request.now_or_never().is_some());
+    assert_eq!(sent(&credential).unwrap(), "Bearer token-1");
+}
+
+#[tokio::test]
+async fn in_an_outage_requests_wait_only_for_a_lookup_that_is_due() {
+    let (credential, _) = with_clock(entra(&[0]).await);
+    let request = waiting(&credential).expect("the first lookup");
+    // So far ahead that the next lookup is not due during the test.
+    let later = clock::monotonic() + minutes(10);
+    assert!(credential.take_due(later));
+    credential.renew(later).await;
+    assert!(request.now_or_never().is_some() && sent(&credential).is_err());
+    assert!(credential.is_unavailable(later) && waiting(&credential).is_none());
+    assert!(credential.take_due(later + minutes(1)));
+    let request = waiting(&credential).expect("a lookup runs");
+    // This lookup never ends.
+    tokio::time::pause();
+    let began = tokio::time::Instant::now();
+    request.await;
+    assert!(began.elapsed() <= REQUEST_WAIT + Duration::from_secs(1));
+}
+
+/// AWS as an instance or a container finds it at `url`.
+fn aws_at(url: &str, variable: &str) -> CloudAuth {
+    CloudAuth {
+        method: CloudMethod::Aws(AwsAuth {
+            region: "us-east-1".to_owned(),
+            service: None,
+            keys: None,
+            profile: None,
+            role: None,
+        }),
+        variables: variables(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", url), (variable, url)]),
+    }
+}
+
+/// A service that issues keys which expire at `expires`, until `is_down` is set.
+async fn aws_keys(expires: Timestamp, is_down: Arc<AtomicBool>) -> String {
+    let keys = json!({"Code": "Success", "AccessKeyId": "ASIAEXAMPLE00000", "SecretAccessKey": "key",
+        "Token": "session", "Expiration": expires.to_rfc3339()});
+    mock(move |request| match request.uri().path() {
+        _ if is_down.load(Ordering::SeqCst) => (503, String::new()),
+        "/latest/api/token" | "/latest/meta-data/iam/security-credentials/" => {
+            (200, "role".to_owned())
+        }
+        _ => (200, keys.to_string()),
+    })
+    .await
+}
+
+/// Returns the time in the signature of a request, as hours and minutes.
+fn signed_at(credential: &CloudCredential) -> Result<String, SendError> {
+    let mut request = unauthorized(credential);
+    *request.uri_mut() = http::Uri::from_static("http://127.0.0.1/model");
+    credential.authorize(&mut request)?;
+    Ok(request.headers()["x-amz-date"].to_str().unwrap()[9..13].to_owned())
+}
+
+#[tokio::test]
+async fn only_the_keys_of_an_instance_outlive_their_expiry() {
+    for (variable, is_kept) in [
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", true),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", false),
+    ] {
+        // In an outage, the service fails or repeats the expired keys.
+        for fails in [true, false] {
+            let is_down = Arc::new(AtomicBool::new(false));
+            let url = aws_keys(SystemClock.now().plus(minutes(60)), is_down.clone()).await;
+            let (credential, time) = with_clock(aws_at(&url, variable));
+            credential.renew(clock::monotonic()).await;
+            assert!(signed_at(&credential).is_ok(), "{variable}");
+            is_down.store(fails, Ordering::SeqCst);
+            time.advance(minutes(61));
+            assert!(waiting(&credential).is_some(), "a lookup comes first");
+            let now = clock::monotonic();
+            credential.renew(now).await;
+            assert!(credential.take_due(now + minutes(1)), "lookups go on");
+            let found = (
+                signed_at(&credential).is_ok(),
+                !credential.is_unavailable(now),
+                waiting(&credential).is_none(),
+            );
+            assert_eq!(found, (is_kept, is_kept, is_kept), "{variable} {fails}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_site_signs_with_the_time_of_its_hub() {
+    // 08:00 on a day long before the machine's.
+    let hub = Timestamp(1_600_070_400_000);
+    let url = aws_keys(hub.plus(minutes(60)), Arc::default()).await;
+    let auth = aws_at(&url, "AWS_CONTAINER_CREDENTIALS_FULL_URI");
+    let clock = Arc::new(NodeClock::default());
+    clock.follow_hub(Arc::new(ManualClock::new(hub)));
+    let credential = CloudCredential::new("aws".into(), auth, clock, None);
+    credential.renew(clock::monotonic()).await;
+    assert_eq!(signed_at(&credential).unwrap(), "0800");
 }

@@ -44,8 +44,7 @@ impl Upstream {
         self.retry_budget.decay(elapsed);
         for credential in &self.credentials {
             if let Some(cloud) = &self.cloud {
-                // Requests may begin before the first lookup has ended.
-                credential.set_passes_checks(cloud.is_valid(now) || !cloud.has_tried());
+                credential.set_passes_checks(!cloud.is_unavailable(now));
             }
             credential.update_weight(elapsed);
         }

@@ -3,12 +3,11 @@
 
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider,
-    EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, Profile,
-    SharedConfig,
+    EnvCredentialProvider, ProcessCredentialProvider, Profile, SharedConfig,
 };
 use reqsign_core::{Context, ProvideCredential};
 
-use super::{AwsAuth, AwsRole};
+use super::{AwsAuth, AwsRole, instance_credential};
 use crate::upstream::cloud::CloudError;
 
 /// Maximum number of profiles that refer to each other.
@@ -96,11 +95,7 @@ impl AwsAuth {
                         .provide_credential(context)
                         .await?
                 }
-                "Ec2InstanceMetadata" => {
-                    let instance = IMDSv2CredentialProvider::new();
-                    let found = instance.provide_credential(context).await;
-                    found.map_err(CloudError::Metadata)?
-                }
+                "Ec2InstanceMetadata" => instance_credential(context).await?,
                 _ => return Err(CloudError::Source(source)),
             },
         })
