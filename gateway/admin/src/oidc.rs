@@ -152,6 +152,7 @@ fn refuse(issuer: &str, error: &SsoError) -> Response {
     tracing::warn!(target: "tyr::audit", issuer, %error, cause, "sign-in refused");
     session::refused(match error {
         SsoError::NoGroup { .. } => "group",
+        SsoError::OmittedGroups(_) => "many-groups",
         _ => "sso",
     })
 }

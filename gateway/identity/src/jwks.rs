@@ -18,7 +18,7 @@ use std::{fs, io};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
-use http::{Request, Uri, header};
+use http::{HeaderValue, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use parking_lot::{Mutex, MutexGuard};
 use policy::Timestamp;
@@ -39,6 +39,10 @@ const USUAL_FETCH: Duration = Duration::from_secs(2);
 const UNKNOWN_IDS_MAX: usize = 64;
 /// Maximum size of a set in bytes.
 const SET_MAX: usize = 1024 * 1024;
+
+/// The `Accept` of a request for keys. Kubernetes serves only the first type, which RFC 7517 defines.
+pub const JWKS_TYPES: HeaderValue =
+    HeaderValue::from_static("application/jwk-set+json, application/json");
 
 /// Why a fetch failed. The last valid set stays in use.
 #[derive(Debug, thiserror::Error)]
@@ -244,8 +248,7 @@ fn save(path: &Path, text: &[u8]) -> io::Result<()> {
 async fn fetch(endpoint: &Endpoint, uri: &Uri) -> Result<Bytes, JwksFetchError> {
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = uri.clone();
-    let json = header::HeaderValue::from_static("application/json");
-    request.headers_mut().insert(header::ACCEPT, json);
+    request.headers_mut().insert(header::ACCEPT, JWKS_TYPES);
     let response = endpoint.send(request).await.map_err(JwksFetchError::Send)?;
     let status = response.status();
     if !status.is_success() {

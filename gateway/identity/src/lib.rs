@@ -25,7 +25,7 @@ pub use claims::claim_pointer;
 use gateway_protocol::header_text;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ipnet::IpNet;
-pub use jwks::{JwksCache, JwksFetchError, refresh_if_due as refresh_keys};
+pub use jwks::{JWKS_TYPES, JwksCache, JwksFetchError, refresh_if_due as refresh_keys};
 pub use key_set::{KeySet, KeySetError};
 use policy::{CounterTable, Snapshot, Timestamp};
 pub use token::{TokenError, TokenVerifier};

@@ -37,7 +37,13 @@ fn issuer_with(keys: Value, token: Token, sends_iss: bool) -> Upstream {
                 "token_endpoint": at("/token"), "jwks_uri": at("/keys"),
                 "authorization_response_iss_parameter_supported": sends_iss,
             }),
-            "/keys" => keys.clone(),
+            "/keys" => {
+                let accepted = exchange.seen.header("accept").unwrap_or_default();
+                if !accepted.contains("application/jwk-set+json") {
+                    return exchange.fail(406, &[]);
+                }
+                keys.clone()
+            }
             // A code counts once.
             "/token" => match token.lock().unwrap().take() {
                 Some(token) => json!({"id_token": token}),
@@ -204,6 +210,25 @@ fn only_the_right_token_signs_in() {
         assert_eq!(answer.header("location"), Some("/sign-in?refused=sso"));
     }
     node.await_log(&["sign-in refused", "audience"]);
+}
+
+#[test]
+fn groups_that_the_issuer_omits_are_named_as_the_cause() {
+    let accounts = Accounts::start();
+    let node = Node::start(&accounts.conf());
+    for (groups, omitted, page) in [
+        (Value::Null, "groups", "/sign-in?refused=many-groups"),
+        (Value::Null, "address", "/sign-in?refused=group"),
+        (json!(["guests"]), "groups", "/sign-in?refused=group"),
+        (json!(["leads"]), "groups", "/cluster"),
+    ] {
+        let claims = json!({"groups": groups, "_claim_names": {omitted: "src1"}});
+        let answer = accounts.sign_in_with(&node, "ann", &claims);
+        assert_eq!(answer.header("location"), Some(page), "{claims}");
+    }
+    node.await_log(&["sign-in refused", "ann@example.com", "more than 200"]);
+    let page = ask(node.admin, &Ask::get("/sign-in?refused=many-groups"));
+    assert!(page.text().contains("so many groups"), "{}", page.text());
 }
 
 /// A token that says itself that it needs no signature.

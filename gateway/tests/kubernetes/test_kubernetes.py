@@ -17,6 +17,7 @@ from pathlib import Path
 import containers
 import fleet
 import pytest
+import yaml
 from control_plane import ISSUER, ControlPlane, sh
 from kubelet import Kubelet
 from programs import ROOT, Program, binary, eventually, free_port, get
@@ -92,14 +93,15 @@ def await_cluster(kubelet: Kubelet, count: int) -> None:
     eventually(f"a cluster of {count} nodes", is_complete, 90)
 
 
-def blocks(page: str, heading: str) -> list[str]:
+def blocks(page: str, heading: str, language: str = "sh") -> list[str]:
     section = (
         (ROOT / "docs" / page)
         .read_text()
         .partition(f"# {heading}\n")[2]
         .partition("\n#")[0]
     )
-    return [textwrap.dedent(it) for it in re.findall(r"(?s)```sh\n(.*?) *```", section)]
+    found = re.findall(rf"(?s)```{language}\n(.*?) *```", section)
+    return [textwrap.dedent(it) for it in found]
 
 
 @pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
@@ -264,10 +266,19 @@ def test_the_manual_leads_from_an_installation_to_a_rehearsed_outage(
     assert k6.returncode == 0
 
 
-def test_service_accounts_need_no_stored_secret(tmp_path: Path) -> None:
-    sh("""
-        kubectl get --raw /openid/v1/jwks >jwks.json
-        for name in nightly indexer stranger; do kubectl create serviceaccount $name; done""")
+@pytest.mark.parametrize("heading", ["Kubernetes", "Follow the rotation of keys"])
+def test_service_accounts_need_no_stored_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, heading: str
+) -> None:
+    sh(blocks("workloads.md", heading)[0])
+    sh("for name in nightly indexer stranger; do kubectl create sa $name; done")
+    recipe = blocks("workloads.md", heading, "yaml")[0]
+    # Only pods can resolve the name of the API server.
+    recipe = recipe.replace(f"{ISSUER}/", f"https://{fleet.GATEWAY}/")
+    read_ca = r"kubectl get configmap kube-root-ca.crt --ignore-not-found -o jsonpath='{.data.ca\.crt}'"
+    eventually("the namespace has the CA", lambda: bool(sh(read_ca)))
+    Path("ca.crt").write_text(sh(read_ca))
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.crt"))
     namespace = sh("kubectl config view --minify -o jsonpath={..namespace}")
     claims = {
         "nightly": {"sub": f"system:serviceaccount:{namespace}:nightly"},
@@ -283,16 +294,7 @@ def test_service_accounts_need_no_stored_secret(tmp_path: Path) -> None:
         "version": 1,
         "server": {"listen": listen, "admin_listen": admin, "data_dir": "data"},
         "store": {"path": "tyr.db"},
-        "governance": {
-            "issuers": [
-                {
-                    "name": "kubernetes",
-                    "issuer": ISSUER,
-                    "audience": "tyr",
-                    "jwks": "file.jwks.json",
-                }
-            ]
-        },
+        "governance": yaml.safe_load(recipe)["governance"],
         "virtual_keys": [
             {
                 "name": name,
@@ -305,6 +307,10 @@ def test_service_accounts_need_no_stored_secret(tmp_path: Path) -> None:
     Path("tyr.yaml").write_text(json.dumps(config))
     node = Program(tmp_path, binary("TYR_BIN", "tyr"), "serve", "--conf", "tyr.yaml")
     node.await_ready(lambda: get(f"http://{admin}/readyz"))
+    eventually(
+        "the node has the keys",
+        lambda: "jwks" not in (get(f"http://{admin}/readyz") or "jwks"),
+    )
     body = json.dumps(
         {"model": "model", "messages": [{"role": "user", "content": "hi"}]}
     )

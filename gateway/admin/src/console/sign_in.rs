@@ -28,6 +28,7 @@ pub(super) async fn show(
         "state" => "This sign-in took too long, or was used before. Try again.",
         "sso" => "Signing in failed. If it fails again, ask an operator: the log of this node has the reason.",
         "group" => "Your account has no group that may sign in here. Ask an operator.",
+        "many-groups" => "Your account has so many groups that your identity provider sent none. Ask an operator: the log of this node has the remedy.",
         "account" => "Sign in with your account. A key belongs to a person, and needs a recent sign-in.",
         "locked" => "Your account is locked out. Ask an administrator.",
         _ => "The form was incomplete.",

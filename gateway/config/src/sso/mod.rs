@@ -28,7 +28,7 @@ use sha2::{Digest, Sha256};
 
 use crate::permissions::{Permissions, ScopedPermissions};
 use crate::resolve::EntityNames;
-use crate::users::{JwksCache, KeySetError, TokenError, TokenVerifier};
+use crate::users::{JWKS_TYPES, JwksCache, KeySetError, TokenError, TokenVerifier};
 
 /// Maximum time for one call of the issuer.
 const CALL_TIME: Duration = Duration::from_secs(10);
@@ -91,6 +91,9 @@ pub struct Person {
     pub name: String,
     /// Their groups. A session has only those that the configuration knows.
     pub groups: Vec<String>,
+    /// True if the issuer has sent a reference in place of their groups.
+    #[serde(skip)]
+    pub has_omitted_groups: bool,
 }
 
 impl Person {
@@ -159,6 +162,13 @@ pub enum SsoError {
         /// Its content.
         groups: String,
     },
+    /// The token only refers to the groups.
+    #[error(
+        "the issuer left the groups of '{0}' out of the token, as Entra ID does for more than 200: \
+         let it send only the groups that are assigned to the application, or use app roles with \
+         `groups_claim: roles`"
+    )]
+    OmittedGroups(String),
 }
 
 #[derive(Debug, Deserialize)]
@@ -231,7 +241,9 @@ impl Issuer {
             self.document(&clients, request, &found.token_endpoint)
                 .await?
         };
-        let keys = self.call(&clients, get(None), &found.jwks_uri).await?;
+        let mut request = get(None);
+        request.headers_mut().insert(header::ACCEPT, JWKS_TYPES);
+        let keys = self.call(&clients, request, &found.jwks_uri).await?;
         let verifier = TokenVerifier {
             header: header::AUTHORIZATION,
             issuer: Some(found.issuer),
@@ -283,6 +295,9 @@ impl Issuer {
         person.groups.retain(|group| {
             self.roles.contains_key(group) || names.memberships.knows(&self.name, group)
         });
+        if person.groups.is_empty() && person.has_omitted_groups {
+            return Err(SsoError::OmittedGroups(person.name));
+        }
         if person.groups.is_empty() {
             return Err(SsoError::NoGroup {
                 name: person.name,
@@ -304,10 +319,13 @@ impl Issuer {
         }
         let mut groups = groups(claims, &self.groups_claim).unwrap_or_default();
         groups.sort();
+        let referred = claims.get("_claim_names");
+        let is_referred = referred.is_some_and(|it| it.get(&self.groups_claim).is_some());
         Ok(Person {
             issuer_url: Some(self.url.clone()),
             subject,
             name,
+            has_omitted_groups: is_referred && groups.is_empty(),
             groups,
         })
     }
@@ -364,7 +382,7 @@ impl Issuer {
         let endpoint = clients.documents(&uri, self.allow_private, CALL_TIME)?;
         *request.uri_mut() = uri;
         let json = HeaderValue::from_static("application/json");
-        request.headers_mut().insert(header::ACCEPT, json);
+        request.headers_mut().entry(header::ACCEPT).or_insert(json);
         let exchange = async {
             let response = endpoint.send(request).await.map_err(|source| {
                 let url = shortened(url);
