@@ -28,6 +28,7 @@ mod sse;
 mod status;
 mod stdio;
 mod streamable;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod unicode;
@@ -39,7 +40,7 @@ pub use config::{
 };
 pub use error::McpError;
 pub use gateway_telemetry::tool_redaction::ToolRedaction;
-pub use lists::ServerLists;
+pub use lists::{ListScope, ServerLists};
 pub use oauth::{GrantRecord, GrantStore, GrantStoreError};
 pub use pool::{McpCaller, McpServerPool};
 pub use program_guard::guard_programs;

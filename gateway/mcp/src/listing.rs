@@ -1,4 +1,6 @@
 //! Reads the lists of a server, within bounds.
+//!
+//! The tools are read apart from the resources and prompts, which may be slow or broken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use rmcp::{Peer, RoleClient, ServiceError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::config::McpServerConfig;
 use crate::connection::{Connection, fits};
@@ -21,37 +23,28 @@ use crate::lists::ServerLists;
 use crate::vetting::{Vetted, Warnings, vet_description};
 
 /// Most entries of one list.
-pub(crate) const ENTRIES_MAX: usize = 1_000;
+const ENTRIES_MAX: usize = 1_000;
 /// Most bytes of one entry, as JSON.
 const ENTRY_MAX: usize = 64 * 1024;
 /// Most pages of one list.
 pub(crate) const PAGES_MAX: usize = 100;
-/// Longest time for all lists.
-const LISTS_TIME: Duration = Duration::from_secs(60);
+/// Longest time for one list.
+const LIST_TIME: Duration = Duration::from_secs(60);
 
-/// The lists of a server, and what was left out of them.
+/// Lists of a server, and what was left out of them.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     pub(crate) lists: ServerLists,
     pub(crate) warnings: Vec<Arc<str>>,
 }
 
-/// Reads all lists that a server has.
-pub(crate) async fn read(
+/// Reads the instructions of a server, and the tools that the configuration offers.
+pub(crate) async fn read_tools(
     connection: &Connection,
     config: &McpServerConfig,
 ) -> Result<Listing, McpError> {
     let server = connection.server();
-    let capabilities = server.as_ref().map(|server| &server.capabilities);
-    let has_tools = capabilities.is_some_and(|it| it.tools.is_some());
-    let has_resources = capabilities.is_some_and(|it| it.resources.is_some());
-    let has_prompts = capabilities.is_some_and(|it| it.prompts.is_some());
-    let mut reader = ListReader {
-        connection,
-        timeout: config.timeout,
-        deadline: Instant::now() + LISTS_TIME,
-        warnings: Warnings::default(),
-    };
+    let mut reader = ListReader::new(connection, config);
     let instructions = server
         .as_ref()
         .and_then(|server| server.instructions.as_ref());
@@ -63,48 +56,52 @@ pub(crate) async fn read(
             .map(|text| vet_description(&text, &config.name, &mut reader.warnings).into()),
         ..ServerLists::default()
     };
-    if has_tools {
-        let mut tools: Vec<Tool> = reader.list().await?;
-        warn_of_unused_approvals(config, &tools, &mut reader.warnings);
-        tools.retain(|tool| config.offers(&tool.name));
-        lists.tools = tools.into();
-    }
-    if has_resources {
-        lists.resources = or_none(reader.list().await)?;
-        lists.resource_templates = or_none(reader.list().await)?;
-    }
-    if has_prompts {
-        lists.prompts = or_none(reader.list().await)?;
+    if server.is_some_and(|it| it.capabilities.tools.is_some()) {
+        let mut unused = config.approval.clone();
+        let is_offered = |name: &str| {
+            let lowercase = name.to_lowercase();
+            unused.retain(|spellings| {
+                let mut patterns = spellings.iter().map(|it| it.to_lowercase());
+                !patterns.any(|it| policy::name_matches(&it, &lowercase))
+            });
+            config.offers(name)
+        };
+        lists.tools = reader.list(is_offered).await?;
+        // A misspelt or renamed tool would otherwise run without approval, unnoticed.
+        for written in unused.iter().filter_map(|spellings| spellings.first()) {
+            reader
+                .warnings
+                .add(format!("'{written}' in `approval` matches no tool"));
+        }
     }
     let warnings = reader.warnings.into_texts();
     Ok(Listing { lists, warnings })
 }
 
-/// A misspelt or renamed tool would otherwise run without approval, unnoticed.
-fn warn_of_unused_approvals(config: &McpServerConfig, tools: &[Tool], warnings: &mut Warnings) {
-    let names = Vec::from_iter(tools.iter().map(|tool| tool.name.to_lowercase()));
-    let is_used = |pattern: String| names.iter().any(|it| policy::name_matches(&pattern, it));
-    for spellings in &config.approval {
-        if let Some(written) = spellings.first()
-            && !spellings.iter().map(|it| it.to_lowercase()).any(is_used)
-        {
-            warnings.add(format!("'{written}' in `approval` matches no tool"));
-        }
+/// Reads the resources and prompts of a server. A list that fails stays as it is in `last`.
+pub(crate) async fn read_others(
+    connection: &Connection,
+    config: &McpServerConfig,
+    last: &ServerLists,
+) -> Listing {
+    let server = connection.server();
+    let capabilities = server.as_ref().map(|server| &server.capabilities);
+    let mut reader = ListReader::new(connection, config);
+    let mut lists = ServerLists::default();
+    if capabilities.is_some_and(|it| it.resources.is_some()) {
+        lists.resources = reader.list_or(&last.resources).await;
+        lists.resource_templates = reader.list_or(&last.resource_templates).await;
     }
-}
-
-/// Many servers lack methods that they claim to have. Their tools can be used anyway.
-fn or_none<T>(list: Result<Vec<T>, McpError>) -> Result<Arc<[T]>, McpError> {
-    match list {
-        Err(McpError::Refused(_) | McpError::Invalid(_)) => Ok(Arc::default()),
-        list => Ok(list?.into()),
+    if capabilities.is_some_and(|it| it.prompts.is_some()) {
+        lists.prompts = reader.list_or(&last.prompts).await;
     }
+    let warnings = reader.warnings.into_texts();
+    Listing { lists, warnings }
 }
 
 struct ListReader<'a> {
     connection: &'a Connection,
     timeout: Duration,
-    deadline: Instant,
     warnings: Warnings,
 }
 
@@ -202,29 +199,64 @@ async fn valid_entries<T: Listed>(
     Ok((valid, page.0["nextCursor"].as_str().map(str::to_owned)))
 }
 
-impl ListReader<'_> {
-    /// Reads the pages of one list. Returns what may be offered, sorted by name.
-    async fn list<T: Listed>(&mut self) -> Result<Vec<T>, McpError> {
+impl<'a> ListReader<'a> {
+    fn new(connection: &'a Connection, config: &McpServerConfig) -> Self {
+        ListReader {
+            connection,
+            timeout: config.timeout,
+            warnings: Warnings::default(),
+        }
+    }
+
+    /// Reads a whole list, or returns `last` if that fails.
+    async fn list_or<T: Listed>(&mut self, last: &Arc<[T]>) -> Arc<[T]> {
+        match self.list(|_| true).await {
+            Ok(list) => list,
+            // Many servers lack methods that they claim to have.
+            Err(McpError::Refused(_) | McpError::Invalid(_)) => Arc::default(),
+            Err(error) => {
+                self.warnings
+                    .add(format!("cannot read its {}: {error}", T::WHAT));
+                Arc::clone(last)
+            }
+        }
+    }
+
+    /// Reads the pages of one list. Returns the wanted entries that may be offered, sorted by name.
+    async fn list<T: Listed>(
+        &mut self,
+        mut is_wanted: impl FnMut(&str) -> bool,
+    ) -> Result<Arc<[T]>, McpError> {
         let what = T::WHAT;
+        let deadline = Instant::now() + LIST_TIME;
         let mut entries = BTreeMap::new();
         let mut cursor: Option<String> = None;
+        let mut has_sent_empty_cursor = false;
         for _ in 0..PAGES_MAX {
-            let left = self.deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
-            }
+            let is_empty_cursor = cursor.as_deref() == Some("");
+            has_sent_empty_cursor |= is_empty_cursor;
             let params = cursor
                 .clone()
                 .map(|cursor| PaginatedRequestParams::default().with_cursor(Some(cursor)));
-            let response = self
-                .connection
-                .request(
-                    self.timeout.min(left),
-                    valid_entries::<T>(self.connection.peer(), params, &mut self.warnings),
-                )
-                .await;
-            let (found, next) = response?;
+            let page = valid_entries::<T>(self.connection.peer(), params, &mut self.warnings);
+            let response = timeout_at(deadline, self.connection.request(self.timeout, page));
+            let (found, next) =
+                match response.await {
+                    Ok(Ok(page)) => page,
+                    // An empty cursor is valid, but some servers mean the end by it. They refuse it, or
+                    // begin again and send it a second time.
+                    Ok(Err(
+                        McpError::Refused(_) | McpError::Invalid(_) | McpError::Unavailable(_),
+                    )) if is_empty_cursor => (Vec::new(), None),
+                    Ok(Err(error)) => return Err(error),
+                    Err(_) if cursor.is_none() => return Err(McpError::TimedOut(LIST_TIME)),
+                    Err(_) => break,
+                };
             for mut entry in found {
+                // The first of two entries with one name counts.
+                if !is_wanted(entry.identifier()) || entries.contains_key(entry.identifier()) {
+                    continue;
+                }
                 if entries.len() >= ENTRIES_MAX {
                     let message =
                         format!("it has more than {ENTRIES_MAX} {what}: the rest is left out");
@@ -240,12 +272,9 @@ impl ListReader<'_> {
                     self.warnings.left_out(what, entry.identifier(), reason);
                     continue;
                 }
-                // The first of two entries with one name counts.
-                entries
-                    .entry(entry.identifier().to_owned())
-                    .or_insert(entry);
+                entries.insert(entry.identifier().to_owned(), entry);
             }
-            match next.filter(|next| !next.is_empty()) {
+            match next.filter(|next| !(next.is_empty() && has_sent_empty_cursor)) {
                 None => return Ok(entries.into_values().collect()),
                 Some(next) if cursor.as_ref() == Some(&next) => break,
                 next => cursor = next,

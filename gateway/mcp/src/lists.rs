@@ -19,3 +19,23 @@ pub struct ServerLists {
     /// The prompts, by name.
     pub prompts: Arc<[Prompt]>,
 }
+
+/// Which lists a caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListScope {
+    /// The tools and the instructions, which never wait for the other lists.
+    Tools,
+    /// Also the resources and prompts.
+    All,
+}
+
+impl ServerLists {
+    /// Returns these tools and instructions with the resources and prompts of `others`.
+    pub(crate) fn with_others(&self, others: &Self) -> Self {
+        ServerLists {
+            instructions: self.instructions.clone(),
+            tools: Arc::clone(&self.tools),
+            ..others.clone()
+        }
+    }
+}

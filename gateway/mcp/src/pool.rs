@@ -27,8 +27,8 @@ use crate::oauth::{GrantStore, Grants};
 use crate::server::Server;
 use crate::sessions::{SessionTable, SessionUse};
 use crate::{
-    CallOptions, McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus, ServerLists,
-    request, stdio,
+    CallOptions, ListScope, McpConfig, McpConnection, McpError, McpServerConfig, McpServerStatus,
+    ServerLists, request, stdio,
 };
 
 /// Time between two searches for idle connections and due tokens.
@@ -197,12 +197,13 @@ impl McpServerPool {
         &self,
         caller: &McpCaller,
         server: &str,
+        scope: ListScope,
     ) -> Result<Arc<ServerLists>, McpError> {
         let server = self.server(server)?;
         if !server.config().signs_in_callers() {
             return Ok(server.lists());
         }
-        self.session_lists(server, caller).await
+        self.session_lists(server, caller, scope).await
     }
 
     /// The lists on the caller's own connection.
@@ -210,10 +211,11 @@ impl McpServerPool {
         &self,
         server: Arc<Server>,
         caller: &McpCaller,
+        scope: ListScope,
     ) -> BoxFuture<'_, Result<Arc<ServerLists>, McpError>> {
         let session = self.sessions.session(&server, caller);
         let caller = caller.clone();
-        Box::pin(self.run(async move { session?.lists(&server, &caller).await }))
+        Box::pin(self.run(async move { session?.lists(&server, &caller, scope).await }))
     }
 
     /// Returns true if a call of this name may be sent to the server.
@@ -233,7 +235,7 @@ impl McpServerPool {
             return Ok(true);
         }
         // The common list may not be read yet, or lack what the server offers to one caller.
-        self.session_lists(Arc::clone(server), caller)
+        self.session_lists(Arc::clone(server), caller, ListScope::Tools)
             .await
             .map(has_tool)
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::connection::Connection;
 use crate::error::McpError;
-use crate::listing::{ENTRIES_MAX, PAGES_MAX};
+use crate::listing::PAGES_MAX;
 
 /// With progress, a request may take this many times the server's `timeout`.
 const TIMEOUTS_MAX: u32 = 10;
@@ -131,12 +131,11 @@ impl Drop for Pending {
 
 /// Reads the list of tools up to the page with this one.
 async fn list_until(peer: &Peer<RoleClient>, name: &str) -> Result<(), ServiceError> {
-    let (mut place, mut entries) = (None, 0);
+    let mut place = None;
     for _ in 0..PAGES_MAX {
         let page = peer.list_tools(place).await?;
-        entries += page.tools.len();
         let is_found = page.tools.iter().any(|tool| tool.name == name);
-        if is_found || entries >= ENTRIES_MAX || page.next_cursor.is_none() {
+        if is_found || page.next_cursor.is_none() {
             break;
         }
         place = Some(PaginatedRequestParams::default().with_cursor(page.next_cursor));

@@ -1,5 +1,7 @@
 //! One MCP server: the gateway's own connection to it, its lists and its state.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,10 +11,9 @@ use gateway_net::clock::SystemClock;
 use parking_lot::Mutex;
 use policy::{Clock, Timestamp};
 use rand::RngExt;
-use rmcp::model::{SubscriptionFilter, Tool};
-use rmcp::service::Subscription;
+use rmcp::model::Tool;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::config::{McpConnection, McpServerConfig, McpSignIn};
 use crate::connection::{Connection, ServerSignals};
@@ -21,6 +22,7 @@ use crate::http::HttpClient;
 use crate::listing::{self, Listing};
 use crate::lists::ServerLists;
 use crate::status::{McpServerState, McpServerStatus};
+use crate::subscription;
 
 /// The lists are read again after this time, whether the server reports a change or not.
 const REFRESH_EVERY: Duration = Duration::from_secs(300);
@@ -30,6 +32,8 @@ const PING_EVERY: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Shortest time between two readings of the lists, for servers that report changes all the time.
 const SHORTEST: Duration = Duration::from_secs(1);
+/// How long new tools wait for the other lists, so that clients usually learn of one change.
+const OTHERS_WAIT: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before another attempt to connect.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// How long the last lists of a server are offered that is unavailable.
@@ -148,7 +152,7 @@ impl Server {
         loop {
             let opened = Connection::open(&self.config(), self.http.clone(), &self.signals).await;
             let error = match opened {
-                Ok(connection) => self.watch(&connection, &mut failures).await,
+                Ok(connection) => Box::pin(self.watch(&connection, &mut failures)).await,
                 Err(error) => error,
             };
             self.lost(&error);
@@ -166,39 +170,75 @@ impl Server {
 
     /// Reads the lists whenever they may have changed. Returns why the connection is lost.
     async fn watch(&self, connection: &Connection, failures: &mut u32) -> McpError {
-        let mut subscription = subscribe(connection).await;
+        // First, so that no change after the first reading is missed.
+        let subscribed = subscription::open(connection).await;
+        let changed = &self.signals.lists_changed;
+        let others_due = Notify::new();
+        let (publisher, others) = watch::channel(Listing {
+            lists: (*self.lists()).clone(),
+            warnings: Vec::new(),
+        });
+        tokio::select! {
+            Err(error) = self.watch_tools(connection, &others_due, others, failures) => error,
+            never = self.watch_others(connection, &others_due, publisher) => match never {},
+            never = subscription::follow(connection, subscribed, changed) => match never {},
+        }
+    }
+
+    /// Reads the tools, and publishes them with the latest of the `others`, until the connection is lost.
+    async fn watch_tools(
+        &self,
+        connection: &Connection,
+        others_due: &Notify,
+        mut others: watch::Receiver<Listing>,
+        failures: &mut u32,
+    ) -> Result<Infallible, McpError> {
         loop {
             let began = Instant::now();
-            match listing::read(connection, &self.config()).await {
-                Ok(listing) => self.publish(listing, connection),
-                Err(error) => return error,
-            }
+            let tools = listing::read_tools(connection, &self.config()).await?;
+            let rest = rest_after(began).max(SHORTEST);
             *failures = 0;
-            // Reading takes a small part of the time, also for servers that change all the time.
-            let rest = (began.elapsed() * 10).clamp(SHORTEST, PING_EVERY);
-            sleep(rest).await;
+            others_due.notify_one();
+            let _ = timeout(OTHERS_WAIT, others.changed()).await;
             let jitter = rand::rng().random_range(0.75..=1.0);
-            let due = began + REFRESH_EVERY.mul_f64(jitter);
-            let waiting = self.wait_for_change(connection, &mut subscription, due);
-            if let Err(error) = waiting.await {
-                return error;
+            let mut change = pin!(async {
+                sleep(rest).await;
+                let due = began + REFRESH_EVERY.mul_f64(jitter);
+                self.wait_for_change(connection, due).await
+            });
+            loop {
+                self.publish(&tools, &others.borrow_and_update(), connection);
+                tokio::select! {
+                    changed = &mut change => break changed?,
+                    Ok(()) = others.changed() => {}
+                }
             }
         }
     }
 
-    /// Waits until the lists may have changed. An error is the end of the connection.
-    async fn wait_for_change(
+    /// Reads the resources and prompts whenever they are `due`.
+    async fn watch_others(
         &self,
         connection: &Connection,
-        subscription: &mut Option<Subscription>,
-        due: Instant,
-    ) -> Result<(), McpError> {
+        due: &Notify,
+        publisher: watch::Sender<Listing>,
+    ) -> Infallible {
+        loop {
+            due.notified().await;
+            let began = Instant::now();
+            let others = listing::read_others(connection, &self.config(), &self.lists()).await;
+            publisher.send_replace(others);
+            sleep(rest_after(began)).await;
+        }
+    }
+
+    /// Waits until the lists may have changed. An error is the end of the connection.
+    async fn wait_for_change(&self, connection: &Connection, due: Instant) -> Result<(), McpError> {
         let mut ping = Instant::now() + PING_EVERY;
         loop {
             tokio::select! {
                 () = self.signals.lists_changed.notified() => return Ok(()),
                 () = self.refresh.notified() => return Ok(()),
-                () = next_change(subscription) => return Ok(()),
                 () = sleep_until(due) => return Ok(()),
                 () = sleep_until(ping) => {
                     connection.ping(self.config().timeout).await?;
@@ -212,8 +252,9 @@ impl Server {
         }
     }
 
-    fn publish(&self, listing: Listing, connection: &Connection) {
-        let Listing { lists, warnings } = listing;
+    fn publish(&self, tools: &Listing, others: &Listing, connection: &Connection) {
+        let lists = tools.lists.with_others(&others.lists);
+        let warnings = [&*tools.warnings, &*others.warnings].concat();
         let before = self.lists();
         let name = Arc::clone(&self.config().name);
         let changed = changed_tools(&before.tools, &lists.tools);
@@ -298,31 +339,10 @@ impl McpServerConfig {
     }
 }
 
-/// Asks a server of the current protocol version to report changes. Earlier ones do so anyway.
-async fn subscribe(connection: &Connection) -> Option<Subscription> {
-    if connection.is_legacy() {
-        return None;
-    }
-    let all = SubscriptionFilter::builder()
-        .tools_list_changed()
-        .prompts_list_changed()
-        .resources_list_changed();
-    let asked = connection.peer().listen(all.build());
-    tokio::time::timeout(Duration::from_secs(10), asked)
-        .await
-        .ok()?
-        .ok()
-}
-
-/// Waits for a change that a server reports; forever, if it reports none.
-async fn next_change(subscription: &mut Option<Subscription>) {
-    if let Some(open) = subscription {
-        if let Ok(Some(_)) = open.next().await {
-            return;
-        }
-        *subscription = None;
-    }
-    std::future::pending().await
+/// Returns the pause after a reading. Reading thus takes a small part of the time, even if a server
+/// changes all the time.
+fn rest_after(began: Instant) -> Duration {
+    (began.elapsed() * 10).min(PING_EVERY)
 }
 
 /// Names the tools that both lists have with other descriptions or schemas.

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::connection::{Connection, ServerSignals};
 use crate::error::McpError;
 use crate::listing;
-use crate::lists::ServerLists;
+use crate::lists::{ListScope, ServerLists};
 use crate::pool::McpCaller;
 use crate::server::Server;
 
@@ -44,11 +44,29 @@ struct SessionKey {
 #[derive(Default)]
 pub(crate) struct Session {
     connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
-    lists: tokio::sync::Mutex<Option<(Instant, Arc<ServerLists>)>>,
+    tools: tokio::sync::Mutex<CachedLists>,
+    /// The resources and prompts.
+    others: tokio::sync::Mutex<CachedLists>,
     calls: AtomicUsize,
     is_process: bool,
     /// Since when it has had no call.
     idle_since: Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct CachedLists {
+    lists: Arc<ServerLists>,
+    read_at: Option<Instant>,
+}
+
+impl CachedLists {
+    fn is_due(&self) -> bool {
+        self.read_at.is_none_or(|read| read.elapsed() >= LISTS_TIME)
+    }
+
+    fn set(&mut self, lists: ServerLists) {
+        (self.lists, self.read_at) = (Arc::new(lists), Some(clock::monotonic()));
+    }
 }
 
 /// A call on a session, which stays open until this is dropped.
@@ -193,19 +211,29 @@ impl SessionUse {
         &self,
         server: &Server,
         caller: &McpCaller,
+        scope: ListScope,
     ) -> Result<Arc<ServerLists>, McpError> {
-        let mut lists = self.0.lists.lock().await;
-        let now = clock::monotonic();
-        if let Some((read, lists)) = lists.as_ref()
-            && now.saturating_duration_since(*read) < LISTS_TIME
-        {
-            return Ok(Arc::clone(lists));
+        let mut cached = self.0.tools.lock().await;
+        if cached.is_due() {
+            let connection = self.connection(server, caller).await?;
+            cached.set(
+                listing::read_tools(&connection, &server.config())
+                    .await?
+                    .lists,
+            );
         }
-        let connection = self.connection(server, caller).await?;
-        let read = listing::read(&connection, &server.config()).await?;
-        let read = Arc::new(read.lists);
-        *lists = Some((now, Arc::clone(&read)));
-        Ok(read)
+        let tools = Arc::clone(&cached.lists);
+        drop(cached);
+        if scope == ListScope::Tools {
+            return Ok(tools);
+        }
+        let mut others = self.0.others.lock().await;
+        if others.is_due() {
+            let connection = self.connection(server, caller).await?;
+            let read = listing::read_others(&connection, &server.config(), &others.lists).await;
+            others.set(read.lists);
+        }
+        Ok(Arc::new(tools.with_others(&others.lists)))
     }
 }
 

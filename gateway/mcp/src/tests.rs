@@ -19,8 +19,8 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use super::{
-    McpCaller, McpConfig, McpConnection, McpError, McpServerConfig, McpServerPool, McpServerState,
-    McpServerStatus, McpSignIn,
+    ListScope, McpCaller, McpConfig, McpConnection, McpError, McpServerConfig, McpServerPool,
+    McpServerState, McpServerStatus, McpSignIn,
 };
 
 /// Longest time for anything in these tests.

@@ -8,6 +8,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
 use http::{StatusCode, header};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::*;
@@ -428,5 +429,176 @@ async fn hidden_characters_leave_the_descriptions_of_parameters() {
     assert_eq!(
         lists.tools[0].input_schema["properties"]["a"]["anyOf"][0]["description"],
         "bc"
+    );
+}
+
+fn tool(name: &str) -> Value {
+    json!({"name": name, "inputSchema": {"type": "object"}})
+}
+
+/// The handshake of a server that also has resources and prompts.
+fn with_all_lists(method: &str, message: &Value) -> Option<Response> {
+    let answer = match method {
+        "initialize" => {
+            let mut right = right_response(method)?;
+            right["capabilities"] = json!({"tools": {}, "resources": {}, "prompts": {}});
+            right
+        }
+        "resources/templates/list" => json!({"resourceTemplates": []}),
+        "prompts/list" => json!({"prompts": [{"name": "p"}]}),
+        _ => return None,
+    };
+    Some(result(message, &answer))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tools_do_not_wait_for_resources() {
+    static TOOLS: Mutex<&str> = Mutex::new("x");
+    let address = faulty(|method, message| match method {
+        "resources/list" => Some(events(Body::from_stream(stream::pending::<
+            Result<Bytes, Infallible>,
+        >()))),
+        "tools/list" => Some(result(message, &json!({"tools": [tool(&TOOLS.lock())]}))),
+        _ => with_all_lists(method, message),
+    });
+    let mut server = McpServerConfig {
+        timeout: PATIENCE * 10,
+        ..at(address.await)
+    };
+    let common = pool(server.clone());
+    wait_for_tools(&common, &["x"]).await;
+    // Neither does a later reading, which other settings cause.
+    *TOOLS.lock() = "y";
+    server.tools = vec!["y".into()];
+    common.apply(&config([server.clone()]));
+    wait_for_tools(&common, &["y"]).await;
+    if let McpConnection::Http { sign_in, .. } = &mut server.connection {
+        *sign_in = McpSignIn::Caller;
+    }
+    let (own, mut caller) = (pool(server), caller("demo"));
+    caller.token = Some(Secret::new("of-the-caller".to_owned()));
+    let lists = timeout(PATIENCE, own.lists_for(&caller, "files", ListScope::Tools)).await;
+    assert_eq!(lists.expect("no wait").expect("lists").tools.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_that_fails_keeps_its_entries_and_harms_no_other() {
+    static FAILS: Mutex<bool> = Mutex::new(false);
+    let address = faulty(|method, message| match method {
+        "resources/list" if *FAILS.lock() => Some(StatusCode::BAD_GATEWAY.into_response()),
+        "resources/list" => Some(result(
+            message,
+            &json!({"resources": [{"uri": "a:b", "name": "b"}]}),
+        )),
+        _ => with_all_lists(method, message),
+    });
+    let mut server = at(address.await);
+    let pool = pool(server.clone());
+    wait_for_status(&pool, |it| it.resources == 1).await;
+    *FAILS.lock() = true;
+    server.tools = vec!["x".into()];
+    pool.apply(&config([server]));
+    let status = wait_for_status(&pool, |it| !it.warnings.is_empty()).await;
+    assert!(
+        status.warnings[0].contains("cannot read its resources"),
+        "{status:#?}"
+    );
+    assert_eq!((status.tools, status.resources, status.prompts), (1, 1, 1));
+    assert_eq!(status.state, McpServerState::Connected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_offered_tools_are_found_on_all_pages() {
+    /// Serves the page for a cursor, or refuses it.
+    fn pages(
+        method: &str,
+        message: &Value,
+        page: fn(Option<&str>) -> Option<Value>,
+    ) -> Option<Response> {
+        (method == "tools/list").then(|| match page(message["params"]["cursor"].as_str()) {
+            Some(page) => result(message, &page),
+            None => {
+                let error = json!({"code": -32602, "message": "invalid cursor"});
+                Json(json!({"jsonrpc": "2.0", "id": message["id"], "error": error})).into_response()
+            }
+        })
+    }
+    let cases: [(&str, Fault); 4] = [
+        ("an empty cursor leads to a page", |method, message| {
+            pages(method, message, |cursor| match cursor {
+                None => Some(json!({"tools": [tool("x")], "nextCursor": ""})),
+                Some(_) => Some(json!({"tools": [tool("y")]})),
+            })
+        }),
+        ("an empty cursor begins again", |method, message| {
+            pages(method, message, |cursor| match cursor {
+                None | Some("") => Some(json!({"tools": [tool("x")], "nextCursor": "2"})),
+                Some(_) => Some(json!({"tools": [tool("y")], "nextCursor": ""})),
+            })
+        }),
+        ("an empty cursor is refused", |method, message| {
+            pages(method, message, |cursor| {
+                let page = json!({"tools": [tool("x"), tool("y")], "nextCursor": ""});
+                cursor.is_none().then_some(page)
+            })
+        }),
+        ("many other tools come first", |method, message| {
+            pages(method, message, |_| {
+                let others = (0..1_500).map(|number| tool(&format!("t{number}")));
+                Some(json!({"tools": Vec::from_iter(others.chain([tool("x"), tool("y")]))}))
+            })
+        }),
+    ];
+    for (what, fault) in cases {
+        let pool = pool(McpServerConfig {
+            tools: vec!["x".into(), "y".into()],
+            ..at(faulty(fault).await)
+        });
+        let status = wait_for_status(&pool, |it| it.tools > 0).await;
+        assert_eq!(
+            (status.tools, status.warnings.len()),
+            (2, 0),
+            "{what}: {status:#?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscription_that_ends_is_opened_again() {
+    static SUBSCRIPTIONS: Mutex<usize> = Mutex::new(0);
+    let address = faulty(|method, message| {
+        let mut answer = match method {
+            "server/discover" => json!({"supportedVersions": ["2026-07-28"],
+                "capabilities": {"tools": {"listChanged": true}}}),
+            "tools/list" => {
+                json!({"tools": [tool(if *SUBSCRIPTIONS.lock() < 3 { "x" } else { "y" })]})
+            }
+            "subscriptions/listen" => {
+                let meta = json!({"io.modelcontextprotocol/subscriptionId": message["id"]});
+                let acknowledged = json!({"jsonrpc": "2.0", "method": "notifications/subscriptions/acknowledged",
+                    "params": {"_meta": meta, "notifications": {"toolsListChanged": true}}});
+                let end = json!({"jsonrpc": "2.0", "id": message["id"],
+                    "result": {"resultType": "complete", "_meta": meta}});
+                let mut count = SUBSCRIPTIONS.lock();
+                *count += 1;
+                // The first stream breaks off, and the server ends the others.
+                return Some(events(match *count {
+                    1 => format!("data: {acknowledged}\n\n"),
+                    _ => format!("data: {acknowledged}\n\ndata: {end}\n\n"),
+                }));
+            }
+            _ => return None,
+        };
+        answer["resultType"] = json!("complete");
+        answer["ttlMs"] = json!(0);
+        answer["cacheScope"] = json!("private");
+        Some(result(message, &answer))
+    });
+    let pool = pool(at(address.await));
+    wait_for_tools(&pool, &["y"]).await;
+    assert!(
+        pool.status()[0].last_error.is_none(),
+        "{:#?}",
+        pool.status()
     );
 }

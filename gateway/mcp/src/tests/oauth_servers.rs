@@ -166,7 +166,10 @@ async fn callers_use_their_own_tokens() {
         ..caller("demo")
     };
     let good = caller("token-7");
-    let lists = pool.lists_for(&good, "files").await.expect("lists");
+    let lists = pool
+        .lists_for(&good, "files", ListScope::All)
+        .await
+        .expect("lists");
     assert_eq!(lists.tools.len(), 1);
     call_as(&pool, &good, "x", json!({}))
         .await

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use gateway_content::checker::Direction;
 use gateway_mcp::endpoint::{Backend, Page, Reply};
-use gateway_mcp::{CallOptions, McpCaller, ServerLists, caller_token_header, names};
+use gateway_mcp::{CallOptions, ListScope, McpCaller, ServerLists, caller_token_header, names};
 use gateway_net::upstream::Secret;
 use http::HeaderMap;
 use policy::NanoUsd;
@@ -78,7 +78,7 @@ impl GatewayServer {
     pub(super) async fn read_instructions(&mut self, method: &str) -> Result<(), ErrorReply> {
         let has_tools = self.call.caller.key.tools.is_some();
         let (mut sections, mut size) = (Vec::new(), 0);
-        for (server, lists) in self.offers(|_| has_tools).await {
+        for (server, lists) in self.offers(ListScope::Tools, |_| has_tools).await {
             let is_usable = self.may_use_all(&server)
                 || lists
                     .tools
@@ -133,13 +133,13 @@ impl GatewayServer {
     }
 
     /// What the servers offer, by their names. Those that are unavailable are left out.
-    async fn offers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
+    async fn offers(&self, scope: ListScope, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
         let pool = &self.call.services.mcp;
         let servers = self.call.live.policy.tool_servers();
         let servers = servers.filter(|server| self.shows(&server.name) && wanted(&server.name));
         let offers = servers.map(async |server| {
             let caller = self.caller(&server.name, CallOptions::default());
-            let lists = pool.lists_for(&caller, &server.name).await;
+            let lists = pool.lists_for(&caller, &server.name, scope).await;
             let lists = lists.inspect_err(|error| {
                 tracing::debug!(server = %server.name, %error, "the lists of an MCP server are left out");
             });
@@ -150,7 +150,8 @@ impl GatewayServer {
 
     /// The lists of the servers that the key may use without restriction.
     async fn whole_offers(&self) -> Vec<Offer> {
-        self.offers(|server| self.may_use_all(server)).await
+        self.offers(ListScope::All, |server| self.may_use_all(server))
+            .await
     }
 
     /// The tools that the key may use, by the names that clients use.
@@ -158,7 +159,7 @@ impl GatewayServer {
         let key = &self.call.caller.key;
         let has_tools = key.tools.is_some();
         let mut all = MergedList::new();
-        for (server, lists) in self.offers(|_| has_tools).await {
+        for (server, lists) in self.offers(ListScope::Tools, |_| has_tools).await {
             let tools = lists.tools.iter();
             for tool in tools.filter(|tool| self.may_use(&server, &tool.name)) {
                 let mut tool = tool.clone();
@@ -190,6 +191,7 @@ impl GatewayServer {
     async fn find(
         &self,
         exposed: &str,
+        scope: ListScope,
         list: impl Fn(&ServerLists) -> Vec<String>,
     ) -> Option<(Arc<str>, String)> {
         let policy = &self.call.live.policy;
@@ -197,7 +199,7 @@ impl GatewayServer {
             let server = policy.tool_server(server)?;
             return Some((server.name.clone(), name.to_owned()));
         }
-        let offers = self.offers(|_| true).await.into_iter();
+        let offers = self.offers(scope, |_| true).await.into_iter();
         offers
             .flat_map(|(server, lists)| {
                 let names = list(&lists).into_iter();
@@ -240,7 +242,7 @@ impl GatewayServer {
     async fn find_prompt(&self, name: &str) -> Result<(Arc<str>, String), ErrorData> {
         let prompts =
             |lists: &ServerLists| lists.prompts.iter().map(|it| it.name.clone()).collect();
-        match self.find(name, prompts).await {
+        match self.find(name, ListScope::All, prompts).await {
             None => Err(self.unknown("prompt", name)),
             Some((server, _)) if !self.may_use_all(&server) => {
                 Err(refuse(&self.call, name, &forbidden(name)))
@@ -391,7 +393,7 @@ impl Backend for GatewayServer {
     ) -> Reply<CallToolResponse> {
         let tools =
             |lists: &ServerLists| lists.tools.iter().map(|it| it.name.to_string()).collect();
-        let Some((server, tool)) = self.find(&params.name, tools).await else {
+        let Some((server, tool)) = self.find(&params.name, ListScope::Tools, tools).await else {
             return Err(self.unknown("tool", &params.name));
         };
         let authorize = |call: &CallContext| authorize_tool(call, &server, &tool, &params);
