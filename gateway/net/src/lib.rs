@@ -4,6 +4,7 @@
 //! Pingora parses them. [`upstream`] is the HTTP client for providers, with their health, cooldowns
 //! and cloud credentials. Neither knows virtual keys, limits or the configuration file.
 
+pub mod admission_queue;
 pub mod clock;
 pub mod cors;
 pub mod edge;

@@ -5,7 +5,7 @@
 
 use memchr::memmem;
 
-use super::{INLINE_MEDIA_BYTES, audio};
+use super::INLINE_MEDIA_BYTES;
 use crate::text_file;
 
 /// This much base64 shows the kind of a file.
@@ -119,10 +119,10 @@ pub(super) fn measure(content: &[u8]) -> Option<InlineFile> {
         MediaKind::Audio | MediaKind::Video | MediaKind::Tracks => {
             let file = file();
             if kind == MediaKind::Audio || kind == MediaKind::Tracks && has_only_audio(&file) {
-                size.audio_seconds = audio::seconds(&file);
+                size.audio_seconds = gateway_audio::seconds(&file);
             } else {
                 let guess = bytes.div_ceil(VIDEO_BYTES_PER_SECOND);
-                size.video_seconds = audio::stated_seconds(&file).unwrap_or(guess).max(1);
+                size.video_seconds = gateway_audio::stated_seconds(&file).unwrap_or(guess).max(1);
             }
         }
     }

@@ -16,7 +16,6 @@ use crate::json_index::{JsonIndex, RawJson};
 use crate::parameter_rules::Splices;
 use crate::{ApiOperation, PriceTerms, json_view};
 
-mod audio;
 pub mod batch;
 mod bound;
 mod error;

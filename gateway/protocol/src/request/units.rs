@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::form::{FormField, Separator, of_field};
 use super::{
     INLINE_MEDIA_BYTES, ModelText, OutputModality, RequestBodyError, RequestFacts, UsageSplice,
-    audio, named, not_json,
+    named, not_json,
 };
 use crate::{ApiOperation, PriceTerms, json_view};
 
@@ -163,7 +163,7 @@ pub(super) fn form_facts(
     let mut prompt_bytes = 0;
     for field in form.fields(body)? {
         if field.is_file && endpoint.unit() == BillingUnit::AudioSecond {
-            units.audio_seconds += audio::seconds(&body[field.value.clone()]);
+            units.audio_seconds += gateway_audio::seconds(&body[field.value.clone()]);
         } else if field.is_file {
             prompt_bytes += INLINE_MEDIA_BYTES;
         }

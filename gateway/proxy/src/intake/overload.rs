@@ -4,10 +4,6 @@
 //! Each thread has an [`AdmissionQueue`]. This module drives it: while requests wait, a task ends
 //! one cycle for each turn of the thread's event loop.
 
-mod queue;
-#[cfg(test)]
-mod tests;
-
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,6 +12,7 @@ use std::time::Duration;
 
 use cluster_store::Phase;
 use gateway_config::live::RequestBounds;
+use gateway_net::admission_queue::{AdmissionQueue, Verdict};
 use gateway_net::clock;
 use parking_lot::{Mutex, MutexGuard};
 use pingora_core::protocols::http::ServerSession;
@@ -24,7 +21,6 @@ use tokio::sync::oneshot;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, SHED_RETRY};
 use crate::state::request_error::RequestError;
 use crate::state::timeline::Timeline;
-use queue::{AdmissionQueue, Verdict};
 
 /// Linux's `TCP_CLOSE` and `TCP_CLOSE_WAIT`: the client has reset or closed the connection.
 const TCP_CLOSED_STATES: [u8; 2] = [7, 8];
@@ -182,5 +178,56 @@ impl ThreadQueue {
     fn lock(&self) -> MutexGuard<'_, AdmissionQueue<oneshot::Sender<Verdict>>> {
         // The queue is valid after each of its steps.
         self.0.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gateway_net::admission_queue::REQUESTS_PER_CYCLE;
+
+    use super::*;
+
+    #[test]
+    fn each_bound_refuses_new_requests() {
+        let bounds = RequestBounds {
+            max_requests: 10,
+            max_thread_delay: Duration::ZERO,
+            max_memory: 1_000,
+            max_body: 1,
+            max_held_bodies: 1,
+            body_min_rate: 1,
+            max_json_depth: 1,
+            max_json_values: 1,
+            write_stall: Duration::ZERO,
+            keep_alive: Duration::ZERO,
+        };
+        for (running, memory, reason) in [
+            (10, 1_000, None),
+            (11, 0, Some("too many requests")),
+            (1, 1_001, Some("no memory")),
+        ] {
+            let found = super::reason(running, memory, &bounds);
+            let is_right = match reason {
+                None => found.is_none(),
+                Some(reason) => found.is_some_and(|found| found.contains(reason)),
+            };
+            assert!(is_right, "{running} {memory}: {found:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn every_waiting_request_gets_its_verdict() {
+        let queue = ThreadQueue::default();
+        // The second burst finds no task that ends cycles.
+        for _ in 0..2 {
+            let entered = (0..100).filter(|_| !queue.lock().try_admit());
+            let entered = entered.map(|_| queue.enter(Duration::MAX));
+            let verdicts: Vec<_> = entered.collect();
+            assert!(verdicts.len() >= 100 - REQUESTS_PER_CYCLE);
+            // Every other client has left.
+            for verdict in verdicts.into_iter().step_by(2) {
+                assert_eq!(verdict.await, Ok(Verdict::Admit));
+            }
+        }
     }
 }

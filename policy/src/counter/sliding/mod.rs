@@ -298,7 +298,7 @@ impl Sliding {
     /// Changes the settled amount of a sub-window and returns by how much it grew;
     /// 0 if the sub-window has left the window.
     fn change_settled(&self, index: i64, change: impl Fn(u64) -> u64) -> u64 {
-        let slot = self.settled.get_or_make(index);
+        let slot = self.settled.allocate(index);
         loop {
             let word = slot.load(Ordering::Acquire);
             if self.ring.newest() - index > PREVIOUS {

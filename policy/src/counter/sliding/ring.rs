@@ -271,7 +271,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
 
     /// Books in sub-window `index`; `None` when it has left the window.
     pub(super) fn try_book(&self, index: i64, amount: u64) -> Option<Booked> {
-        let slot = self.slots.get_or_make(index);
+        let slot = self.slots.allocate(index);
         loop {
             let word = slot.load(Ordering::Acquire);
             if self.newest.load(Ordering::Acquire) - index > PREVIOUS {

@@ -24,7 +24,7 @@ impl<const GROUPS: usize> Slots<GROUPS> {
         let slots = Self(std::array::from_fn(|_| OnceBox::new()));
         // Loom does not model `OnceBox`, and would take a slot that another thread has made for a race.
         #[cfg(all(test, loom))]
-        (0..Self::COUNT).for_each(|index| _ = slots.get_or_make(index));
+        (0..Self::COUNT).for_each(|index| _ = slots.allocate(index));
         slots
     }
 
@@ -34,7 +34,7 @@ impl<const GROUPS: usize> Slots<GROUPS> {
         Some(&self.0[position / GROUP].get()?[position % GROUP])
     }
 
-    pub(super) fn get_or_make(&self, index: i64) -> &AtomicU64 {
+    pub(super) fn allocate(&self, index: i64) -> &AtomicU64 {
         let position = Self::position(index);
         &self.0[position / GROUP].get_or_init(Box::default)[position % GROUP]
     }

@@ -16,13 +16,13 @@ const ELEMENTS_MAX: usize = 1 << 20;
 const BYTES_PER_SECOND: u64 = 4_000;
 
 /// The length of a file in seconds, at least 1.
-pub(super) fn seconds(file: &[u8]) -> u64 {
+pub fn seconds(file: &[u8]) -> u64 {
     let guess = (file.len() as u64).div_ceil(BYTES_PER_SECOND);
     stated_seconds(file).unwrap_or(guess).max(1)
 }
 
 /// The length that a file of audio or video states.
-pub(super) fn stated_seconds(file: &[u8]) -> Option<u64> {
+pub fn stated_seconds(file: &[u8]) -> Option<u64> {
     let known = wav(file)
         .or_else(|| flac::seconds(file))
         .or_else(|| mp4::seconds(file))

@@ -1,40 +1,11 @@
-//! The limits of a node, and a thread's queue in simulated time.
+//! A thread's queue in simulated time.
 
 use std::ops::Range;
-use std::time::Instant;
 
-use super::queue::{REFUSALS_PER_CYCLE, REQUESTS_PER_CYCLE};
 use super::*;
+use crate::clock;
 
 const MAX_DELAY: Duration = Duration::from_millis(500);
-
-#[test]
-fn each_bound_refuses_new_requests() {
-    let bounds = RequestBounds {
-        max_requests: 10,
-        max_thread_delay: MAX_DELAY,
-        max_memory: 1_000,
-        max_body: 1,
-        max_held_bodies: 1,
-        body_min_rate: 1,
-        max_json_depth: 1,
-        max_json_values: 1,
-        write_stall: Duration::ZERO,
-        keep_alive: Duration::ZERO,
-    };
-    for (running, memory, reason) in [
-        (10, 1_000, None),
-        (11, 0, Some("too many requests")),
-        (1, 1_001, Some("no memory")),
-    ] {
-        let found = super::reason(running, memory, &bounds);
-        let is_right = match reason {
-            None => found.is_none(),
-            Some(reason) => found.is_some_and(|found| found.contains(reason)),
-        };
-        assert!(is_right, "{running} {memory}: {found:?}");
-    }
-}
 
 /// A queue of numbered requests. Times are milliseconds since its start.
 struct Bench {
@@ -208,20 +179,4 @@ fn a_pause_during_a_refusal_delays_others_by_a_second_at_most() {
     bench.push(2_000, 0..1_000);
     bench.cycle(2_040);
     assert_eq!(bench.cycle(3_000).1.len(), REFUSALS_PER_CYCLE);
-}
-
-#[tokio::test]
-async fn every_waiting_request_gets_its_verdict() {
-    let queue = ThreadQueue::default();
-    // The second burst finds no task that ends cycles.
-    for _ in 0..2 {
-        let entered = (0..100).filter(|_| !queue.lock().try_admit());
-        let entered = entered.map(|_| queue.enter(Duration::MAX));
-        let verdicts: Vec<_> = entered.collect();
-        assert!(verdicts.len() >= 100 - REQUESTS_PER_CYCLE);
-        // Every other client has left.
-        for verdict in verdicts.into_iter().step_by(2) {
-            assert_eq!(verdict.await, Ok(Verdict::Admit));
-        }
-    }
 }

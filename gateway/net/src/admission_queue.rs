@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// New requests that start in every cycle.
-pub(super) const REQUESTS_PER_CYCLE: usize = 16;
+pub const REQUESTS_PER_CYCLE: usize = 16;
 
 /// A long cycle starts one more request for each such time.
 const EXTRA_REQUEST_EVERY: Duration = Duration::from_millis(1);
@@ -37,18 +37,18 @@ const REFUSAL_DIVISOR: u32 = 20;
 const REFUSED_WITHIN: Duration = Duration::from_secs(4);
 
 /// Most refusals of one cycle from the budget. Their time is known only afterwards.
-pub(super) const REFUSALS_PER_CYCLE: usize = 128;
+const REFUSALS_PER_CYCLE: usize = 128;
 
 /// What becomes of a waiting request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     Admit,
     Refuse,
 }
 
 /// The requests that wait for their thread. `server.max_requests` bounds their number.
 #[derive(Debug)]
-pub(super) struct AdmissionQueue<T> {
+pub struct AdmissionQueue<T> {
     /// With the time of their arrival, the oldest first.
     waiting: VecDeque<(Instant, T)>,
     /// Requests that may still start in this cycle.
@@ -81,7 +81,7 @@ impl<T> Default for AdmissionQueue<T> {
 }
 
 impl<T> AdmissionQueue<T> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
@@ -89,7 +89,7 @@ impl<T> AdmissionQueue<T> {
     /// of the node.
     ///
     /// Only those wait that replace closed ones. A client that stays is cheaper to refuse.
-    pub(super) fn delays_accept(&mut self, open: usize, now: Instant) -> bool {
+    pub fn delays_accept(&mut self, open: usize, now: Instant) -> bool {
         self.most_connections = match self.is_overloaded(now) {
             true => self.most_connections.max(open),
             false => open,
@@ -98,7 +98,7 @@ impl<T> AdmissionQueue<T> {
     }
 
     /// Returns true if a request that has to wait may not start in the next cycle.
-    pub(super) fn is_busy(&self, now: Instant) -> bool {
+    pub fn is_busy(&self, now: Instant) -> bool {
         self.waiting.len() >= REQUESTS_PER_CYCLE || self.is_overloaded(now)
     }
 
@@ -107,14 +107,14 @@ impl<T> AdmissionQueue<T> {
     }
 
     /// Returns true if a new request may start without waiting.
-    pub(super) fn try_admit(&mut self) -> bool {
+    pub fn try_admit(&mut self) -> bool {
         let has_room = self.room > 0 && self.is_empty();
         self.room -= usize::from(has_room);
         has_room
     }
 
     /// Adds a request that has to wait.
-    pub(super) fn push(&mut self, request: T, now: Instant, max_delay: Duration) {
+    pub fn push(&mut self, request: T, now: Instant, max_delay: Duration) {
         if self.is_empty() {
             self.cycle_began = Some(now);
         }
@@ -123,7 +123,7 @@ impl<T> AdmissionQueue<T> {
     }
 
     /// Passes the requests that leave the queue to `decide`, and begins the next cycle.
-    pub(super) fn end_cycle(&mut self, now: Instant, mut decide: impl FnMut(T, Verdict)) {
+    pub fn end_cycle(&mut self, now: Instant, mut decide: impl FnMut(T, Verdict)) {
         let lasted = now - self.cycle_began.replace(now).unwrap_or(now);
         let is_overloaded = self.is_late(now) || self.is_overloaded(now);
         let expired = match is_overloaded {
@@ -157,7 +157,7 @@ impl<T> AdmissionQueue<T> {
     }
 
     /// Charges the time that the thread has spent on a refusal since `begun`.
-    pub(super) fn charge_refusal(&mut self, begun: Instant, spent: Duration) {
+    pub fn charge_refusal(&mut self, begun: Instant, spent: Duration) {
         let from = self.next_refusal.map_or(begun, |next| next.max(begun));
         // Bounded, because a pause of the process or refusals outside the queue are charged too.
         self.next_refusal = Some((from + spent * REFUSAL_DIVISOR).min(begun + LATE_FOR));
@@ -189,3 +189,6 @@ impl<T> AdmissionQueue<T> {
             .partition_point(|(since, _)| now - *since > limit)
     }
 }
+
+#[cfg(test)]
+mod tests;
