@@ -59,31 +59,39 @@ fn a_response_that_is_held_anyway_carries_its_recorded_cost() {
     }
 }
 
+/// Returns Tyr's own time and the provider's from `server-timing`, and the time that the client measured.
+fn times_ms(node: &Node, path: &str, stream: bool, directive: &str) -> [f64; 3] {
+    let mut body = chat("gpt-4o-mini", 10);
+    body["messages"] = json!([{"role": "user", "content": format!("[[mock {directive}]]")}]);
+    body["stream"] = stream.into();
+    let started = Instant::now();
+    let response = node.post(path, &body);
+    let total = started.elapsed().as_secs_f64() * 1e3;
+    let timing = response.header("server-timing").expect("a header");
+    let [own, provider] = ["tyr;dur=", "provider;dur="].map(|name| {
+        let entry = timing.split(", ").find_map(|it| it.strip_prefix(name));
+        entry.expect(timing).parse().expect("a number")
+    });
+    [own, provider, total]
+}
+
 #[test]
 fn server_timing_leaves_out_the_time_of_the_provider() {
     let mock = Mock::start();
     let node = Node::start(&Conf::for_upstream(mock.address));
-    for (path, stream) in [
-        (CHAT, false),
-        (CHAT, true),
-        ("/v1/messages", false),
-        ("/v1/messages", true),
-    ] {
-        let mut body = chat("gpt-4o-mini", 10);
-        body["messages"] = json!([{"role": "user", "content": "[[mock ttft=200 head_first]]"}]);
-        body["stream"] = stream.into();
-        let started = Instant::now();
-        let response = node.post(path, &body);
-        let rest_ms = started.elapsed().as_secs_f64() * 1e3 - 200.0;
-        let timing = response.header("server-timing").expect("a header");
-        let (own, _) = timing.split_once(',').expect("further entries");
-        let ms: f64 = own
-            .trim_start_matches("tyr;dur=")
-            .parse()
-            .expect("a number");
+    for path in [CHAT, "/v1/messages"] {
+        for stream in [false, true] {
+            let [own, _, total] = times_ms(&node, path, stream, "ttft=200");
+            assert!(
+                own > 0.0 && own < total - 200.0,
+                "{path} {stream}: {own} of {total}"
+            );
+        }
+        // Tyr handles an early head while the provider's delay already runs, so the two times overlap.
+        let [own, provider, total] = times_ms(&node, path, true, "ttft=1000 head_first");
         assert!(
-            ms > 0.0 && ms < rest_ms,
-            "{path} {stream}: {ms} of {rest_ms}"
+            own > 0.0 && own < provider && own + provider <= total,
+            "{path}: {own} and {provider} of {total}"
         );
     }
 }
