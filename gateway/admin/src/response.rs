@@ -59,6 +59,9 @@ struct ApiFieldProblem {
     pointer: String,
     /// What is wrong and how to fix it; contains no secret.
     message: String,
+    /// The required field that the object at `pointer` lacks, if that is the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<String>,
 }
 
 impl ApiError {
@@ -143,6 +146,7 @@ impl IntoResponse for ApiError {
         let problems = self.problems.into_iter().map(|problem| ApiFieldProblem {
             pointer: problem.pointer,
             message: problem.message,
+            missing: problem.missing,
         });
         let body = ApiErrorResponse {
             error: ApiErrorDetail::new(self.kind, self.message),

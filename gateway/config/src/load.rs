@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use crate::MemoryGrant;
 use crate::file::ConfigFile;
 use crate::index::EntityKind;
-use crate::problem::{FieldPath, Problem};
+use crate::problem::{Cause, FieldPath, Finding, Problem};
 use crate::reference::{Environment, TextSource, text_source};
 use crate::tree::{ConfigField, ConfigNode, Value, parse};
 use crate::validate::validate;
@@ -39,8 +39,8 @@ pub struct Document {
 
 impl Document {
     /// A problem with the field at `path`.
-    pub fn problem(&self, path: &FieldPath, message: impl Into<String>) -> Problem {
-        self.tree.problem(path, message)
+    pub fn problem(&self, path: &FieldPath, finding: impl Into<Finding>) -> Problem {
+        self.tree.problem(path, finding)
     }
 
     /// The files that references of the document point to, as they are opened.
@@ -239,10 +239,8 @@ pub fn parse_within(
                 .place
                 .unwrap_or_else(|| (tree.file.to_path_buf(), tree.line));
             Err(vec![Problem {
-                file,
                 line,
-                path: String::new(),
-                message: error.message,
+                ..Problem::of_file(&file, error.message)
             }])
         }
     }
@@ -420,6 +418,7 @@ fn join(merged: &mut ConfigNode, entry: ConfigField) -> Result<(), Problem> {
                 earlier.line
             ),
             path: entry.key,
+            cause: Cause::InvalidValue,
         }),
     }
 }

@@ -1,9 +1,15 @@
 //! Problems of a configuration and their locations.
 //!
-//! A problem names the file and line to edit, and never shows a secret.
+//! A problem names the file and line to edit, and never shows a secret. Its message is only for
+//! people. Code that reacts to a problem reads its [`Cause`], so messages can be reworded freely.
+//!
+//! For example, a rollback would remove the team `web`, which a later key uses. The key then has a
+//! problem with the cause `UnknownName([Team web])`, so the rollback keeps that team.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+
+use crate::index::EntityKind;
 
 /// One finding. Shown as `file:line: path: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +26,84 @@ pub struct Problem {
     pub path: String,
     /// What is wrong and what would be right; lowercase, no full stop.
     pub message: String,
+    pub cause: Cause,
+}
+
+/// What else is involved in a problem, besides the field at its path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Cause {
+    /// Only the value of the field is wrong.
+    #[default]
+    InvalidValue,
+    /// The mapping at the path lacks this required field.
+    MissingField(String),
+    /// The field has a name that does not exist. Any of these entities could define it.
+    UnknownName(Vec<EntityRef>),
+    /// The field has the same name or secret as this other entity.
+    Conflict(EntityRef),
+    /// An entity of the file conflicts with one in the store.
+    ConflictWithStore,
+}
+
+/// Identifies an entity, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntityRef {
+    pub kind: EntityKind,
+    pub name: String,
+}
+
+/// A problem that has no location yet. A plain message converts to one with [`Cause::InvalidValue`].
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub message: String,
+    pub cause: Cause,
+}
+
+impl Cause {
+    /// Returns the other entities whose change may solve the problem.
+    pub fn entities(&self) -> &[EntityRef] {
+        match self {
+            Self::UnknownName(entities) => entities,
+            Self::Conflict(entity) => std::slice::from_ref(entity),
+            _ => &[],
+        }
+    }
+
+    pub fn with_message(self, message: String) -> Finding {
+        Finding {
+            message,
+            cause: self,
+        }
+    }
+}
+
+impl EntityRef {
+    pub fn new(kind: EntityKind, name: impl Into<String>) -> Self {
+        let name = name.into();
+        Self { kind, name }
+    }
+}
+
+impl Finding {
+    pub(crate) fn missing_field(name: &str) -> Self {
+        Cause::MissingField(name.to_owned()).with_message(format!("`{name}` is missing"))
+    }
+
+    /// A reference to the entity of this kind and name, which does not exist.
+    pub(crate) fn unknown_name(kind: EntityKind, name: &str, message: String) -> Self {
+        Cause::UnknownName(vec![EntityRef::new(kind, name)]).with_message(message)
+    }
+
+    /// A conflict with the entity of this kind and name.
+    pub(crate) fn conflict(kind: EntityKind, name: &str, message: String) -> Self {
+        Cause::Conflict(EntityRef::new(kind, name)).with_message(message)
+    }
+}
+
+impl<T: Into<String>> From<T> for Finding {
+    fn from(message: T) -> Self {
+        Cause::InvalidValue.with_message(message.into())
+    }
 }
 
 /// Marks the location of an entity of the API, where other problems have a
@@ -34,18 +118,20 @@ pub fn api_place(path: &str, name: &str) -> PathBuf {
 
 impl Problem {
     /// A problem of a whole file.
-    pub fn of_file(file: &Path, message: String) -> Self {
+    pub fn of_file(file: &Path, finding: impl Into<Finding>) -> Self {
+        let Finding { message, cause } = finding.into();
         Self {
             file: file.to_owned(),
             line: 0,
             path: String::new(),
             message,
+            cause,
         }
     }
 
     /// Returns true if a change by the API may solve the problem.
     pub fn involves_entity(&self) -> bool {
-        self.entity().is_some() || self.message.contains(API)
+        self.entity().is_some() || self.cause == Cause::ConflictWithStore
     }
 
     /// `teams/search`, for a problem with an entity of the API.

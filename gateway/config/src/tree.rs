@@ -10,7 +10,7 @@ use std::sync::Arc;
 use saphyr::Scalar;
 
 pub(crate) use self::parse::parse;
-use crate::problem::{FieldPath, PathSegment, Problem};
+use crate::problem::{FieldPath, Finding, PathSegment, Problem};
 
 /// A value and its location.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ impl ConfigNode {
 
     /// A problem with the field at `path`, located at the deepest part of the
     /// path that exists.
-    pub(crate) fn problem(&self, path: &FieldPath, message: impl Into<String>) -> Problem {
+    pub(crate) fn problem(&self, path: &FieldPath, finding: impl Into<Finding>) -> Problem {
         let (file, line) = self.place(path);
         let path = match (line, self.line) {
             (0, 0) => path.pointer(),
@@ -69,10 +69,9 @@ impl ConfigNode {
             _ => self.within_file(path).to_string(),
         };
         Problem {
-            file: file.to_path_buf(),
             line,
             path,
-            message: message.into(),
+            ..Problem::of_file(&file, finding)
         }
     }
 

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use crate::file::text::expectation;
 use crate::index::EntityKind;
-use crate::problem::{FieldPath, Problem};
+use crate::problem::{FieldPath, Finding, Problem};
 use crate::schema::{Compiled, entity_validator, validator};
 use crate::tree::{ConfigNode, Value};
 
@@ -106,7 +106,7 @@ impl<'a> Findings<'a> {
             }
             ValidationErrorKind::Required { property } => {
                 let name = property.as_str().unwrap_or_default();
-                self.report(&path, format!("`{name}` is missing"));
+                self.report(&path, Finding::missing_field(name));
             }
             // A wrong type is a finding of its own.
             ValidationErrorKind::Constant { expected_value }
@@ -119,9 +119,9 @@ impl<'a> Findings<'a> {
         }
     }
 
-    fn report(&mut self, path: &FieldPath, message: String) {
+    fn report(&mut self, path: &FieldPath, finding: impl Into<Finding>) {
         self.others = true;
-        self.problems.push(self.root.problem(path, message));
+        self.problems.push(self.root.problem(path, finding));
     }
 
     /// Converts a JSON pointer to a `FieldPath`.

@@ -20,7 +20,7 @@ use gateway_config::entity_kinds::READ_ONLY_FIELDS;
 use gateway_config::file::{AdminTokenEntry, ProviderKey, ProviderKind};
 use gateway_config::index::EntityKind;
 use gateway_config::placeholder;
-use gateway_config::problem::{Problem, api_place};
+use gateway_config::problem::api_place;
 use gateway_config::reference::is_reference;
 use gateway_config::tree::{ConfigField, ConfigNode, Value as Tree};
 use gateway_config::validate::validate_entity;
@@ -83,10 +83,11 @@ pub(super) fn validate(
     }
     let nothing = Value::Object(Map::new());
     if let Err(unkept) = restore_masked(kind.store_word(), &mut body, stored.unwrap_or(&nothing)) {
-        problems.extend(unkept.into_iter().map(|unkept| PointerProblem {
-            message: unkept.to_string(),
-            pointer: unkept.pointer,
-        }));
+        problems.extend(
+            unkept
+                .into_iter()
+                .map(|unkept| PointerProblem::new(&unkept.pointer, unkept.to_string())),
+        );
     }
     problems.extend(form(kind, &body));
     references(kind, &body, &mut problems);
@@ -308,17 +309,12 @@ fn form(kind: EntityKind, body: &Value) -> Vec<PointerProblem> {
     let node = node(&Arc::from(place.as_path()), body);
     let problems = validate_entity(kind, &node);
     if !problems.is_empty() {
-        return problems.into_iter().map(told).collect();
+        return problems.into_iter().map(PointerProblem::from).collect();
     }
     match kind.validate(body) {
         Ok(()) => Vec::new(),
         Err(error) => vec![PointerProblem::new("", error.to_string())],
     }
-}
-
-/// A problem of the entity itself.
-fn told(problem: Problem) -> PointerProblem {
-    PointerProblem::new(problem.path, problem.message)
 }
 
 /// Reports references where the file might have them.

@@ -23,12 +23,12 @@ pub(super) fn credential_redirect(
     let moved = changed_destination(kind, stored?, body)?;
     // Without a stored body, every `***` is reported.
     let kept = restore_masked(kind.store_word(), &mut body.clone(), &Value::Null).err()?;
-    Some(PointerProblem {
-        pointer: kept.into_iter().next()?.pointer,
-        message: format!(
+    Some(PointerProblem::new(
+        kept.into_iter().next()?.pointer,
+        format!(
             "is required because {moved} changes: a stored credential is not sent to another server"
         ),
-    })
+    ))
 }
 
 /// Gives a provider's credential its stored value if it is `***` and only its name has changed. That is the

@@ -58,6 +58,7 @@ use std::sync::Arc;
 pub use bundle::SiteExporter;
 use gateway_config::index::StoredEntity;
 pub use gateway_config::index::{EntityKind, Holdings, Lockout};
+use gateway_config::problem::{Cause, Problem};
 use gateway_net::upstream::Secret;
 pub use lead_edits::KeyRestriction;
 pub use limits::{current_limit, key_of_limit, limits_of_key, person_of_limit};
@@ -166,6 +167,21 @@ pub struct PointerProblem {
     pub pointer: String,
     /// What is wrong and what would be right; no secret.
     pub message: String,
+    /// The required field that the object at `pointer` lacks, if that is the problem.
+    pub missing: Option<String>,
+}
+
+impl From<Problem> for PointerProblem {
+    fn from(problem: Problem) -> Self {
+        let missing = match problem.cause {
+            Cause::MissingField(name) => Some(name),
+            _ => None,
+        };
+        Self {
+            missing,
+            ..Self::new(problem.path, problem.message)
+        }
+    }
 }
 
 impl PointerProblem {
@@ -173,6 +189,7 @@ impl PointerProblem {
         Self {
             pointer: pointer.into(),
             message: message.into(),
+            missing: None,
         }
     }
 }

@@ -368,7 +368,7 @@ fn applied_keys(entities: &[Entity]) -> BTreeSet<Arc<str>> {
 
 fn also_in_file(name: &str, place: &str) -> Problem {
     let message = format!("virtual key '{name}' is already defined at {place}");
-    resolve::key_problem(name, "/name", &message)
+    resolve::key_problem(name, "/name", message)
 }
 
 /// Writes the entities into the index and returns what must be resolved again.

@@ -429,7 +429,7 @@ pub(super) fn resolve_key(
     let plan = resolve::plan_stored_key(name, &stored.body, &next.entries, tolerate)?;
     if let Some(duplicate_key) = duplicate_key(next, name, plan.hashes()) {
         let message = format!("has the same value as virtual key '{duplicate_key}'");
-        return Err(vec![key_problem(name, "/value", &message)]);
+        return Err(vec![key_problem(name, "/value", message)]);
     }
     next.dangling.set_key(name, &plan.dangling);
     let key = resolve::build_key(plan, into, &next.entries);
@@ -470,7 +470,7 @@ pub(super) fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> 
     };
     let told = problems.into_iter().map(|problem| {
         if problem.entity() == Some(&own) {
-            return PointerProblem::new(problem.path, problem.message);
+            return PointerProblem::from(problem);
         }
         PointerProblem::new("", problem.to_string())
     });

@@ -356,7 +356,7 @@ fn mistakes_in_identities_are_reported() {
         ("east", json!({}), 400, "every token"),
         ("east", json!({"aud": "tyr"}), 400, "every token"),
         ("east", json!({"sub": ""}), 400, "must not be empty"),
-        ("eats", json!({"sub": "a"}), 400, "no issuer 'eats'"),
+        ("eats", json!({"sub": "a"}), 400, "no token issuer 'eats'"),
         ("east", json!({"sub": "repo:*"}), 201, "not a wildcard"),
         ("east", json!({"/sub": "nightly"}), 201, "ambiguous"),
     ]
@@ -376,7 +376,7 @@ fn mistakes_in_identities_are_reported() {
     );
     assert_contains(
         &node.admin("POST", "/api/reload").text(),
-        &["would lose its issuer 'east'"],
+        &["would lose its token issuer 'east'"],
     );
 }
 

@@ -287,11 +287,10 @@ impl Api {
 /// Returns the problems of an error response, or its message.
 fn problems_in(body: &[u8]) -> Vec<PointerProblem> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let problem = |pointer: Option<&str>, source: &Value| {
-        PointerProblem::new(
-            pointer.unwrap_or_default(),
-            source["message"].as_str().unwrap_or_default(),
-        )
+    let problem = |pointer: Option<&str>, source: &Value| PointerProblem {
+        pointer: pointer.unwrap_or_default().to_owned(),
+        message: source["message"].as_str().unwrap_or_default().to_owned(),
+        missing: source["missing"].as_str().map(str::to_owned),
     };
     match body["problems"]
         .as_array()

@@ -306,6 +306,7 @@ impl EntityBackend for Ledger {
 fn check(kind: EntityKind, body: &Value) -> Result<(), EntityWriteError> {
     kind.validate(body).map_err(|error| {
         EntityWriteError::Invalid(vec![PointerProblem {
+            missing: None,
             pointer: String::new(),
             message: error.to_string(),
         }])

@@ -12,7 +12,7 @@ use super::mcp_access::tool_restriction;
 use super::names::EntityNames;
 use super::provider::allow_list;
 use crate::file::{AllowedProvider, ConfigFile};
-use crate::index::EntityIndex;
+use crate::index::{EntityIndex, EntityKind};
 use crate::problem::FieldPath;
 
 /// A team without its counters.
@@ -136,7 +136,7 @@ pub(super) fn check_teams(
     for (index, team) in teams.into_iter().flatten().enumerate() {
         if !names.has_team(team) {
             let at = owner.key("teams").index(index);
-            checks.missing_name(&at, "team", team, names.teams.iter());
+            checks.missing_name(&at, EntityKind::Team, team, names.teams.iter());
         }
     }
 }

@@ -12,9 +12,10 @@ use serde_json::json;
 use super::key::{KeyPlan, grants};
 use super::limit::{LimitFields, check_models, scope};
 use super::mcp_access::tool_list;
-use super::{Checks, EntityNames, unknown};
+use super::unknown_name::unknown;
+use super::{Checks, EntityNames};
 use crate::file::ConfigFile;
-use crate::index::{Member, RecordKind};
+use crate::index::{EntityKind, Member, RecordKind};
 use crate::live::LiveConfig;
 use crate::problem::FieldPath;
 
@@ -52,7 +53,11 @@ pub(super) fn inherit(
             // Never tolerated, because the key would escape the limits.
             checks.problem(
                 &at.key("access_profile"),
-                unknown("access profile", name, names.access_profiles.keys()),
+                unknown(
+                    EntityKind::AccessProfile,
+                    name,
+                    names.access_profiles.keys(),
+                ),
             );
         }
         profile

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use policy::KeyHash;
 
+use super::Checks;
 use super::key::{from_hex, moment};
 use super::names::EntityNames;
+use super::unknown_name::unknown;
 use super::url::parse_url;
-use super::{Checks, unknown};
 use crate::file::{AdminTokenEntry, ConfigFile, OidcIssuer, RoleEntry};
+use crate::index::EntityKind;
 use crate::live::{AdminAccess, AdminToken};
 use crate::permissions::{Permissions, ScopedPermissions};
-use crate::problem::FieldPath;
+use crate::problem::{FieldPath, Finding};
 use crate::sso::Issuer;
 
 const BUILT_IN: [&str; 3] = ["admin", "operator", "viewer"];
@@ -43,7 +45,10 @@ pub(super) fn admin(
         };
         if let Some(twin) = tokens.iter().find(|token| token.hash == hash) {
             let message = format!("has the same value as admin token '{}'", twin.name);
-            checks.problem(&at.key(field), message);
+            checks.problem(
+                &at.key(field),
+                Finding::conflict(EntityKind::AdminToken, &twin.name, message),
+            );
         }
         if let Some(Err(error)) = entry.owner.as_deref().map(AdminTokenEntry::check_owner) {
             checks.problem(&at.key("owner"), error.to_string());
@@ -99,7 +104,7 @@ fn issuer(
         let role = known_role(role, roles).unwrap_or_else(|| {
             checks.warning(
                 &at,
-                unknown("role", role, BUILT_IN.iter().chain(roles.keys())),
+                unknown(EntityKind::Role, role, BUILT_IN.iter().chain(roles.keys())),
             );
             Role::default()
         });
@@ -108,8 +113,8 @@ fn issuer(
     }
     for (index, provider) in entry.providers.iter().flatten().enumerate() {
         if !names.has_provider(provider) {
-            let message = unknown("provider", provider, names.provider_names());
-            checks.problem(&at.key("providers").index(index), message);
+            let finding = unknown(EntityKind::Provider, provider, names.provider_names());
+            checks.problem(&at.key("providers").index(index), finding);
         }
     }
     let secret = entry.client_secret.as_ref();
@@ -194,7 +199,7 @@ fn scope(
     for (index, name) in customers.iter().enumerate() {
         if !names.has_customer(name) {
             let at = at.key("customers").index(index);
-            checks.missing_name(&at, "customer", name, names.customers.iter());
+            checks.missing_name(&at, EntityKind::Customer, name, names.customers.iter());
         }
     }
     ScopedPermissions {
@@ -213,7 +218,7 @@ fn role_of_token(
     let mut role = known_role(&entry.role, roles).unwrap_or_else(|| {
         checks.missing_name(
             &at.key("role"),
-            "role",
+            EntityKind::Role,
             &entry.role,
             BUILT_IN.iter().chain(roles.keys()),
         );

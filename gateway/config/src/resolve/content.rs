@@ -14,6 +14,7 @@ use super::{Checks, EntityNames};
 use crate::content::{ContentConfig, RequestChanges};
 use crate::encryption::SecretContext;
 use crate::file::{self, ConfigFile};
+use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
 /// Framing and metering depend on these headers.
@@ -116,16 +117,12 @@ pub(super) fn settings(
             );
             checks.missing_at_site(&at, name, message);
         } else {
-            checks.missing_name(&at, "guardrail", name, names.guardrails.iter());
+            checks.missing_name(&at, EntityKind::Guardrail, name, names.guardrails.iter());
         }
     }
     if log_content && !names.can_encrypt {
         let message = "needs `encryption.keys`, because content is stored encrypted";
-        checks.missing(
-            &at.key("log_content"),
-            "encryption.keys",
-            message.to_owned(),
-        );
+        checks.missing(&at.key("log_content"), "encryption.keys", message.into());
     }
     ContentSettings {
         guardrails: guardrails.iter().map(|it| it.as_str().into()).collect(),

@@ -11,8 +11,10 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use super::{Checks, EntityNames, unknown};
-use crate::problem::{FieldPath, Problem};
+use super::unknown_name::unknown;
+use super::{Checks, EntityNames};
+use crate::index::EntityKind;
+use crate::problem::{FieldPath, Finding, Problem};
 
 /// One reference to something that does not exist.
 #[derive(Clone, Debug)]
@@ -133,11 +135,11 @@ impl Checks<'_> {
     pub(super) fn missing_name(
         &mut self,
         path: &FieldPath,
-        what: &str,
+        kind: EntityKind,
         name: &str,
         known: impl Iterator<Item = impl AsRef<str>>,
     ) -> bool {
-        self.missing(path, name, unknown(what, name, known))
+        self.missing(path, name, unknown(kind, name, known))
     }
 
     /// Checks a reference to a provider. Returns true if it exists.
@@ -149,8 +151,8 @@ impl Checks<'_> {
     ) -> bool {
         let exists = names.has_provider(name);
         if !exists {
-            let message = unknown("provider", name, names.provider_names());
-            self.missing_provider(names, path, name, message);
+            let finding = unknown(EntityKind::Provider, name, names.provider_names());
+            self.missing_provider(names, path, name, finding);
         }
         exists
     }
@@ -159,7 +161,7 @@ impl Checks<'_> {
     pub(super) fn check_model(&mut self, names: &EntityNames, path: &FieldPath, name: &str) {
         if !names.has_bare(name) && !names.has_alias(name) && !names.has_qualified(name) {
             let known = names.bare_names().chain(names.alias_names());
-            self.missing_name(path, "model", name, known);
+            self.missing_name(path, EntityKind::Model, name, known);
         }
     }
 
@@ -169,23 +171,23 @@ impl Checks<'_> {
         names: &EntityNames,
         path: &FieldPath,
         name: &str,
-        message: String,
+        finding: Finding,
     ) {
         let provider = name.split_once('/').map_or(name, |(provider, _)| provider);
         if !names.local_providers.contains(provider) {
-            self.missing(path, name, message);
+            self.missing(path, name, finding);
         }
     }
 
     /// Reports that the field at `path` refers to `name`, which does not exist. Returns true if that is
     /// tolerated: the caller must then plan the entity so that it gains no access.
-    pub(super) fn missing(&mut self, path: &FieldPath, name: &str, message: String) -> bool {
+    pub(super) fn missing(&mut self, path: &FieldPath, name: &str, finding: Finding) -> bool {
         if self.is_site && self.is_of_api(path) {
             return true;
         }
         let found = Dangling {
             name: name.to_owned(),
-            problem: self.found(path, message),
+            problem: self.found(path, finding),
         };
         let is_tolerated = self.is_site
             || match self.tolerate {

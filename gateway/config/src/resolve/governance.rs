@@ -8,14 +8,16 @@ use http::{HeaderName, Uri};
 use ipnet::IpNet;
 use policy::ScopeKind;
 
+use super::Checks;
 use super::identity::{IssuerPlan, issuers};
 use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::memory::MemoryBudget;
 use super::names::EntityNames;
+use super::unknown_name::unknown;
 use super::url::parse_url;
-use super::{Checks, unknown};
 use crate::file::{AddressText, ConfigFile, GlobalLimits, Jwt, Users};
-use crate::problem::FieldPath;
+use crate::index::EntityKind;
+use crate::problem::{FieldPath, Finding};
 use crate::reference::{TextSource, text_source};
 use crate::users::JwksCache;
 
@@ -130,12 +132,13 @@ fn models(
             }
         } else if !names.has_bare(&model.name) && !names.has_identity(&model.name) && !names.is_site
         {
-            let message = if names.has_alias(&model.name) {
-                format!("'{}' is an alias: limit its models instead", model.name)
+            let finding = if names.has_alias(&model.name) {
+                let message = format!("'{}' is an alias: limit its models instead", model.name);
+                Finding::conflict(EntityKind::Model, &model.name, message)
             } else {
-                unknown("model", &model.name, names.bare_names())
+                unknown(EntityKind::Model, &model.name, names.bare_names())
             };
-            checks.missing(&at.key("name"), &model.name, message);
+            checks.missing(&at.key("name"), &model.name, finding);
         }
         let limits = LimitFields(&model.rate_limits, &model.budgets);
         plans.push(scope(checks, &at, ScopeKind::Model, &model.name, limits));
@@ -162,7 +165,7 @@ fn reserved(
         {
             checks.missing_name(
                 &all.index(index).key("only_teams").index(position),
-                "team",
+                EntityKind::Team,
                 team,
                 names.teams.iter(),
             );

@@ -13,6 +13,7 @@ use super::governance::{TokenPlan, signing_keys};
 use super::key::KeyPlan;
 use super::names::EntityNames;
 use crate::file::{self, TokenIssuer};
+use crate::index::EntityKind;
 use crate::problem::FieldPath;
 use crate::users::claim_pointer;
 
@@ -65,7 +66,12 @@ pub(super) fn identities(
     for (index, file::Identity { issuer, claims }) in written.iter().enumerate() {
         let at = key.key("identities").index(index);
         if !names.issuers.contains(issuer.as_str()) {
-            checks.missing_name(&at.key("issuer"), "issuer", issuer, names.issuers.iter());
+            checks.missing_name(
+                &at.key("issuer"),
+                EntityKind::TokenIssuer,
+                issuer,
+                names.issuers.iter(),
+            );
         }
         let at = at.key("claims");
         for (name, value) in claims {

@@ -13,9 +13,10 @@ use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::mcp_access::tool_list;
 use super::names::EntityNames;
 use super::provider::allow_list;
-use super::{Checks, Dangling, unknown};
+use super::unknown_name::unknown;
+use super::{Checks, Dangling};
 use crate::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
-use crate::index::Member;
+use crate::index::{EntityKind, Member};
 use crate::problem::FieldPath;
 
 /// A virtual key without its counters.
@@ -274,14 +275,14 @@ fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key
     if let Some(customer) = key.customer.as_deref()
         && !names.has_customer(customer)
     {
-        let message = unknown("customer", customer, names.customers.iter());
-        checks.problem(&at.key("customer"), message);
+        let finding = unknown(EntityKind::Customer, customer, names.customers.iter());
+        checks.problem(&at.key("customer"), finding);
     }
     if let Some(team) = key.team.as_deref()
         && !names.has_team(team)
     {
-        let message = unknown("team", team, names.teams.iter());
-        checks.problem(&at.key("team"), message);
+        let finding = unknown(EntityKind::Team, team, names.teams.iter());
+        checks.problem(&at.key("team"), finding);
     }
 }
 

@@ -9,9 +9,10 @@ use policy::{
     ScopeKind, TimeZone, TokenCount, Unit, WindowKind,
 };
 
-use super::{Checks, EntityNames, unknown};
+use super::unknown_name::no_such;
+use super::{Checks, EntityNames};
 use crate::file::{self, Budget, PeriodUnit, RateLimit, Window};
-use crate::problem::FieldPath;
+use crate::problem::{FieldPath, Finding};
 
 /// The queue of limits on tokens and money, whose shortages are often brief.
 pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
@@ -84,7 +85,7 @@ pub(super) fn check_models(
     let mut check = |list: &'static str, index: usize, models: &[String]| {
         for (position, pattern) in models.iter().enumerate() {
             if !names.has_match(pattern) {
-                let problem = unknown("model", pattern, names.bare_names());
+                let problem = no_such("model", pattern, names.bare_names());
                 checks.warning(
                     &at.key(list).index(index).key("models").index(position),
                     format!("the limit counts nothing for this name: {problem}"),
@@ -241,7 +242,7 @@ fn window(
     limit: &RateLimit,
 ) -> Option<(Option<Period>, WindowKind)> {
     let Some(every) = &limit.every else {
-        checks.problem(at, "`every` is missing");
+        checks.problem(at, Finding::missing_field("every"));
         return None;
     };
     let Some(length) = every.length() else {

@@ -9,6 +9,7 @@ use super::Checks;
 use super::limit::{LimitFields, ScopePlan, scope};
 use super::names::EntityNames;
 use crate::file::{self, ConfigFile, McpAccess, Money};
+use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
 /// An MCP server without its counters.
@@ -29,7 +30,7 @@ pub(super) fn tool_list(
     for (index, group) in access.groups.iter().enumerate() {
         if !groups.contains(group.as_str()) {
             let at = at.key("groups").index(index);
-            checks.missing_name(&at, "MCP tool group", group, groups.iter());
+            checks.missing_name(&at, EntityKind::McpToolGroup, group, groups.iter());
         }
     }
     Some(ToolList {
@@ -74,7 +75,7 @@ pub(super) fn patterns(
         if let Some(server) = pattern.server()
             && !servers.contains(server)
         {
-            checks.missing_name(&at, "MCP server", server, servers.iter());
+            checks.missing_name(&at, EntityKind::McpServer, server, servers.iter());
         }
         patterns.push(pattern);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{Checks, EntityNames};
 use crate::file::{ConfigFile, OidcIssuer};
-use crate::index::{Assignment, PersonRecord};
+use crate::index::{Assignment, EntityKind, PersonRecord};
 use crate::problem::FieldPath;
 
 /// Everything that decides the access of people. Their keys are built again when it changes.
@@ -193,7 +193,7 @@ fn is_usable(
         Some(name) if !issuers.is_empty() && issuers.iter().all(|it| it.name != *name) => {
             checks.warning(
                 &at.key("issuer"),
-                super::unknown("issuer", name, issuers.iter().map(|it| &it.name)),
+                super::unknown_name::no_such("issuer", name, issuers.iter().map(|it| &it.name)),
             );
         }
         _ => {}
@@ -205,7 +205,7 @@ fn is_usable(
     if let Some(name) = missing {
         checks.missing_name(
             &at.key("access_profile"),
-            "access profile",
+            EntityKind::AccessProfile,
             name,
             names.access_profiles.keys(),
         );

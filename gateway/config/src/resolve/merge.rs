@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::Document;
 use crate::file::{ConfigFile, Governance};
 use crate::index::{EntityIndex, EntityKind, RecordKind};
-use crate::problem::{FieldPath, Problem, api_place};
+use crate::problem::{Cause, FieldPath, Problem, api_place};
 use crate::tree::{ConfigField, ConfigNode, Value};
 
 /// Returns the document to resolve the base from.
@@ -99,8 +99,10 @@ impl Merge<'_> {
             } else {
                 continue;
             };
-            self.problems
-                .push(document.problem(&kind.item_path(index), message));
+            self.problems.push(document.problem(
+                &kind.item_path(index),
+                Cause::ConflictWithStore.with_message(message),
+            ));
         }
     }
 
@@ -165,7 +167,8 @@ impl Merge<'_> {
             match kind.add_to(file, &stored.body) {
                 Ok(()) if kind.is_single() && self.is_in_file(kind, name) => {
                     let message = format!("is also stored as {}", place.display());
-                    let problem = self.tree.problem(&kind.item_path(0), message);
+                    let finding = Cause::ConflictWithStore.with_message(message);
+                    let problem = self.tree.problem(&kind.item_path(0), finding);
                     self.problems.push(problem);
                 }
                 Ok(()) => append(&mut self.tree, kind, placeholder(&place)),

@@ -52,6 +52,7 @@ mod server;
 mod site;
 mod store;
 mod telemetry;
+mod unknown_name;
 mod url;
 mod whole;
 
@@ -98,7 +99,7 @@ use crate::index::EntityIndex;
 use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
 use crate::load::Document;
 use crate::placeholder;
-use crate::problem::{FieldPath, Problem};
+use crate::problem::{Cause, FieldPath, Finding, Problem};
 use crate::prompts::PromptLibrary;
 use crate::reference::{Environment, References, ResolvedText, is_reference};
 
@@ -311,7 +312,7 @@ pub fn check_part(
     // A node never tolerates some unknown names, such as that of a key's team.
     checks
         .problems
-        .retain(|problem| !problem.message.starts_with(UNKNOWN));
+        .retain(|problem| !matches!(problem.cause, Cause::UnknownName(_)));
     checks.finish()
 }
 
@@ -497,21 +498,18 @@ impl<'a> Checks<'a> {
         }
     }
 
-    fn found(&self, path: &FieldPath, message: String) -> Problem {
+    fn found(&self, path: &FieldPath, finding: impl Into<Finding>) -> Problem {
         match self.source {
-            CheckSubject::Document(document) => document.problem(path, message),
+            CheckSubject::Document(document) => document.problem(path, finding),
             CheckSubject::Api(place) => Problem {
-                file: place.to_path_buf(),
-                line: 0,
                 path: path.pointer(),
-                message,
+                ..Problem::of_file(place, finding)
             },
         }
     }
 
-    fn problem(&mut self, path: &FieldPath, message: impl Into<String>) {
-        let problem = self.found(path, message.into());
-        self.problems.push(problem);
+    fn problem(&mut self, path: &FieldPath, finding: impl Into<Finding>) {
+        self.problems.push(self.found(path, finding));
     }
 
     /// Returns the value of a result, or reports its error as a problem.
@@ -521,9 +519,8 @@ impl<'a> Checks<'a> {
             .ok()
     }
 
-    fn warning(&mut self, path: &FieldPath, message: impl Into<String>) {
-        let warning = self.found(path, message.into());
-        self.warnings.push(warning);
+    fn warning(&mut self, path: &FieldPath, finding: impl Into<Finding>) {
+        self.warnings.push(self.found(path, finding));
     }
 
     /// Describes the place of the field at `path` for a message.
@@ -653,16 +650,5 @@ impl<'a> Checks<'a> {
                 false
             }
         }
-    }
-}
-
-const UNKNOWN: &str = "there is no";
-
-/// The message for an unknown name, with the most similar known name.
-fn unknown(what: &str, name: &str, known: impl Iterator<Item = impl AsRef<str>>) -> String {
-    let known: Vec<String> = known.map(|name| name.as_ref().to_owned()).collect();
-    match crate::validate::nearest(name, &known) {
-        Some(close) => format!("{UNKNOWN} {what} '{name}', did you mean '{close}'?"),
-        None => format!("{UNKNOWN} {what} '{name}'"),
     }
 }

@@ -11,9 +11,11 @@ use super::limit::{LimitFields, ScopePlan, scope};
 use super::names::EntityNames;
 use super::provider::{Vendor, dialect};
 use super::served::{ListInUse, check_listed};
-use super::{Checks, price, unknown};
+use super::unknown_name::{unknown, unknown_model};
+use super::{Checks, price};
 use crate::file::{ConfigFile, ModelEntry, Price, Provider};
-use crate::problem::FieldPath;
+use crate::index::EntityKind;
+use crate::problem::{FieldPath, Finding};
 
 /// A model without its counters.
 pub(super) struct ModelPlan {
@@ -60,7 +62,10 @@ pub(super) fn models(
         let id = names.provider(provider).unwrap_or(ProviderId(0));
         if names.is_full_name_of_entry(&entry.name) {
             let message = format!("'{}' is also the full name of another model", entry.name);
-            checks.problem(&at.key("name"), message);
+            checks.problem(
+                &at.key("name"),
+                Finding::conflict(EntityKind::Model, &entry.name, message),
+            );
         }
         let limits = LimitFields(&entry.rate_limits, &entry.budgets);
         let scope = scope(checks, &at, ScopeKind::Model, &entry.full_name(), limits);
@@ -178,7 +183,10 @@ pub(super) fn aliases(
         // An alias of a site hides a model of its hub, which keeps its full name.
         if names.is_of_entry(&entry.name) && !names.has_bundle {
             let message = format!("'{}' is also the name of a model", entry.name);
-            checks.problem(&at.key("name"), message);
+            checks.problem(
+                &at.key("name"),
+                Finding::conflict(EntityKind::Model, &entry.name, message),
+            );
         }
         let mut ids = Vec::with_capacity(choices.len());
         for (position, choice) in choices.iter().enumerate() {
@@ -190,9 +198,7 @@ pub(super) fn aliases(
                     check_listed(checks, names, &at, provider, model);
                     ids.push(id);
                 }
-                Err(message) => {
-                    checks.missing_provider(names, &at, choice, message);
-                }
+                Err(finding) => checks.missing_provider(names, &at, choice, finding),
             }
         }
         resolved.push((Arc::from(entry.name.as_str()), ids));
@@ -218,25 +224,21 @@ fn refuse_model_fields(checks: &mut Checks<'_>, at: &FieldPath, entry: &ModelEnt
     }
 }
 
-pub(super) fn choose(names: &EntityNames, choice: &str) -> Result<ModelId, String> {
+pub(super) fn choose(names: &EntityNames, choice: &str) -> Result<ModelId, Finding> {
     if let Some(id) = names.qualified(choice) {
         return Ok(id);
     }
     if names.has_alias(choice) {
-        return Err(format!(
-            "'{choice}' is an alias: name a model as `provider/model`"
-        ));
+        let message = format!("'{choice}' is an alias: name a model as `provider/model`");
+        return Err(Finding::conflict(EntityKind::Model, choice, message));
     }
     match choice.split_once('/') {
-        None => Err(format!(
-            "'{choice}' has no provider: name a model as `provider/model`"
+        None => Err(format!("'{choice}' has no provider: name a model as `provider/model`").into()),
+        Some((provider, _)) if !names.has_provider(provider) => Err(unknown(
+            EntityKind::Provider,
+            provider,
+            names.provider_names(),
         )),
-        Some((provider, _)) if !names.has_provider(provider) => {
-            Err(unknown("provider", provider, names.provider_names()))
-        }
-        Some((provider, model)) => {
-            let what = format!("model of provider '{provider}' called");
-            Err(unknown(&what, model, names.models_of(provider)))
-        }
+        Some((provider, model)) => Err(unknown_model(names, provider, model)),
     }
 }

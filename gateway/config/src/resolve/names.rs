@@ -12,6 +12,7 @@ use policy::{ModelId, ModelSelector, ProviderId};
 use super::Checks;
 use super::served::ModelPatterns;
 use crate::file::{ConfigFile, ModelEntry};
+use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
 /// The names of one base.
@@ -275,7 +276,7 @@ pub(super) fn names(checks: &mut Checks<'_>, file: &ConfigFile) -> EntityNames {
         let at = FieldPath::root().key("models").index(index);
         if !names.has_provider(provider) {
             let at = at.key("provider");
-            if checks.missing_name(&at, "provider", provider, names.provider_names()) {
+            if checks.missing_name(&at, EntityKind::Provider, provider, names.provider_names()) {
                 continue;
             }
         }
@@ -306,7 +307,7 @@ fn add_teams(checks: &mut Checks<'_>, names: &mut EntityNames, file: &ConfigFile
             && !names.has_customer(customer)
         {
             let at = FieldPath::root().key("teams").index(index).key("customer");
-            if checks.missing_name(&at, "customer", customer, names.customers.iter()) {
+            if checks.missing_name(&at, EntityKind::Customer, customer, names.customers.iter()) {
                 continue;
             }
         }

@@ -7,7 +7,7 @@ use policy::{PartialPrice, PartialRateTable, PartialRates, PerMillion, PriceMult
 
 use super::Checks;
 use crate::file::{ConfigFile, LongPromptPrice, Money, PriceTable};
-use crate::problem::FieldPath;
+use crate::problem::{FieldPath, Finding};
 
 /// Prices are kept per million units.
 const MILLION: u64 = 1_000_000;
@@ -28,7 +28,7 @@ pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable)
     if units.iter().all(|unit| unit.is_none()) && table.images.is_empty() {
         for (name, amount) in [("input", &table.input), ("output", &table.output)] {
             if amount.is_none() {
-                checks.problem(at, format!("`{name}` is missing"));
+                checks.problem(at, Finding::missing_field(name));
             }
         }
     }

@@ -8,7 +8,8 @@ use serde_json::json;
 use super::Checks;
 use super::names::EntityNames;
 use crate::file;
-use crate::problem::FieldPath;
+use crate::index::EntityKind;
+use crate::problem::{FieldPath, Finding};
 use crate::prompts::{Prompt, PromptLibrary, Template, Variable, VariableType};
 
 /// Most variables of a prompt.
@@ -153,7 +154,7 @@ fn deployment(
 ) -> BTreeMap<u32, u32> {
     let name = &deployment.prompt;
     let Some(known) = prompts.get(&**name) else {
-        checks.missing_name(&at.key("prompt"), "prompt", name, prompts.keys());
+        checks.missing_name(&at.key("prompt"), EntityKind::Prompt, name, prompts.keys());
         return BTreeMap::new();
     };
     let mut weights = BTreeMap::new();
@@ -164,7 +165,9 @@ fn deployment(
             let versions: Vec<String> = known.keys().map(u32::to_string).collect();
             let versions = versions.join(", ");
             let message = format!("prompt '{name}' has no version {version}, only {versions}");
-            checks.missing(&at, &version.to_string(), message);
+            let finding =
+                Finding::unknown_name(EntityKind::Prompt, &format!("{name}@{version}"), message);
+            checks.missing(&at, &version.to_string(), finding);
         }
         if weights.insert(version, deployed.weight).is_some() {
             checks.problem(&at, format!("version {version} is already in the list"));

@@ -20,6 +20,7 @@ use super::limit::{LimitFields, ScopePlan, check_models, scope};
 use super::names::EntityNames;
 use super::outbound::{client_tls, provider_proxy};
 use super::served::check_listed;
+use super::unknown_name::unknown_model;
 use super::url::{PrivateNetworks, parse_url};
 use super::{Checks, retry};
 use crate::encryption::SecretContext;
@@ -361,8 +362,11 @@ pub(super) fn allow_list(
         // An unknown provider is reported where it is named.
         let known = !names.has_provider(provider) || names.has(provider, model);
         if !known {
-            let what = format!("model of provider '{provider}' called");
-            checks.missing_name(&at.index(index), &what, model, names.models_of(provider));
+            checks.missing(
+                &at.index(index),
+                model,
+                unknown_model(names, provider, model),
+            );
         }
         check_listed(checks, names, &at.index(index), provider, model);
     }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use super::key_problem;
 use super::names::EntityNames;
+use super::unknown_name::model_cause;
 use crate::index::{EntityIndex, EntityKind};
 use crate::live::LiveConfig;
-use crate::problem::Problem;
+use crate::problem::{Finding, Problem};
 
 /// Maximum number of keys that are reported individually.
 const TOLD: usize = 20;
@@ -82,8 +83,8 @@ pub fn keys_losing_a_reference<'a>(
             Arc::make_mut(options).access_profile = None;
         }
         own.tools.take_if(|_| written.mcp.is_none());
-        let (pointer, message) = lost.named_by(&own)?;
-        let problem = key_problem(&key.name, pointer, &message);
+        let (pointer, finding) = lost.named_by(&own)?;
+        let problem = key_problem(&key.name, pointer, finding);
         Some((Arc::clone(&key.name), problem))
     })
 }
@@ -132,35 +133,33 @@ impl RemovedNames {
     }
 
     /// Returns where a key refers to a removed name, and the problem.
-    fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, String)> {
+    fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, Finding)> {
+        let lost = |pointer, kind: EntityKind, name: &str| {
+            let message = format!("would lose its {} '{name}'", kind.words());
+            Some((pointer, Finding::unknown_name(kind, name, message)))
+        };
         if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(*team)) {
-            return Some(("/team", format!("would lose its team '{team}'")));
+            return lost("/team", EntityKind::Team, team);
         }
         let customer = key.customer.as_ref();
         if let Some(name) = customer.filter(|name| self.customers.contains(*name)) {
-            return Some(("/customer", format!("would lose its customer '{name}'")));
+            return lost("/customer", EntityKind::Customer, name);
         }
-        if let Some(name) = key
-            .access_profile()
-            .filter(|name| self.access_profiles.contains(*name))
-        {
-            return Some((
-                "/access_profile",
-                format!("would lose its access profile '{name}'"),
-            ));
+        let profile = key.access_profile();
+        if let Some(name) = profile.filter(|name| self.access_profiles.contains(*name)) {
+            return lost("/access_profile", EntityKind::AccessProfile, name);
         }
         let mut guardrails = key.options.iter().flat_map(|it| &it.content.guardrails);
         if let Some(name) = guardrails.find(|name| self.guardrails.contains(*name)) {
-            return Some(("/guardrails", format!("would lose its guardrail '{name}'")));
+            return lost("/guardrails", EntityKind::Guardrail, name);
         }
         let mut issuers = key.identities().iter().map(|identity| &identity.issuer);
         if let Some(name) = issuers.find(|name| self.issuers.contains(*name)) {
-            return Some(("/identities", format!("would lose its issuer '{name}'")));
+            return lost("/identities", EntityKind::TokenIssuer, name);
         }
         for grant in &key.grants {
             if self.providers.contains(&grant.provider) {
-                let message = format!("would lose its provider '{}'", grant.provider);
-                return Some(("/providers", message));
+                return lost("/providers", EntityKind::Provider, &grant.provider);
             }
             let model = self
                 .models
@@ -168,22 +167,19 @@ impl RemovedNames {
                 .find(|(provider, model)| *provider == grant.provider && grant.models.names(model));
             if let Some((provider, model)) = model {
                 let message = format!("would lose its model '{model}' of provider '{provider}'");
-                return Some(("/providers", message));
+                return Some((
+                    "/providers",
+                    model_cause(provider, model).with_message(message),
+                ));
             }
         }
         let tools = key.tools.as_ref()?;
         let mut servers = tools.tools.iter().filter_map(policy::ToolPattern::server);
         if let Some(server) = servers.find(|name| self.mcp_servers.contains(*name)) {
-            return Some((
-                "/mcp/tools",
-                format!("would lose its MCP server '{server}'"),
-            ));
+            return lost("/mcp/tools", EntityKind::McpServer, server);
         }
         let mut groups = tools.groups.iter().map(|name| &**name);
         let group = groups.find(|name| self.mcp_tool_groups.contains(*name))?;
-        Some((
-            "/mcp/groups",
-            format!("would lose its MCP tool group '{group}'"),
-        ))
+        lost("/mcp/groups", EntityKind::McpToolGroup, group)
     }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use policy::{RouteTarget, Rule, RuleError, RuleSpec, ScopeKind};
 
+use super::Checks;
 use super::model::choose;
 use super::names::EntityNames;
 use super::served::check_listed;
-use super::{Checks, unknown};
+use super::unknown_name::{no_such, unknown, unknown_model};
 use crate::file::{ConfigFile, RoutingRule, RuleScope, RuleTarget};
 use crate::index::{EntityIndex, EntityKind};
-use crate::problem::FieldPath;
+use crate::problem::{FieldPath, Finding};
 
 /// Resolves the rules of `file`. If the entities of the API are merged into it, `api`
 /// provides the names of virtual keys.
@@ -46,9 +47,7 @@ pub(super) fn rules(
                     let (provider, model) = fallback.split_once('/').unwrap_or_default();
                     check_listed(checks, names, &at, provider, model);
                 }
-                Err(message) => {
-                    checks.missing_provider(names, &at, fallback, message);
-                }
+                Err(finding) => checks.missing_provider(names, &at, fallback, finding),
             }
         }
         match Rule::compile(spec(rule)) {
@@ -56,10 +55,10 @@ pub(super) fn rules(
                 // A file is checked without the store, and a site lacks the entities of other sites.
                 // So an unknown name is not certain to be wrong, and must not prevent a start.
                 for (kind, name) in rule.named_entities() {
-                    if let Some(message) = unknown_entity(names, *kind, name, is_key)
+                    if let Some(finding) = unknown_entity(names, *kind, name, is_key)
                         && !checks.is_site
                     {
-                        checks.warning(&at.key("when"), message);
+                        checks.warning(&at.key("when"), finding);
                     }
                 }
                 plans.push(rule);
@@ -127,24 +126,28 @@ fn subject(
         RuleScope::VirtualKey => ScopeKind::VirtualKey,
         RuleScope::Global | RuleScope::User => return,
     };
-    if let Some(message) = unknown_entity(names, kind, name, is_key) {
-        checks.missing(&at_subject, name, message);
+    if let Some(finding) = unknown_entity(names, kind, name, is_key) {
+        checks.missing(&at_subject, name, finding);
     }
 }
 
-/// Returns the message for a team, customer or key that does not exist.
+/// Returns the finding for a team, customer or key that does not exist.
 fn unknown_entity(
     names: &EntityNames,
     kind: ScopeKind,
     name: &str,
     is_key: impl Fn(&str) -> bool,
-) -> Option<String> {
+) -> Option<Finding> {
     Some(match kind {
         ScopeKind::Customer if !names.has_customer(name) => {
-            unknown("customer", name, names.customers.iter())
+            unknown(EntityKind::Customer, name, names.customers.iter())
         }
-        ScopeKind::Team if !names.has_team(name) => unknown("team", name, names.teams.iter()),
-        ScopeKind::VirtualKey if !is_key(name) => format!("there is no virtual key '{name}'"),
+        ScopeKind::Team if !names.has_team(name) => {
+            unknown(EntityKind::Team, name, names.teams.iter())
+        }
+        ScopeKind::VirtualKey if !is_key(name) => {
+            unknown(EntityKind::VirtualKey, name, std::iter::empty::<&str>())
+        }
         _ => return None,
     })
 }
@@ -169,13 +172,18 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
     if let Some(model) = model
         && !names.has(provider, model)
     {
-        let what = format!("model of provider '{provider}' called");
-        checks.missing_name(&at.key("model"), &what, model, names.models_of(provider));
+        checks.missing(
+            &at.key("model"),
+            model,
+            unknown_model(names, provider, model),
+        );
     }
     if let Some(key) = target.key.as_deref()
         && !names.has_credential(provider, key)
     {
         let what = format!("key of provider '{provider}' called");
-        checks.missing_name(&at.key("key"), &what, key, names.credentials_of(provider));
+        let message = no_such(&what, key, names.credentials_of(provider));
+        let finding = Finding::unknown_name(EntityKind::Provider, provider, message);
+        checks.missing(&at.key("key"), key, finding);
     }
 }

@@ -17,7 +17,8 @@ use super::url::parse_url;
 use super::{Checks, EntityNames, TlsFiles, key};
 use crate::encryption::SiteKeys;
 use crate::file::{ConfigFile, OnExpiry, Site, StoreType};
-use crate::problem::FieldPath;
+use crate::index::EntityKind;
+use crate::problem::{FieldPath, Finding};
 
 const OFFLINE_MAX: Duration = Duration::from_secs(90 * 86_400);
 
@@ -68,7 +69,8 @@ pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigF
                 .insert(hash, &site.name)
                 .filter(|twin| **twin != site.name)
             {
-                checks.problem(&at, format!("has the same token as site '{twin}'"));
+                let message = format!("has the same token as site '{twin}'");
+                checks.problem(&at, Finding::conflict(EntityKind::Site, twin, message));
             }
         }
         for (hash, until) in former {

@@ -21,7 +21,7 @@ use crate::file::{self, ConfigFile};
 use crate::index::{EntityIndex, EntityKind, Member};
 use crate::live::{AdminAccess, AlertChannel, LiveConfig, RequestBounds};
 use crate::load::Document;
-use crate::problem::{FieldPath, Problem, api_place};
+use crate::problem::{Cause, FieldPath, Finding, Problem, api_place};
 use crate::prompts::PromptLibrary;
 use crate::reference::References;
 
@@ -360,7 +360,7 @@ pub fn plan_stored_key(
     tolerate: Tolerate<'_>,
 ) -> Result<KeyPlan, Vec<Problem>> {
     let (key, member) = stored_key(name, body, entries)
-        .map_err(|error| vec![key_problem(name, "", &error.to_string())])?;
+        .map_err(|error| vec![key_problem(name, "", error.to_string())])?;
     // The snapshot knows a key by the name in its body, so a deletion would miss this one.
     if key.name != name {
         let message = "differs from the name under which the key is stored";
@@ -390,12 +390,10 @@ pub(super) fn stored_key(
 }
 
 /// Returns a problem of a key of the API.
-pub fn key_problem(name: &str, pointer: &str, message: &str) -> Problem {
+pub fn key_problem(name: &str, pointer: &str, finding: impl Into<Finding>) -> Problem {
     Problem {
-        file: api_place(EntityKind::VirtualKey.path(), name),
-        line: 0,
         path: pointer.to_owned(),
-        message: message.to_owned(),
+        ..Problem::of_file(&api_place(EntityKind::VirtualKey.path(), name), finding)
     }
 }
 
@@ -520,7 +518,10 @@ fn clashes(
                 key.name(),
                 place.display()
             );
-            problems.push(document.problem(&at.key("name"), message));
+            problems.push(document.problem(
+                &at.key("name"),
+                Cause::ConflictWithStore.with_message(message),
+            ));
         }
         let twins = key.hashes().filter_map(|hash| previous.policy.key(&hash));
         let twin = twins
@@ -529,7 +530,7 @@ fn clashes(
         if let Some(twin) = twin {
             let place = place(&twin.name);
             let message = format!("has the same value as {}", place.display());
-            problems.push(document.problem(&at, message));
+            problems.push(document.problem(&at, Cause::ConflictWithStore.with_message(message)));
         }
     }
     problems

@@ -318,10 +318,9 @@ impl Builder {
             };
         }
         self.problems.push(Problem {
-            file: self.file.to_path_buf(),
             line,
             path: path.to_string(),
-            message: message.into(),
+            ..Problem::of_file(&self.file, message)
         });
     }
 

@@ -218,7 +218,7 @@ pub(super) fn in_request(
         match problem.entity().and_then(|label| positions.get(label)) {
             Some(position) => PointerProblem {
                 pointer: format!("/entities/{position}/body{}", problem.path),
-                message: problem.message,
+                ..problem.into()
             },
             None => PointerProblem::new("", problem.to_string()),
         }

@@ -22,7 +22,7 @@ use crate::{Actor, EntityKind, shown};
 use gateway_config::difference;
 use gateway_config::encryption::{SECRET_FIELDS, masked_body, secret_values};
 use gateway_config::index::RecordKind;
-use gateway_config::problem::Problem;
+use gateway_config::problem::{EntityRef, Problem};
 
 /// An entity that is left may need another one, as a key needs its team, and the team its customer.
 const ROUNDS_MAX: usize = 16;
@@ -84,7 +84,7 @@ impl Planner<'_> {
                 Ok(transaction) => return Ok((set, transaction)),
                 Err(problems) => problems,
             };
-            if rounds == ROUNDS_MAX || !leave_causes(&mut set, &problems) {
+            if rounds == ROUNDS_MAX || !drop_failing_steps(&mut set, &problems) {
                 return Err(ApplyError::Invalid(in_request(problems, &BTreeMap::new())));
             }
         }
@@ -323,26 +323,32 @@ fn changed_fields(kind: EntityKind, one: &Value, other: &Value) -> BTreeSet<Stri
         .collect()
 }
 
-/// Drops the steps that have a problem, or else those that a problem names. Returns false if there
-/// are none.
-fn leave_causes(set: &mut ChangeSet, problems: &[Problem]) -> bool {
+/// Drops the steps that cause `problems`, so that the rest of the rollback can proceed. Returns false
+/// if no step causes any.
+///
+/// It drops as little as possible: first the steps whose own entity has a problem, otherwise the
+/// removals of entities that a problem refers to, otherwise any change of such an entity.
+fn drop_failing_steps(set: &mut ChangeSet, problems: &[Problem]) -> bool {
     let by_entity: BTreeMap<&str, &Problem> = problems
         .iter()
         .filter_map(|problem| Some((problem.entity()?, problem)))
         .collect();
-    let naming = |step: &Step| {
-        let own_name = step.before.as_ref()?["name"].as_str()?;
-        let names = [own_name, &step.name].map(|name| format!("'{name}'"));
+    let referring_to = |step: &Step| {
+        // A reference may use the short name of a model or prompt, without its provider or version.
+        let names = [step.before.as_ref()?["name"].as_str()?, &step.name];
+        let is_step = |it: &EntityRef| it.kind == step.kind && names.contains(&it.name.as_str());
         problems
             .iter()
-            .find(|problem| names.iter().any(|name| problem.message.contains(name)))
+            .find(|problem| problem.cause.entities().iter().any(is_step))
     };
-    leave(set, |step| by_entity.get(step.label().as_str()).copied())
-        || leave(set, |step| naming(step).filter(|_| step.after.is_none()))
-        || leave(set, naming)
+    drop_steps(set, |step| by_entity.get(step.label().as_str()).copied())
+        || drop_steps(set, |step| {
+            referring_to(step).filter(|_| step.after.is_none())
+        })
+        || drop_steps(set, referring_to)
 }
 
-fn leave<'a>(set: &mut ChangeSet, problem_of: impl Fn(&Step) -> Option<&'a Problem>) -> bool {
+fn drop_steps<'a>(set: &mut ChangeSet, problem_of: impl Fn(&Step) -> Option<&'a Problem>) -> bool {
     let count = set.steps.len();
     set.steps.retain(|step| {
         let problem = problem_of(step);

@@ -87,6 +87,25 @@ fn replaced_secrets_and_later_edits_stay() {
 }
 
 #[test]
+fn an_entity_that_stays_keeps_no_other_kind_of_the_same_name() {
+    let mock = Mock::start();
+    let node = Node::start(&conf(&mock));
+    let first = entities(&mock);
+    apply(&node, "", &first);
+    let with_team = first.replace("{name: web}", "{name: web}\n  - {name: new}");
+    apply(
+        &node,
+        "",
+        &format!("{with_team}access_profiles: [{{name: new}}]\n"),
+    );
+    node.made_key(&json!({"name": "later", "team": "new"}));
+    node.printed("rollback --yes");
+    let statuses = ["teams", "access-profiles"]
+        .map(|kind| node.admin("GET", &format!("/api/{kind}/new")).status());
+    assert_eq!(statuses, [200, 404]);
+}
+
+#[test]
 fn revoked_keys_and_those_of_locked_out_people_do_not_return() {
     let mock = Mock::start();
     let node = Node::start(&conf(&mock));

@@ -30,10 +30,7 @@ pub(super) struct FieldError {
 impl FieldError {
     pub(super) fn locate(sections: &[Section], body: &Value, problem: &PointerProblem) -> Self {
         // The API reports a missing field at the object that lacks it.
-        let missing = problem
-            .message
-            .strip_prefix('`')
-            .and_then(|rest| rest.strip_suffix("` is missing"));
+        let missing = problem.missing.as_deref();
         let pointer = missing.map_or_else(
             || problem.pointer.clone(),
             |field| format!("{}/{field}", problem.pointer),
