@@ -13,6 +13,7 @@
 
 mod admit;
 mod applicable_scopes;
+mod backoff;
 mod cache_predictor;
 mod calendar;
 mod capability;
@@ -62,6 +63,7 @@ pub use admit::{
     check_limits, is_near_strict_limit, preview, readmit,
 };
 pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
+pub use backoff::Backoff;
 pub use cache_predictor::CachePredictor;
 pub use capability::{Capabilities, Capability};
 pub use counter::{

@@ -14,7 +14,7 @@ use cluster_core::origin::{NodeKey, Origin};
 use cluster_store::{
     CellCursor, CellLoadOptions, LoadedCells, Store, StoreError, UsageRecord, WriteError,
 };
-use policy::Timestamp;
+use policy::{Backoff, Timestamp};
 
 use super::backlog::{Backlog, PendingWork, RecordSource, SegmentDisposal};
 use super::segment::{CHUNK_RECORDS, SegmentDir, SegmentId};
@@ -26,8 +26,7 @@ use crate::error::{FlushError, StartError};
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 
 /// Longest time of one merge of cells, because usage records wait meanwhile.
 const MERGE_FOR: Duration = Duration::from_secs(1);
@@ -104,17 +103,17 @@ impl SegmentUploader {
     /// Runs until the backlog is closed.
     pub(super) fn run(mut self) {
         let mut not_before = None;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF.min;
         loop {
             let mut pending_work = self.backlog.wait_for_work(not_before);
             let waiters = std::mem::take(&mut pending_work.waiters);
             let outcome = self.run_once(&pending_work);
             if outcome.is_ok() {
                 not_before = None;
-                backoff = BACKOFF_MIN;
+                backoff = BACKOFF.min;
             } else {
                 not_before = Some(Instant::now() + backoff);
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                backoff = BACKOFF.next(backoff);
             }
             for waiter in waiters {
                 // The channel has room for one result; a caller that has given up does not matter.

@@ -14,14 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use policy::Backoff;
 use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 
 use super::client::{HubAccess, HubClient};
 
 /// The first and the largest minimum age. It doubles in between.
-const MIN_AGE_FIRST: Duration = Duration::from_millis(100);
-const MIN_AGE_MAX: Duration = Duration::from_secs(30);
+const MIN_AGE: Backoff = Backoff::from_millis(100, 30_000);
 
 #[derive(Debug)]
 pub(super) struct HubConnection {
@@ -55,9 +55,9 @@ impl HubConnection {
 
     fn min_age_of_successor(&self) -> Duration {
         let has_failed_early =
-            self.has_failed.load(Ordering::Relaxed) && self.opened_at.elapsed() < 2 * MIN_AGE_MAX;
+            self.has_failed.load(Ordering::Relaxed) && self.opened_at.elapsed() < 2 * MIN_AGE.max;
         if has_failed_early {
-            (self.min_age * 2).clamp(MIN_AGE_FIRST, MIN_AGE_MAX)
+            MIN_AGE.next(self.min_age)
         } else {
             Duration::ZERO
         }

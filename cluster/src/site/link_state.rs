@@ -6,10 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+use policy::Backoff;
+
+const BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 /// Lower, because requests may depend on the next attempt.
-const LEASE_BACKOFF_MAX: Duration = Duration::from_secs(2);
+const LEASE_BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// A stream that ends sooner does not reset the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
@@ -87,11 +88,11 @@ impl LinkState {
             call.grace_until.get_or_insert(now + GRACE_PERIOD);
         }
         call.retry_at = Some(now + call.backoff.mul_f64(rand::random_range(0.5..1.0)));
-        let backoff_max = match kind {
-            CallKind::Lease => LEASE_BACKOFF_MAX,
-            CallKind::Watch | CallKind::Report => BACKOFF_MAX,
+        let backoff = match kind {
+            CallKind::Lease => LEASE_BACKOFF,
+            CallKind::Watch | CallKind::Report => BACKOFF,
         };
-        call.backoff = (call.backoff * 2).clamp(BACKOFF_MIN, backoff_max);
+        call.backoff = backoff.next(call.backoff);
     }
 }
 
@@ -131,6 +132,6 @@ mod tests {
             state.on_success(Watch, now);
             state.on_failure(Watch, now);
         }
-        assert!((BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&state.retry_delay(Watch, now)));
+        assert!((BACKOFF.max / 2..=BACKOFF.max).contains(&state.retry_delay(Watch, now)));
     }
 }

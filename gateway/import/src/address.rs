@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use gateway_net::upstream::EgressRule;
 use gateway_protocol::vendor;
+use url::{Position, Url};
 
 use crate::secret::variable;
 use crate::source::{Notes, SourceNode};
@@ -52,7 +53,8 @@ const ENDPOINTS: &[&str] = &[
 /// Returns the `base_url` for an address, without the path that Tyr adds; `None`
 /// if the address is not a valid HTTP URL.
 pub(crate) fn base_url(url: &str, layout: Layout) -> Option<String> {
-    let (origin, path) = parts(url)?;
+    let url = parse(url)?;
+    let path = url.path().trim_end_matches('/');
     let endpoint = ENDPOINTS.iter().find_map(|end| without(path, end));
     let path = endpoint.unwrap_or(path);
     let path = match layout {
@@ -85,7 +87,8 @@ pub(crate) fn base_url(url: &str, layout: Layout) -> Option<String> {
             format!("{}/v1", &path[..end.unwrap_or(path.len())])
         }
     };
-    Some(format!("{origin}{path}"))
+    let authority = &url[Position::BeforeHost..Position::AfterPort];
+    Some(format!("{}://{authority}{path}", url.scheme()))
 }
 
 /// Returns the condition that an address in an environment variable must meet,
@@ -131,10 +134,11 @@ pub(crate) fn remark(notes: &mut Notes, node: &SourceNode, url: &str) {
 }
 
 /// Returns the deployment in the path of an Azure address.
-pub(crate) fn deployment(url: &str) -> Option<&str> {
-    let (_, path) = parts(url)?;
-    let (_, rest) = path.split_once("/openai/deployments/")?;
-    rest.split('/').next().filter(|name| !name.is_empty())
+pub(crate) fn deployment(url: &str) -> Option<String> {
+    let url = parse(url)?;
+    let (_, rest) = url.path().split_once("/openai/deployments/")?;
+    let name = rest.split('/').next().filter(|name| !name.is_empty())?;
+    Some(name.to_owned())
 }
 
 /// Returns true if an address belongs to Azure's OpenAI service.
@@ -142,19 +146,12 @@ pub(crate) fn is_azure(url: &str) -> bool {
     host(url).is_some_and(|host| vendor::is_azure(&host))
 }
 
-/// Splits a URL into scheme with host, and path. User, password, trailing slashes,
-/// query and fragment are removed.
-fn parts(url: &str) -> Option<(String, &str)> {
-    let (scheme, rest) = url.trim().split_once("://")?;
-    let scheme = scheme.to_ascii_lowercase();
-    let rest = rest.split(['?', '#']).next()?;
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let host = authority.rsplit('@').next()?;
-    let is_plain = |c: char| c.is_ascii_graphic() && !"\"<>\\^`{|}".contains(c);
-    let fits = matches!(scheme.as_str(), "http" | "https")
-        && !host.is_empty()
-        && rest.chars().all(is_plain);
-    fits.then(|| (format!("{scheme}://{host}"), path.trim_end_matches('/')))
+/// Parses an HTTP URL. The parser would repair a missing host or encode a placeholder such as `<name>`,
+/// and so hide a mistake in the source.
+fn parse(text: &str) -> Option<Url> {
+    let url = Url::parse(text).ok()?;
+    let is_repaired = text.contains(":///") || url.path().contains('%') && !text.contains('%');
+    (matches!(url.scheme(), "http" | "https") && !is_repaired).then_some(url)
 }
 
 /// Removes `end` from `path`, ignoring case; `None` if `path` does not end in it.
@@ -187,16 +184,11 @@ pub fn is_loopback(url: &str) -> bool {
 }
 
 pub(crate) fn host(url: &str) -> Option<String> {
-    let (origin, _) = parts(url)?;
-    let (_, authority) = origin.split_once("://")?;
-    let host = match authority.strip_prefix('[') {
-        Some(rest) => rest.split(']').next()?,
-        None => authority.split(':').next()?,
-    };
-    Some(host.to_ascii_lowercase())
+    Some(parse(url)?.host_str()?.trim_matches(['[', ']']).to_owned())
 }
 
-/// Returns true if a URL has a user or password.
+/// Returns true if a URL has a user or password. It also accepts texts that are not valid URLs, so
+/// that no password is copied into the result.
 pub(crate) fn has_password(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -247,6 +239,7 @@ mod tests {
             ("ftp://a/v1", OpenAi, None),
             ("http:///v1", OpenAi, None),
             ("http://<your-host>/v1", OpenAi, None),
+            ("http://a/<your-path>/v1", OpenAi, None),
         ] {
             assert_eq!(base_url(url, layout).as_deref(), expected, "{url}");
         }
@@ -263,7 +256,7 @@ mod tests {
             assert_eq!(base_url(&url, Azure), Some(expected), "{url}");
         }
         let full = format!("{azure}/openai/deployments/d/chat/completions?api-version=x");
-        assert_eq!(deployment(&full), Some("d"));
+        assert_eq!(deployment(&full).as_deref(), Some("d"));
         assert_eq!(deployment(azure), None);
     }
 

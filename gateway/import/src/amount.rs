@@ -1,103 +1,75 @@
-//! Prices, weights and durations. Numbers are kept as text, because floats would
-//! lose digits.
+//! Prices, weights and durations. They are parsed as decimals, because floats would lose digits.
 
 use policy::PerMillion;
+use rust_decimal::Decimal;
+
+/// Decimals of an amount of US dollars.
+const DOLLAR_DECIMALS: u32 = 9;
 
 /// Converts seconds (`30`, `0.5`, `600.0`) to a duration.
 pub(crate) fn seconds(number: &str) -> Option<String> {
-    let millis: u64 = shifted(number, 3)?.parse().ok()?;
-    match millis {
+    match integer(scaled(number, 1_000)?)? {
         0 => None,
-        _ if millis.is_multiple_of(1_000) => Some(format!("{}s", millis / 1_000)),
-        _ => Some(format!("{millis}ms")),
+        millis if millis.is_multiple_of(1_000) => Some(format!("{}s", millis / 1_000)),
+        millis => Some(format!("{millis}ms")),
     }
 }
 
 /// Converts US dollars per token to US dollars per million tokens; `None` if the
 /// text is not an amount or has more decimals than Tyr stores.
 pub(crate) fn per_million(per_token: &str) -> Option<String> {
-    let price = shifted(per_token, 6)?;
-    PerMillion::from_decimal(&price).ok()?;
-    Some(price)
+    price(per_token, 1_000_000)
 }
 
 /// Converts US dollars per unit to US dollars per thousand units.
 pub(crate) fn per_thousand(each: &str) -> Option<String> {
-    let price = shifted(each, 3)?;
-    PerMillion::from_decimal(&price).ok()?;
-    Some(price)
+    price(each, 1_000)
+}
+
+fn price(each: &str, units: u64) -> Option<String> {
+    let price = scaled(each, units)?.to_string();
+    PerMillion::from_decimal(&price).is_ok().then_some(price)
 }
 
 /// Parses a whole number: `100`, `1e3`, `60.0`.
 pub(crate) fn whole(number: &str) -> Option<u64> {
-    shifted(number, 0)?.parse().ok()
+    integer(scaled(number, 1)?)
 }
-
-/// Decimals of an amount of US dollars.
-const DOLLAR_DECIMALS: usize = 9;
 
 /// Converts an amount of US dollars to plain decimals, truncated to what Tyr stores.
 pub(crate) fn dollars(number: &str) -> Option<String> {
-    let amount = shifted(number, 0)?;
-    let Some((whole, part)) = amount.split_once('.') else {
-        return Some(amount);
-    };
-    let part: String = part.chars().take(DOLLAR_DECIMALS).collect();
-    let rounded = format!("{whole}.{part}");
-    match is_zero(&rounded) {
-        // A small amount is rounded up, because a budget cannot be zero.
-        true => Some(format!("0.{}1", "0".repeat(DOLLAR_DECIMALS - 1))),
-        false => Some(rounded),
-    }
+    let amount = scaled(number, 1)?;
+    // A tiny amount is rounded up, because a budget cannot be zero.
+    let least = Decimal::new(i64::from(!amount.is_zero()), DOLLAR_DECIMALS);
+    let stored = amount.trunc_with_scale(DOLLAR_DECIMALS).max(least);
+    Some(stored.normalize().to_string())
 }
 
 /// Returns true if the text is a non-negative number.
 pub(crate) fn is_amount(number: &str) -> bool {
-    shifted(number, 0).is_some()
+    scaled(number, 1).is_some()
 }
 
-/// Returns true if a number is zero.
 pub(crate) fn is_zero(number: &str) -> bool {
-    shifted(number, 0).as_deref() == Some("0")
+    scaled(number, 1) == Some(Decimal::ZERO)
 }
 
-/// Multiplies a non-negative number by ten to the power of `by`.
-fn shifted(number: &str, by: i32) -> Option<String> {
-    let number = number.trim();
-    let number = number.strip_prefix('+').unwrap_or(number);
-    let (mantissa, exponent) = match number.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
-        None => (number, 0),
-    };
-    let (whole, part) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{part}");
-    let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-    if digits.is_empty() || !plain || !(-400..=400).contains(&exponent) {
-        return None;
-    }
-    // Position of the decimal point in `digits`.
-    let point = i64::try_from(whole.len()).ok()? + i64::from(exponent) + i64::from(by);
-    let (whole, part) = match usize::try_from(point) {
-        Ok(point) if point >= digits.len() => (
-            format!("{digits}{}", "0".repeat(point - digits.len())),
-            "".to_owned(),
-        ),
-        Ok(point) => (digits[..point].to_owned(), digits[point..].to_owned()),
-        Err(_) => {
-            let zeros = usize::try_from(-point).ok()?;
-            (String::new(), format!("{}{digits}", "0".repeat(zeros)))
-        }
-    };
-    let whole = whole.trim_start_matches('0');
-    let whole = if whole.is_empty() { "0" } else { whole };
-    match part.trim_end_matches('0') {
-        "" => Some(whole.to_owned()),
-        part => Some(format!("{whole}.{part}")),
-    }
+/// Parses a non-negative number, and multiplies it by `factor`.
+fn scaled(number: &str, factor: u64) -> Option<Decimal> {
+    let number = number
+        .trim()
+        .parse()
+        .ok()
+        .filter(Decimal::is_sign_positive)?;
+    Some(number.checked_mul(factor.into())?.normalize())
 }
 
-/// Decimals of a weight that are significant.
-const SHARE_DECIMALS: i32 = 6;
+fn integer(number: Decimal) -> Option<u64> {
+    u64::try_from(number).ok().filter(|_| number.is_integer())
+}
+
+/// Weights are compared in millionths.
+const SHARE_UNIT: u64 = 1_000_000;
 
 /// Largest weight in the result.
 const LARGEST_SHARE: u64 = 1_000_000;
@@ -105,12 +77,8 @@ const LARGEST_SHARE: u64 = 1_000_000;
 /// Converts weights to whole numbers in the same proportion. A text that is not a
 /// number counts as 1.
 pub(crate) fn shares(numbers: &[String]) -> Vec<u64> {
-    let whole = |number: &String| {
-        let text = shifted(number, SHARE_DECIMALS)?;
-        text.split('.').next()?.parse::<u64>().ok()
-    };
-    let one = 10_u64.pow(SHARE_DECIMALS.unsigned_abs());
-    let scaled: Vec<u64> = numbers.iter().map(|n| whole(n).unwrap_or(one)).collect();
+    let units = |number: &String| u64::try_from(scaled(number, SHARE_UNIT)?.trunc()).ok();
+    let scaled = Vec::from_iter(numbers.iter().map(|it| units(it).unwrap_or(SHARE_UNIT)));
     let divisor = scaled.iter().fold(0, |a, b| common_divisor(a, *b)).max(1);
     let largest = scaled.iter().max().copied().unwrap_or(0) / divisor;
     let shrink = largest.div_ceil(LARGEST_SHARE).max(1);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use gateway_net::clock::SystemClock;
 use parking_lot::Mutex;
-use policy::{Clock, Timestamp};
+use policy::{Backoff, Clock, Timestamp};
 use rand::RngExt;
 use rmcp::model::Tool;
 use tokio::sync::{Notify, watch};
@@ -35,7 +35,7 @@ const SHORTEST: Duration = Duration::from_secs(1);
 /// How long new tools wait for the other lists, so that clients usually learn of one change.
 const OTHERS_WAIT: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before another attempt to connect.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 /// How long the last lists of a server are offered that is unavailable.
 const STALE_TIME: Duration = Duration::from_secs(600);
 /// Most tools that are named in a warning.
@@ -156,8 +156,7 @@ impl Server {
                 Err(error) => error,
             };
             self.lost(&error);
-            let (shortest, longest) = BACKOFF;
-            let pause = (shortest * (1 << failures.min(6))).min(longest);
+            let pause = BACKOFF.after(failures);
             failures += 1;
             // Nodes that lost a server together do not return together.
             let jitter = rand::rng().random_range(0.75..=1.0);

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use policy::Backoff;
 use rmcp::model::SubscriptionFilter;
 use rmcp::service::Subscription;
 use tokio::sync::Notify;
@@ -15,7 +16,7 @@ use crate::connection::Connection;
 /// How long a server may take to acknowledge a subscription.
 const OPEN_TIME: Duration = Duration::from_secs(10);
 /// Shortest and longest pause before another subscription.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 300_000);
 /// A subscription that has lasted this long has worked, so the next one follows soon.
 const WORKING_TIME: Duration = Duration::from_secs(20);
 
@@ -39,8 +40,7 @@ pub(crate) async fn follow(
     mut subscription: Option<Subscription>,
     changed: &Notify,
 ) -> Infallible {
-    let (shortest, longest) = BACKOFF;
-    let mut pause = shortest;
+    let mut pause = BACKOFF.min;
     loop {
         let began = Instant::now();
         if let Some(mut reports) = subscription {
@@ -49,10 +49,10 @@ pub(crate) async fn follow(
             }
         }
         if began.elapsed() >= WORKING_TIME {
-            pause = shortest;
+            pause = BACKOFF.min;
         }
         sleep(pause).await;
-        pause = (pause * 2).min(longest);
+        pause = BACKOFF.next(pause);
         subscription = open(connection).await;
         if subscription.is_some() {
             // The server does not repeat the changes since the last one ended.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use policy::Backoff;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -14,7 +15,7 @@ use crate::origin::NodeKey;
 use crate::reachability::ExchangeFailure;
 
 /// First and longest wait between two attempts while no peer lists this node.
-const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
+const JOIN_BACKOFF: Backoff = Backoff::from_millis(500, 10_000);
 /// Wait between two attempts to reach a seed that is no member, once a peer lists this node.
 const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// A seed without an answer for this long counts as silent.
@@ -87,8 +88,7 @@ impl JoinSchedule {
             if listed {
                 seed.wait = SEED_RETRY_INTERVAL;
             } else {
-                let longer = seed.wait.min(JOIN_BACKOFF.1 / 2) * 2;
-                seed.wait = longer.clamp(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
+                seed.wait = JOIN_BACKOFF.next(seed.wait);
             }
             seed.next = now + jittered(seed.wait, rng);
             if !view.holds(*addr, seed.node) {

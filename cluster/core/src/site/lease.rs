@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{Counter, Lease, Timestamp};
+use policy::{Backoff, Counter, Lease, Timestamp};
 use proto::site as wire;
 
 use crate::time::Now;
@@ -280,14 +280,15 @@ impl SiteLease {
         let is_outdated = grant.version > claim.version;
         self.shortage = (grant.amount < claim.needed && !is_outdated).then_some(grant.recallable);
         self.is_stale |= is_outdated || claim.kept > grant.amount.max(claim.needed);
-        let longest = if self.ceiling() >= settled.saturating_add(claim.wanted.min(self.share)) {
+        let min = REFILL_WAIT_MIN;
+        let max = if self.ceiling() >= settled.saturating_add(claim.wanted.min(self.share)) {
             REFILL_WAIT_MIN
         } else if self.is_resumed {
             REFILL_WAIT_MAX
         } else {
             FUTURE_REFILL_WAIT_MAX
         };
-        self.refill_wait = (self.refill_wait * 2).clamp(REFILL_WAIT_MIN, longest);
+        self.refill_wait = Backoff { min, max }.next(self.refill_wait);
         self.granted_at = now.mono;
     }
 }

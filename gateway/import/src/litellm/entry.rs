@@ -378,7 +378,7 @@ fn upstream<'a>(source: &str, model: &'a str) -> Cow<'a, str> {
 
 /// Returns the deployment in an Azure address, which replaces the model's name.
 fn deployment(node: &SourceNode) -> Option<String> {
-    address::deployment(node.peek_text()?).map(str::to_owned)
+    address::deployment(node.peek_text()?)
 }
 
 /// Providers of models that LiteLLM recognizes without a provider name, by prefix.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use policy::Backoff;
 use rand::RngExt;
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ const RENEWAL_LEAD: Duration = Duration::from_secs(600);
 /// Credentials that do not expire are read again after this time.
 const REREAD_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Shortest and longest pause after a failure.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 /// Shortest time between two fetches, whatever the credential says.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// A failure that goes on is reported again after this time.
@@ -76,11 +77,10 @@ impl Renewal {
 
     /// Returns true if the failure should be reported.
     pub fn failed(&mut self, now: Instant) -> bool {
-        let (shortest, longest) = BACKOFF;
-        let pause = shortest * (1 << self.failures.min(6));
+        let pause = BACKOFF.after(self.failures);
         // Nodes that failed together do not ask together.
         let jitter = rand::rng().random_range(0.75..=1.0);
-        self.due = Some(now + pause.min(longest).mul_f64(jitter));
+        self.due = Some(now + pause.mul_f64(jitter));
         self.failures = self.failures.saturating_add(1);
         let is_new = self.warned.is_none_or(|warned| now >= warned + WARN_EVERY);
         if is_new {

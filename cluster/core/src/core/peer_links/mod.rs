@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use policy::Backoff;
 use rand::RngExt;
 
 use crate::core::peer_links::peer::{Peer, PeerLink};
@@ -25,8 +26,7 @@ use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::replication::MAX_RELAYED_ORIGINS;
 
 /// First and longest time between two dials.
-const MIN_REDIAL_DELAY: Duration = Duration::from_millis(100);
-const MAX_REDIAL_DELAY: Duration = Duration::from_secs(5);
+const REDIAL: Backoff = Backoff::from_millis(100, 5_000);
 
 /// A dial without a result is repeated after this time: the host may have slept.
 const DIAL_RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -67,7 +67,7 @@ impl Core {
             self.local.effects.push(Effect::CloseLink { link: id });
             if let Some(peer) = self.local.peers.get_mut(&node) {
                 peer.dial.pending = None;
-                peer.dial.not_before = now.mono + MAX_REDIAL_DELAY;
+                peer.dial.not_before = now.mono + REDIAL.max;
             }
             return;
         }
@@ -358,8 +358,7 @@ impl LocalNode {
         let dial = &mut peer.dial;
         dial.pending = None;
         dial.failures = dial.failures.saturating_add(1);
-        let wait =
-            (MIN_REDIAL_DELAY * 2_u32.saturating_pow(dial.failures.min(8))).min(MAX_REDIAL_DELAY);
+        let wait = REDIAL.after(dial.failures);
         dial.not_before = now.mono + wait.mul_f64(jitter);
         let outcome = match refused {
             true => ProbeOutcome::Refused,

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use policy::Backoff;
+
 /// First and longest wait between two new identities.
-const REJOIN_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const REJOIN_BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 
 #[derive(Debug, Default)]
 pub(super) struct RejoinBackoff {
@@ -24,10 +26,10 @@ impl RejoinBackoff {
     pub(super) fn note(&mut self, now: Duration) {
         let is_calm = self
             .last
-            .is_none_or(|last| now >= last + REJOIN_BACKOFF.1 * 2);
+            .is_none_or(|last| now >= last + REJOIN_BACKOFF.max * 2);
         self.wait = match is_calm {
-            true => REJOIN_BACKOFF.0,
-            false => (self.wait * 2).min(REJOIN_BACKOFF.1),
+            true => REJOIN_BACKOFF.min,
+            false => REJOIN_BACKOFF.next(self.wait),
         };
         self.last = Some(now);
     }
@@ -52,6 +54,6 @@ mod tests {
         // After a minute without a new identity the backoff starts again.
         let later = Duration::from_secs(700);
         rejoins.note(later);
-        assert!(rejoins.may_rejoin(later + REJOIN_BACKOFF.0));
+        assert!(rejoins.may_rejoin(later + REJOIN_BACKOFF.min));
     }
 }

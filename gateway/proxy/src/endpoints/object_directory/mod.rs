@@ -5,8 +5,6 @@
 //! only requests that name such an object wait. Other nodes upload their objects within about a
 //! second, so an unknown one is looked for several times.
 
-mod recent;
-
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -14,11 +12,11 @@ use std::time::Duration;
 use std::{io, thread};
 
 use cluster_store::{StoreError, StoredObject, StoredObjects};
+use moka::policy::EvictionPolicy;
+use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-use self::recent::RecentObjects;
 
 /// Threads that read the store, and the most reads that wait for them.
 const THREADS: usize = 2;
@@ -26,6 +24,9 @@ const QUEUE: usize = 256;
 
 /// How long a request waits for one read.
 const READ_WAIT: Duration = Duration::from_secs(2);
+
+/// The most objects that a node keeps in memory. It reads others from the store.
+const RECENT_MAX: u64 = 65_536;
 
 /// How long an unknown object is looked for, and the first pause between two reads.
 const LOOK_FOR: Duration = Duration::from_secs(2);
@@ -56,7 +57,9 @@ pub enum LookupError {
 /// See the module.
 #[derive(Debug)]
 pub struct ObjectDirectory {
-    recent: RecentObjects,
+    /// The objects that this node has seen lately, by id. If two owners have the same id, only the
+    /// later one is here, and the store has both.
+    recent: Cache<String, Arc<StoredObject>>,
     reads: SyncSender<Job>,
     /// Other nodes write objects too.
     is_shared: bool,
@@ -78,7 +81,10 @@ impl ObjectDirectory {
                 .spawn(move || work(&queue, &stored))?;
         }
         Ok(ObjectDirectory {
-            recent: RecentObjects::default(),
+            recent: Cache::builder()
+                .max_capacity(RECENT_MAX)
+                .eviction_policy(EvictionPolicy::lru())
+                .build(),
             reads,
             is_shared: stored.is_shared(),
         })
@@ -87,12 +93,16 @@ impl ObjectDirectory {
     /// Applies the new state of an object on this node. The usage record that has it brings it to
     /// the store.
     pub fn note(&self, object: StoredObject) {
-        self.recent.insert(Arc::new(object));
+        self.recent.insert(object.id.clone(), Arc::new(object));
     }
 
     /// Returns true if this node has seen the owner's object lately.
     pub fn is_recent(&self, owner: &str, id: &str) -> bool {
-        self.recent.get(owner, id).is_some()
+        self.recent_of(owner, id).is_some()
+    }
+
+    fn recent_of(&self, owner: &str, id: &str) -> Option<Arc<StoredObject>> {
+        self.recent.get(id).filter(|object| object.owner == owner)
     }
 
     /// Finds an object by its id.
@@ -124,7 +134,7 @@ impl ObjectDirectory {
         owner: &str,
         ids: &[&str],
     ) -> Result<Vec<FoundObject>, LookupError> {
-        let recent = Vec::from_iter(ids.iter().map(|id| self.recent.get(owner, id)));
+        let recent = Vec::from_iter(ids.iter().map(|id| self.recent_of(owner, id)));
         let missing = ids.iter().zip(&recent).filter(|(_, found)| found.is_none());
         let missing = Vec::from_iter(missing.map(|(id, _)| (*id).to_owned()));
         let mut stored = HashMap::new();
@@ -144,11 +154,14 @@ impl ObjectDirectory {
                 (Some(own), _) if own.deleted => FoundObject::Unknown,
                 (Some(own), _) => FoundObject::Own(own),
                 (None, Some(own)) if own.owner == owner => {
-                    self.recent.insert(Arc::clone(own));
+                    self.recent.insert(own.id.clone(), Arc::clone(own));
                     FoundObject::Own(Arc::clone(own))
                 }
                 // The store learns of a new object a little later than this node.
-                (None, other) if other.is_some() || self.recent.is_foreign(owner, id) => {
+                (None, other)
+                    if other.is_some()
+                        || self.recent.get(*id).is_some_and(|it| it.owner != owner) =>
+                {
                     FoundObject::Foreign
                 }
                 (None, _) => FoundObject::Unknown,

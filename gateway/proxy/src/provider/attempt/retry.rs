@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gateway_net::upstream::Retries;
-use policy::{FailedAttempt, RetryAction, RetryPolicy};
+use policy::{Backoff, FailedAttempt, RetryAction, RetryPolicy};
 use rand::RngExt;
 
 use super::target::NextAttempt;
@@ -64,10 +64,8 @@ impl AttemptError {
 
 /// A delay that doubles with each attempt, with jitter.
 fn backoff(retries: &Retries, number: u32) -> Duration {
-    let doubled = retries
-        .backoff_min
-        .saturating_mul(1 << number.saturating_sub(1).min(16));
-    let ceiling = doubled.min(retries.backoff_max);
+    let (min, max) = (retries.backoff_min, retries.backoff_max);
+    let ceiling = Backoff { min, max }.after(number.saturating_sub(1));
     ceiling.mul_f64(rand::rng().random_range(0.5..=1.0))
 }
 
