@@ -75,9 +75,10 @@ impl RetentionGuard {
         if let Some(store) = store.filter(|store| *store > node.plus(DAY)) {
             return Err(RetentionPause::StoreAhead { store, node });
         }
-        match self.jumped_at.is_some_and(|jump| at < jump + DAY) {
-            true => Err(RetentionPause::Jumped),
-            false => Ok(()),
+        if self.jumped_at.is_some_and(|jump| at < jump + DAY) {
+            Err(RetentionPause::Jumped)
+        } else {
+            Ok(())
         }
     }
 }

@@ -249,9 +249,10 @@ impl FlakyStore {
             return Err(down("reach the store"));
         }
         let done = call(&self.inner)?;
-        match spend(&self.lose_answer) {
-            true => Err(down("read the response")),
-            false => Ok(done),
+        if spend(&self.lose_answer) {
+            Err(down("read the response"))
+        } else {
+            Ok(done)
         }
     }
 }

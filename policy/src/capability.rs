@@ -74,15 +74,16 @@ impl Capabilities {
     pub const fn with(self, capability: Capability, is_supported: bool) -> Self {
         let bit = capability.bit();
         let (supported, lacking) = (self.supported & !bit, self.lacking & !bit);
-        match is_supported {
-            true => Self {
+        if is_supported {
+            Self {
                 supported: supported | bit,
                 lacking,
-            },
-            false => Self {
+            }
+        } else {
+            Self {
                 supported,
                 lacking: lacking | bit,
-            },
+            }
         }
     }
 

@@ -164,9 +164,10 @@ impl Limit {
         Bound {
             amount: self.amount_at(now),
             // A shadow limit must not make a request wait for a lease.
-            enforcement: match self.shadow {
-                true => Enforcement::Eventual,
-                false => self.enforcement,
+            enforcement: if self.shadow {
+                Enforcement::Eventual
+            } else {
+                self.enforcement
             },
         }
     }

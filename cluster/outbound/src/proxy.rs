@@ -51,9 +51,10 @@ impl ProxyRules {
     }
 
     fn select(&self, destination: &Uri) -> Option<OutboundProxy> {
-        let (proxy, default_port) = match destination.scheme() == Some(&Scheme::HTTPS) {
-            true => (self.https.as_ref()?, 443),
-            false => (self.http.as_ref()?, 80),
+        let (proxy, default_port) = if destination.scheme() == Some(&Scheme::HTTPS) {
+            (self.https.as_ref()?, 443)
+        } else {
+            (self.http.as_ref()?, 80)
         };
         // The matcher knows neither ports nor `*.`, and applies `*` only to names.
         let port = format!(":{}", destination.port_u16().unwrap_or(default_port));

@@ -26,8 +26,9 @@ pub fn root_certificates(ca_pem: Option<&str>) -> Result<RootCertStore, RootCert
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(certificate?)?;
     }
-    match roots.is_empty() {
-        true => Err(RootCertificatesError::Empty),
-        false => Ok(roots),
+    if roots.is_empty() {
+        Err(RootCertificatesError::Empty)
+    } else {
+        Ok(roots)
     }
 }

@@ -90,9 +90,10 @@ fn a_torn_end_takes_its_mark_with_it() {
         std::fs::write(dir.path().join(FILE), &all[..end]).unwrap();
         let log = CounterLog::new(dir.path());
         let contents = log.load().unwrap();
-        let expected = match end >= all.len() - 1 {
-            true => (20, 11),
-            false => (10, 7),
+        let expected = if end >= all.len() - 1 {
+            (20, 11)
+        } else {
+            (10, 7)
         };
         let offset = contents.offset(1, 1);
         assert_eq!(

@@ -70,9 +70,10 @@ impl ClusterClock {
             return now;
         }
         let expected = anchor.saturating_add(millis_of(mono));
-        match signed(now).abs_diff(expected) >= STEP_MS.unsigned_abs() {
-            true => Timestamp(u64::try_from(expected).unwrap_or(0)),
-            false => now,
+        if signed(now).abs_diff(expected) >= STEP_MS.unsigned_abs() {
+            Timestamp(u64::try_from(expected).unwrap_or(0))
+        } else {
+            now
         }
     }
 }

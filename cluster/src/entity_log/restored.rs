@@ -216,9 +216,10 @@ fn is_across_restore(before: u64, after: u64) -> bool {
 
 /// Returns true if `known` is a later state of the entity than `other`.
 fn is_later(known: &Entity, other: &Entity) -> bool {
-    match is_across_restore(known.revision, other.revision) {
-        true => known.changed_at > other.changed_at && known.body != other.body,
-        false => known.revision > other.revision,
+    if is_across_restore(known.revision, other.revision) {
+        known.changed_at > other.changed_at && known.body != other.body
+    } else {
+        known.revision > other.revision
     }
 }
 

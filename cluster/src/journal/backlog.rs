@@ -151,13 +151,12 @@ impl Backlog {
             let progress = state.segments.entry(batch.segment).or_default();
             progress.durable = batch.bytes.end;
             let records = state.handed_records + batch.records.len();
-            match records <= self.hand_limit {
-                true => {
-                    state.handed_records = records;
-                    state.handed.push_back(batch);
-                }
+            if records <= self.hand_limit {
+                state.handed_records = records;
+                state.handed.push_back(batch);
+            } else {
                 // Dropped after the lock.
-                false => spare = Some(batch),
+                spare = Some(batch)
             }
         });
     }
@@ -375,9 +374,10 @@ impl Backlog {
         if !progress.sealed || progress.stored < progress.durable {
             return None;
         }
-        let finished = match progress.damaged {
-            true => SegmentDisposal::SetAside,
-            false => SegmentDisposal::Remove,
+        let finished = if progress.damaged {
+            SegmentDisposal::SetAside
+        } else {
+            SegmentDisposal::Remove
         };
         state.segments.remove(&id);
         self.publish(&state);

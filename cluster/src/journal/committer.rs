@@ -121,9 +121,10 @@ impl Committer {
     fn pause(&self) {
         let shared = &self.shared;
         let has_failed = shared.backlog.has_held_records() || !shared.status.journal_ok();
-        let timeout = match has_failed {
-            true => writer::RETRY,
-            false => DISK_CHECK_EVERY,
+        let timeout = if has_failed {
+            writer::RETRY
+        } else {
+            DISK_CHECK_EVERY
         };
         let is_idle = || self.depth() == 0 && !shared.has_requests() && !shared.has_checkpoints();
         shared.waker.sleep(timeout, is_idle);

@@ -211,9 +211,10 @@ impl JournalParts {
         backlog.set_pacer(Some(Pacer::new(is_local, in_cluster, Instant::now())));
         // The reserve has released only enough for the start itself.
         let is_full = data_dir.reserve.is_disk_full();
-        status.note_disk(match is_full {
-            true => DiskSpace::Full,
-            false => data_dir.reserve.refill(),
+        status.note_disk(if is_full {
+            DiskSpace::Full
+        } else {
+            data_dir.reserve.refill()
         });
         let mut own = None;
         if !recovery.is_pending() {
@@ -225,13 +226,10 @@ impl JournalParts {
             let can_wait = (has_copy || in_cluster) && data_dir.predecessor().is_none();
             match replay(&data_dir, &segment_dir, &backlog, &mut uploader) {
                 Err(StartError::Replay(reason)) if can_wait => {
-                    match has_copy {
-                        true => {
-                            tracing::warn!(%reason, "starting from the local copy of the counters")
-                        }
-                        false => {
-                            tracing::warn!(%reason, "starting before all usage records are stored")
-                        }
+                    if has_copy {
+                        tracing::warn!(%reason, "starting from the local copy of the counters")
+                    } else {
+                        tracing::warn!(%reason, "starting before all usage records are stored")
                     }
                     recovery.begin();
                 }
@@ -285,9 +283,10 @@ fn resume(
     let failed = unreadable(data_dir);
     // A missing copy stays missing until the store was read: an empty one would be mistaken for a
     // complete one.
-    let mut contents = match counter_log.exists() {
-        true => counter_log.load().map_err(failed)?,
-        false => CounterLogContents::default(),
+    let mut contents = if counter_log.exists() {
+        counter_log.load().map_err(failed)?
+    } else {
+        CounterLogContents::default()
     };
     for (id, len) in segment_dir.segments().map_err(failed)? {
         let origin = Origin {

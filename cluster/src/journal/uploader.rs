@@ -336,9 +336,10 @@ impl SegmentUploader {
     }
 
     fn prune(&mut self, now: Timestamp) {
-        let expired = match self.maintenance.in_cluster {
-            true => self.store.expire_windows(now),
-            false => self.store.expire_cells(now),
+        let expired = if self.maintenance.in_cluster {
+            self.store.expire_windows(now)
+        } else {
+            self.store.expire_cells(now)
         };
         match expired.and_then(|removed| self.merge().map(|()| removed)) {
             Ok(removed) => self.status.add(&self.status.expired_cells, removed),

@@ -69,9 +69,10 @@ impl BatchWriter {
             return;
         }
         let mut records = self.backlog.take_held(usize::MAX);
-        match records.is_empty() {
-            true => records = batch,
-            false => records.extend(batch),
+        if records.is_empty() {
+            records = batch
+        } else {
+            records.extend(batch)
         }
         if records.is_empty() {
             // The store has taken the records that failed, so no write would show that the disk is back.
@@ -108,9 +109,10 @@ impl BatchWriter {
             // An earlier release may have left room.
             let written = self.append().or_else(|error| {
                 self.seal_if_used();
-                match reserve.release(self.buffer.len() as u64, purpose) {
-                    true => self.append(),
-                    false => Err(error),
+                if reserve.release(self.buffer.len() as u64, purpose) {
+                    self.append()
+                } else {
+                    Err(error)
                 }
             });
             let Ok(place) = written else {

@@ -96,9 +96,10 @@ pub fn start(config: NodeConfig, clock: Arc<dyn Clock>) -> Result<Node, StartErr
     if joining.is_some() && matches!(config.store, StoreConfig::Sqlite { .. }) {
         return Err(StartError::ClusterNeedsPostgres);
     }
-    let lock_mode = match config.take_over {
-        true => LockMode::TakeOver,
-        false => LockMode::Exclusive,
+    let lock_mode = if config.take_over {
+        LockMode::TakeOver
+    } else {
+        LockMode::Exclusive
     };
     let mut data_dir = DataDir::open(&config.data_dir, clock.now(), lock_mode)?;
     let opened = config.store.open_for(&data_dir, joining.is_some())?;

@@ -398,9 +398,10 @@ fn check_expectation(write: &EntityWrite, found: Option<u64>) -> Result<(), Writ
         Expect::Absent => found.is_none(),
         Expect::Revision(revision) => found == Some(revision),
     };
-    match as_expected {
-        true => Ok(()),
-        false => Err(WriteError::Stale { found }),
+    if as_expected {
+        Ok(())
+    } else {
+        Err(WriteError::Stale { found })
     }
 }
 

@@ -190,10 +190,11 @@ impl CounterPeriod {
         while is_sliding && first > 0 && id.expires_at(first - 1)? > at {
             first -= 1;
         }
-        let from = match is_sliding {
+        let from = if is_sliding {
             // All sub-windows count for the same time.
-            true => Timestamp(id.expires_at(first)?.0 - id.expires_at(0)?.0),
-            false => id.expires_at(first.checked_sub(1)?)?,
+            Timestamp(id.expires_at(first)?.0 - id.expires_at(0)?.0)
+        } else {
+            id.expires_at(first.checked_sub(1)?)?
         };
         Some(Self {
             from,
@@ -208,9 +209,10 @@ impl CounterPeriod {
 
     /// Returns when the first request can have begun that counts in this period.
     fn first_request(&self) -> Timestamp {
-        let before = match self.is_sliding() {
-            true => LONGEST_REQUEST_MS,
-            false => LONGEST_ADMISSION_MS,
+        let before = if self.is_sliding() {
+            LONGEST_REQUEST_MS
+        } else {
+            LONGEST_ADMISSION_MS
         };
         Timestamp(self.from.0.saturating_sub(before))
     }

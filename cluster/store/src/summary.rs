@@ -234,9 +234,12 @@ fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
     }
     let select = |(table, own): (&str, Range<usize>)| {
         let own = &SUMS[own];
-        let columns = SUMS.map(|it| match own.contains(&it) {
-            true => it.to_owned(),
-            false => format!("CAST(0 AS BIGINT) AS {it}"),
+        let columns = SUMS.map(|it| {
+            if own.contains(&it) {
+                it.to_owned()
+            } else {
+                format!("CAST(0 AS BIGINT) AS {it}")
+            }
         });
         format!(
             "SELECT {names}, CAST('' AS TEXT) AS credential, CAST('' AS TEXT) AS model_requested, {}

@@ -44,12 +44,13 @@ impl KeyChoices {
     pub fn curl(&self, value: &str) -> String {
         let quoted = |text: String| format!("'{}'", text.replace('\'', r"'\''"));
         let model = json!(self.models.first().map_or("MODEL", String::as_str));
-        let (path, input) = match self.embeds {
-            true => ("embeddings", r#""input": "Hello""#),
-            false => (
+        let (path, input) = if self.embeds {
+            ("embeddings", r#""input": "Hello""#)
+        } else {
+            (
                 "chat/completions",
                 r#""messages": [{"role": "user", "content": "Hello"}]"#,
-            ),
+            )
         };
         format!(
             "curl {} \\\n  -H {} -H 'content-type: application/json' \\\n  -d {}",

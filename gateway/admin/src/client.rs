@@ -356,13 +356,12 @@ pub fn url<'a>(path: &str, parameters: impl IntoIterator<Item = (&'a str, &'a st
 /// Returns the body of an override. The API explains what is wrong with an amount.
 pub fn limit_override(id: &str, amount: &str) -> Value {
     let amount = amount.trim().trim_start_matches('$');
-    match id
+    if id
         .parse::<policy::CounterId>()
         .is_ok_and(|it| it.unit == policy::Unit::Usd)
     {
-        true => serde_json::json!({"limit_usd": amount}),
-        false => {
-            serde_json::json!({"amount": amount.parse::<u64>().map_or_else(|_| Value::from(amount), Value::from)})
-        }
+        serde_json::json!({"limit_usd": amount})
+    } else {
+        serde_json::json!({"amount": amount.parse::<u64>().map_or_else(|_| Value::from(amount), Value::from)})
     }
 }

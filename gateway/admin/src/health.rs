@@ -35,9 +35,10 @@ pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
     let readiness = &shared.state.readiness;
     let health = shared.health();
     let reasons = readiness.reasons();
-    let status = match reasons.is_empty() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let status = if reasons.is_empty() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
     let degraded: Vec<_> = Degraded::ALL
         .into_iter()

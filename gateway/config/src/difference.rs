@@ -239,9 +239,10 @@ fn names(path: &str, items: &[Value]) -> Vec<String> {
             .or_else(|| item["name"].as_str().map(str::to_owned))
     };
     let names: Vec<String> = items.iter().filter_map(name).collect();
-    match names.iter().collect::<BTreeSet<_>>().len() == items.len() {
-        true => names,
-        false => (0..items.len()).map(|index| index.to_string()).collect(),
+    if names.iter().collect::<BTreeSet<_>>().len() == items.len() {
+        names
+    } else {
+        (0..items.len()).map(|index| index.to_string()).collect()
     }
 }
 

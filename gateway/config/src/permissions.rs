@@ -273,12 +273,13 @@ impl Permissions {
         let of = |resource: AdminResource| {
             let has = |operation: &AdminOperation| self.contains(resource, *operation);
             let operations: Vec<_> = AdminOperation::ALL.into_iter().filter(has).collect();
-            match operations.len() == AdminOperation::ALL.len() {
-                true => vec![format!("{}:*", resource.as_str())],
-                false => operations
+            if operations.len() == AdminOperation::ALL.len() {
+                vec![format!("{}:*", resource.as_str())]
+            } else {
+                operations
                     .into_iter()
                     .map(|operation| format!("{}:{}", resource.as_str(), operation.as_str()))
-                    .collect(),
+                    .collect()
             }
         };
         AdminResource::ALL.into_iter().flat_map(of).collect()

@@ -190,15 +190,17 @@ pub fn text_source(text: &str) -> Result<TextSource<'_>, String> {
     if let Some(name) = text.strip_prefix("env.") {
         let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        return match starts && plain {
-            true => Ok(TextSource::Variable(name)),
-            false => Err("expected the name of an environment variable after `env.`".to_owned()),
+        return if starts && plain {
+            Ok(TextSource::Variable(name))
+        } else {
+            Err("expected the name of an environment variable after `env.`".to_owned())
         };
     }
     if let Some(path) = text.strip_prefix("file.") {
-        return match path.trim().is_empty() || path.contains('\0') {
-            false => Ok(TextSource::FilePath(path)),
-            true => Err("expected a path after `file.`".to_owned()),
+        return if path.trim().is_empty() || path.contains('\0') {
+            Err("expected a path after `file.`".to_owned())
+        } else {
+            Ok(TextSource::FilePath(path))
         };
     }
     if let Some(name) = foreign(text) {

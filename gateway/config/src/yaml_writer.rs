@@ -72,9 +72,10 @@ pub fn json(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).unwrap_or_default();
     let mut text = String::with_capacity(json.len());
     for letter in json.chars() {
-        match letter.is_control() || is_odd(letter) {
-            true => text.push_str(&format!("\\u{:04x}", u32::from(letter))),
-            false => text.push(letter),
+        if letter.is_control() || is_odd(letter) {
+            text.push_str(&format!("\\u{:04x}", u32::from(letter)))
+        } else {
+            text.push(letter)
         }
     }
     text

@@ -269,9 +269,10 @@ fn message(role: &str, parts: Vec<Value>) -> Option<Message> {
 }
 
 fn parse(json: &[u8]) -> Value {
-    match json_size::has_more_values(json, VALUES_MAX) {
-        true => Value::Null,
-        false => serde_json::from_slice(&to_unicode(json)).unwrap_or_default(),
+    if json_size::has_more_values(json, VALUES_MAX) {
+        Value::Null
+    } else {
+        serde_json::from_slice(&to_unicode(json)).unwrap_or_default()
     }
 }
 

@@ -241,24 +241,23 @@ impl EntityService {
         mut affected: AffectedConfig,
     ) -> Result<LiveConfig, Vec<Problem>> {
         let into = self.running.resolve_with(state, Some(live));
-        let mut next = match affected.base {
-            true => {
-                let next = resolve::base_tolerating(
-                    Tolerate::All,
-                    &state.document,
-                    live,
-                    &entries,
-                    &state.ring,
-                    &into,
-                )?;
-                let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
-                affected.keys.extend(losing.map(|(name, _)| name));
-                next
-            }
-            false => LiveConfig {
+        let mut next = if affected.base {
+            let next = resolve::base_tolerating(
+                Tolerate::All,
+                &state.document,
+                live,
+                &entries,
+                &state.ring,
+                &into,
+            )?;
+            let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
+            affected.keys.extend(losing.map(|(name, _)| name));
+            next
+        } else {
+            LiveConfig {
                 entries,
                 ..live.clone()
-            },
+            }
         };
         self.take_keys(state, &mut next, affected);
         Ok(next)
@@ -307,9 +306,10 @@ impl EntityService {
             }
         }
         for (hash, revoked) in affected.revoked {
-            next.policy = match revoked {
-                true => next.policy.with_revoked(revision, hash),
-                false => next.policy.without_revoked(revision, &hash),
+            next.policy = if revoked {
+                next.policy.with_revoked(revision, hash)
+            } else {
+                next.policy.without_revoked(revision, &hash)
             };
         }
         if next.policy.revision() != revision {

@@ -59,9 +59,10 @@ impl KeySet {
             return Err(KeySetError::TooMany);
         }
         let usable: Vec<PublicKey> = keys.iter().filter_map(PublicKey::read).collect();
-        match usable.is_empty() {
-            true => Err(KeySetError::NoKey),
-            false => Ok(KeySet(usable)),
+        if usable.is_empty() {
+            Err(KeySetError::NoKey)
+        } else {
+            Ok(KeySet(usable))
         }
     }
 

@@ -263,9 +263,10 @@ fn one<'a>(
         .map(|value| read(value).trim_ascii())
         .filter(|value| !value.is_empty());
     let first = values.next();
-    match values.all(|value| Some(value) == first) {
-        true => Ok(first),
-        false => Err(UserError::Ambiguous),
+    if values.all(|value| Some(value) == first) {
+        Ok(first)
+    } else {
+        Err(UserError::Ambiguous)
     }
 }
 

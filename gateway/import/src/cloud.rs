@@ -129,9 +129,10 @@ pub(crate) fn bedrock_address(
 
 /// Returns the `base_url` for an address of Vertex AI, which may contain variables.
 pub(crate) fn vertex_address(notes: &mut Notes, node: &SourceNode, url: String) -> String {
-    match url.contains('$') {
-        true => notes.address_variable(node, &[Cloud::Vertex.name(), "url"], &url),
-        false => url,
+    if url.contains('$') {
+        notes.address_variable(node, &[Cloud::Vertex.name(), "url"], &url)
+    } else {
+        url
     }
 }
 

@@ -85,9 +85,10 @@ impl NameAllocator {
         accepts: impl Fn(&str) -> bool,
     ) -> String {
         let stem = LazyCell::new(|| alphabet.stem(wanted));
-        let mut name = match alphabet.allows(wanted) {
-            true => wanted.to_owned(),
-            false => stem.clone(),
+        let mut name = if alphabet.allows(wanted) {
+            wanted.to_owned()
+        } else {
+            stem.clone()
         };
         let mut number = 1;
         while !accepts(&name) || !self.0.insert(name.clone()) {

@@ -187,9 +187,10 @@ impl Prices {
         if !self.has("input") || !self.has("output") {
             return None;
         }
-        match self.0.values().all(|amount| is_zero(amount)) {
-            true => Some(Price::Free),
-            false => Some(Price::Table(self)),
+        if self.0.values().all(|amount| is_zero(amount)) {
+            Some(Price::Free)
+        } else {
+            Some(Price::Table(self))
         }
     }
 

@@ -79,9 +79,10 @@ impl Block {
     }
 
     pub(crate) fn put_items(&mut self, key: &'static str, items: Vec<YamlValue>) -> &mut Self {
-        match items.is_empty() {
-            true => self,
-            false => self.put(key, YamlValue::Items(items)),
+        if items.is_empty() {
+            self
+        } else {
+            self.put(key, YamlValue::Items(items))
         }
     }
 
@@ -152,9 +153,10 @@ fn lines_of(block: &Block) -> Vec<String> {
     let mut lines = Vec::new();
     for field in &block.0 {
         lines.extend(field.above.iter().map(|comment| format!("# {comment}")));
-        let beside = match field.beside.is_empty() {
-            true => String::new(),
-            false => format!("  # {}", field.beside),
+        let beside = if field.beside.is_empty() {
+            String::new()
+        } else {
+            format!("  # {}", field.beside)
         };
         let key = field.key;
         let below = match &field.value {

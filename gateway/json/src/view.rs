@@ -151,9 +151,10 @@ impl<'a> Json<'a> {
 
     /// The arguments of a call, which servers send as a value or as the text of one.
     pub fn arguments(self) -> Option<String> {
-        match self.is_set() && !self.0.starts_with(b"\"") {
-            true => Some(String::from_utf8_lossy(self.0).into_owned()),
-            false => self.text(),
+        if self.is_set() && !self.0.starts_with(b"\"") {
+            Some(String::from_utf8_lossy(self.0).into_owned())
+        } else {
+            self.text()
         }
     }
 

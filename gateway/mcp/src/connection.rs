@@ -212,9 +212,10 @@ impl Connection {
             failures: AtomicUsize::new(0),
             _program: program,
         };
-        *signals.handshake.lock() = match connection.is_legacy() {
-            true => Handshake::Legacy,
-            false => handshake,
+        *signals.handshake.lock() = if connection.is_legacy() {
+            Handshake::Legacy
+        } else {
+            handshake
         };
         Ok(connection)
     }
@@ -266,16 +267,13 @@ impl Connection {
 
     /// Returns an error if the server does not respond.
     pub(crate) async fn ping(&self, time: Duration) -> Result<(), McpError> {
-        let answered = match self.is_legacy() {
-            true => {
-                let ping = ClientRequest::PingRequest(PingRequest::default());
-                let sent = self.peer().send_request(ping);
-                self.request(time, sent).await.map(drop)
-            }
-            false => {
-                let sent = self.peer().discover(Default::default());
-                self.request(time, sent).await.map(drop)
-            }
+        let answered = if self.is_legacy() {
+            let ping = ClientRequest::PingRequest(PingRequest::default());
+            let sent = self.peer().send_request(ping);
+            self.request(time, sent).await.map(drop)
+        } else {
+            let sent = self.peer().discover(Default::default());
+            self.request(time, sent).await.map(drop)
         };
         match answered {
             // It responds, and lacks this method.

@@ -334,9 +334,10 @@ impl McpServerPool {
             let (result, connection) = send(&session, &server, &caller, request).await?;
             let answer =
                 T::of(result).ok_or_else(|| no_response(ServiceError::UnexpectedResponse))?;
-            match answer.fits(server.config().max_result) {
-                true => answer.masked(connection.secrets()),
-                false => Err(McpError::TooLarge),
+            if answer.fits(server.config().max_result) {
+                answer.masked(connection.secrets())
+            } else {
+                Err(McpError::TooLarge)
             }
         };
         self.run(call).await

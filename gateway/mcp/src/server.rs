@@ -78,9 +78,10 @@ impl Server {
         lists: Arc<ServerLists>,
         revision: watch::Sender<u64>,
     ) -> Self {
-        let state = match config.signs_in_callers() {
-            true => McpServerState::PerCaller,
-            false => McpServerState::Connecting,
+        let state = if config.signs_in_callers() {
+            McpServerState::PerCaller
+        } else {
+            McpServerState::Connecting
         };
         static SERVERS: AtomicU64 = AtomicU64::new(0);
         Server {
@@ -299,9 +300,10 @@ impl Server {
         let away = SystemClock.now().0.saturating_sub(health.since.0);
         let is_forgotten = health.state == McpServerState::Unavailable
             || health.state == McpServerState::Stale && u128::from(away) > STALE_TIME.as_millis();
-        let state = match has_lists && !is_forgotten {
-            true => McpServerState::Stale,
-            false => McpServerState::Unavailable,
+        let state = if has_lists && !is_forgotten {
+            McpServerState::Stale
+        } else {
+            McpServerState::Unavailable
         };
         health.last_error = Some(error.to_string().into());
         let is_new = health.enter(state);

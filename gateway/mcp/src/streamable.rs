@@ -301,11 +301,12 @@ async fn refused(
     let status = response.status();
     let is_json = is_content_type(&response, JSON);
     let may_be_expired = has_session && status == StatusCode::BAD_REQUEST;
-    let body = match is_json || may_be_expired {
-        true => body_of(response, limits.max_json_response_size)
+    let body = if is_json || may_be_expired {
+        body_of(response, limits.max_json_response_size)
             .await
-            .unwrap_or_default(),
-        false => Vec::new(),
+            .unwrap_or_default()
+    } else {
+        Vec::new()
     };
     let error = match serde_json::from_slice(&body) {
         Ok(ServerJsonRpcMessage::Error(found)) => Some(found.error),

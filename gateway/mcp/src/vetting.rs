@@ -47,9 +47,10 @@ pub(crate) struct Warnings {
 
 impl Warnings {
     pub(crate) fn add(&mut self, text: String) {
-        match self.texts.len() < WARNINGS_MAX {
-            true => self.texts.push(text.into()),
-            false => self.more += 1,
+        if self.texts.len() < WARNINGS_MAX {
+            self.texts.push(text.into())
+        } else {
+            self.more += 1
         }
     }
 
@@ -181,13 +182,15 @@ fn check_schema(schema: &Arc<JsonObject>) -> Result<(), &'static str> {
         .get("$schema")
         .and_then(Value::as_str)
         .unwrap_or_default();
-    let is_valid = match version.contains("draft-07") {
-        true => jsonschema::draft7::meta::is_valid(&schema),
-        false => jsonschema::draft202012::meta::is_valid(&schema),
+    let is_valid = if version.contains("draft-07") {
+        jsonschema::draft7::meta::is_valid(&schema)
+    } else {
+        jsonschema::draft202012::meta::is_valid(&schema)
     };
-    match is_valid {
-        true => Ok(()),
-        false => Err("its schema is not valid"),
+    if is_valid {
+        Ok(())
+    } else {
+        Err("its schema is not valid")
     }
 }
 

@@ -90,9 +90,10 @@ impl<T> AdmissionQueue<T> {
     ///
     /// Only those wait that replace closed ones. A client that stays is cheaper to refuse.
     pub fn delays_accept(&mut self, open: usize, now: Instant) -> bool {
-        self.most_connections = match self.is_overloaded(now) {
-            true => self.most_connections.max(open),
-            false => open,
+        self.most_connections = if self.is_overloaded(now) {
+            self.most_connections.max(open)
+        } else {
+            open
         };
         open < self.most_connections && !self.is_empty()
     }
@@ -126,19 +127,21 @@ impl<T> AdmissionQueue<T> {
     pub fn end_cycle(&mut self, now: Instant, mut decide: impl FnMut(T, Verdict)) {
         let lasted = now - self.cycle_began.replace(now).unwrap_or(now);
         let is_overloaded = self.is_late(now) || self.is_overloaded(now);
-        let expired = match is_overloaded {
+        let expired = if is_overloaded {
             // Each request has its chance at the end of the cycle in which it arrives.
-            true => self.older_than(lasted.max(self.max_delay / EXPIRY_DIVISOR), now),
-            false => 0,
+            self.older_than(lasted.max(self.max_delay / EXPIRY_DIVISOR), now)
+        } else {
+            0
         };
         if expired > 0 {
             self.overloaded_until = Some(now + RECOVERY);
         }
 
         let admitted = self.room_after(lasted).min(self.waiting.len() - expired);
-        let first = match is_overloaded {
-            true => self.waiting.len() - admitted,
-            false => 0,
+        let first = if is_overloaded {
+            self.waiting.len() - admitted
+        } else {
+            0
         };
         for (_, request) in self.waiting.drain(first..first + admitted) {
             decide(request, Verdict::Admit);
@@ -146,9 +149,10 @@ impl<T> AdmissionQueue<T> {
         self.room = REQUESTS_PER_CYCLE.saturating_sub(admitted);
 
         // Time that no new request needs is free for refusals.
-        let allowed = match self.next_refusal.is_none_or(|next| next <= now) {
-            true => REFUSALS_PER_CYCLE,
-            false => self.room,
+        let allowed = if self.next_refusal.is_none_or(|next| next <= now) {
+            REFUSALS_PER_CYCLE
+        } else {
+            self.room
         };
         let allowed = allowed.max(self.older_than(REFUSED_WITHIN, now));
         for (_, request) in self.waiting.drain(..expired.min(allowed)) {

@@ -161,9 +161,10 @@ impl PriceList {
         fetched_at: Timestamp,
     ) -> Result<Self, ListError> {
         let list = Self::new(litellm::read(raw)?, source, etag, fetched_at);
-        match list.to_bytes().len() <= REDUCED_MAX {
-            true => Ok(list),
-            false => Err(ListError::TooLarge),
+        if list.to_bytes().len() <= REDUCED_MAX {
+            Ok(list)
+        } else {
+            Err(ListError::TooLarge)
         }
     }
 

@@ -107,9 +107,10 @@ pub(super) fn read(raw: &[u8]) -> Result<BTreeMap<Box<str>, ListedModel>, ListEr
         Some((name.as_str().into(), listed(&entry)?))
     });
     let listed: BTreeMap<Box<str>, ListedModel> = listed.collect();
-    match listed.is_empty() {
-        true => Err(ListError::Empty),
-        false => Ok(listed),
+    if listed.is_empty() {
+        Err(ListError::Empty)
+    } else {
+        Ok(listed)
     }
 }
 

@@ -202,9 +202,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let most = u64::try_from(RAW_MAX).unwrap_or(u64::MAX);
     let mut raw = Vec::new();
     file.take(most.saturating_add(1)).read_to_end(&mut raw)?;
-    match raw.len() <= RAW_MAX {
-        true => Ok(raw),
-        false => Err(io::Error::other("larger than 16 MiB")),
+    if raw.len() <= RAW_MAX {
+        Ok(raw)
+    } else {
+        Err(io::Error::other("larger than 16 MiB"))
     }
 }
 

@@ -147,11 +147,12 @@ fn table(table: &RateTable) -> StoredRateTable {
     StoredRateTable {
         rates,
         units,
-        video: match is_like_text {
-            true => Vec::new(),
-            false => all()
+        video: if is_like_text {
+            Vec::new()
+        } else {
+            all()
                 .map(|it| [it.video_input.0, it.video_output.0])
-                .collect(),
+                .collect()
         },
         above: above
             .map(|(tokens, rates)| (*tokens, rows(rates).0))

@@ -37,9 +37,10 @@ pub fn begins_with(bytes: &[u8]) -> Option<bool> {
     let Some(end) = line.iter().position(|b| matches!(b, b':' | b'\n' | b'\r')) else {
         let may_go_on = BYTE_ORDER_MARK.starts_with(bytes)
             || FIELDS.iter().any(|field| field.starts_with(line));
-        return match may_go_on && bytes.len() < BLANK_MAX {
-            true => None,
-            false => Some(false),
+        return if may_go_on && bytes.len() < BLANK_MAX {
+            None
+        } else {
+            Some(false)
         };
     };
     // A line without a name is a comment.

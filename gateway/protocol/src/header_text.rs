@@ -14,8 +14,9 @@ pub fn decode(value: &[u8]) -> Cow<'_, str> {
 
 /// Percent-encodes the bytes beyond ASCII, which clients would decode in different ways.
 pub fn encode(text: String) -> String {
-    match text.is_ascii() {
-        true => text,
-        false => utf8_percent_encode(&text, &AsciiSet::EMPTY).collect(),
+    if text.is_ascii() {
+        text
+    } else {
+        utf8_percent_encode(&text, &AsciiSet::EMPTY).collect()
     }
 }

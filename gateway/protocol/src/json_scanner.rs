@@ -530,9 +530,10 @@ impl JsonScanner {
                 if self.depth == 1 {
                     self.field = Field::Other;
                 }
-                match self.in_object() {
-                    true => Next::Name,
-                    false => Next::Value,
+                if self.in_object() {
+                    Next::Name
+                } else {
+                    Next::Value
                 }
             }
             (Next::AfterValue, b'}' | b']') => self.close(byte),

@@ -35,9 +35,10 @@ impl CredentialMetrics {
 
     /// Counts one failed attempt.
     pub fn failed(&self, provider: &str, credential: &str, outcome: &'static str) {
-        let (provider, credential) = match self.has_series(provider, credential) {
-            true => (provider, credential),
-            false => (OTHER, OTHER),
+        let (provider, credential) = if self.has_series(provider, credential) {
+            (provider, credential)
+        } else {
+            (OTHER, OTHER)
         };
         let labels = [provider, credential, outcome];
         self.failures.with_label_values(&labels).inc();

@@ -99,9 +99,12 @@ impl GovernanceMetrics {
 
     /// Counts one match of a rule; `shadow` is true if the rule has no effect.
     pub fn rule_matched(&self, rule: &str, shadow: bool) {
-        self.of_rule(rule, |series| match shadow {
-            true => series.shadowed.inc(),
-            false => series.matched.inc(),
+        self.of_rule(rule, |series| {
+            if shadow {
+                series.shadowed.inc()
+            } else {
+                series.matched.inc()
+            }
         });
     }
 

@@ -60,9 +60,10 @@ fn access_line(event: &Event<'_>) -> Result<Vec<u8>, fmt::Error> {
     event.record(&mut line);
     line.add("target", ACCESS);
     line.bytes.extend_from_slice(b"}\n");
-    match line.has_failed {
-        true => Err(fmt::Error),
-        false => Ok(line.bytes),
+    if line.has_failed {
+        Err(fmt::Error)
+    } else {
+        Ok(line.bytes)
     }
 }
 

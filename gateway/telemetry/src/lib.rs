@@ -72,9 +72,10 @@ pub enum LogFormat {
 impl LogFormat {
     /// Text for a terminal, else JSON.
     pub fn of_stdout() -> Self {
-        match std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-            true => LogFormat::Text,
-            false => LogFormat::Json,
+        if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            LogFormat::Text
+        } else {
+            LogFormat::Json
         }
     }
 }

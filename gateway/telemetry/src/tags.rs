@@ -85,9 +85,10 @@ pub fn of_request(
     {
         tags.extend(of_team.clone());
     }
-    match tags.len() > MOST {
-        true => Err(TagError::TooMany),
-        false => Ok(tags),
+    if tags.len() > MOST {
+        Err(TagError::TooMany)
+    } else {
+        Ok(tags)
     }
 }
 

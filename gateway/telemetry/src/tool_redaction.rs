@@ -71,9 +71,10 @@ impl ToolRedaction {
         match value {
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    match self.fields.contains(&name.to_lowercase()) {
-                        true => *value = REDACTED.into(),
-                        false => self.apply_within(value, nested),
+                    if self.fields.contains(&name.to_lowercase()) {
+                        *value = REDACTED.into()
+                    } else {
+                        self.apply_within(value, nested)
                     }
                 }
             }

@@ -24,20 +24,24 @@ fn start() -> (Accounts, Node) {
 
 /// A request with a cookie or a bearer token.
 pub fn with(credential: &str, request: Ask) -> Ask {
-    match credential.starts_with("tyr_session=") {
-        true => request
+    if credential.starts_with("tyr_session=") {
+        request
             .without("authorization")
             .header("cookie", credential)
-            .header("origin", "http://tyr.test"),
-        false => request.bearer(credential),
+            .header("origin", "http://tyr.test")
+    } else {
+        request.bearer(credential)
     }
 }
 
 /// The status of a read with each of these sessions, admin tokens and virtual keys.
 pub fn statuses<const N: usize>(node: &Node, credentials: [&str; N]) -> [u16; N] {
-    credentials.map(|it| match it.starts_with("sk-") {
-        true => node.ask(&Ask::get("/v1/models").bearer(it)).status(),
-        false => ask(node.admin, &with(it, Ask::get("/api/teams"))).status(),
+    credentials.map(|it| {
+        if it.starts_with("sk-") {
+            node.ask(&Ask::get("/v1/models").bearer(it)).status()
+        } else {
+            ask(node.admin, &with(it, Ask::get("/api/teams"))).status()
+        }
     })
 }
 

@@ -177,9 +177,10 @@ fn the_admin_port_takes_tls() {
             "gpt-4o-mini",
         ]);
         command.env("TYR_ADMIN_TOKEN", crate::harness::conf::ADMIN);
-        match trusted {
-            true => command.env("SSL_CERT_FILE", &authority_file),
-            false => command.env_remove("SSL_CERT_FILE"),
+        if trusted {
+            command.env("SSL_CERT_FILE", &authority_file)
+        } else {
+            command.env_remove("SSL_CERT_FILE")
         };
         command.output().expect("tyr runs").status.success()
     };

@@ -250,10 +250,11 @@ fn compaction_costs_the_tier_that_it_asks_for() {
 #[test]
 fn a_prompt_that_is_reported_as_zero_is_estimated() {
     let upstream = Upstream::start(|exchange| {
-        let answer = match exchange.seen.path.ends_with("/messages") {
-            true => json!({"type": "message", "content": [], "stop_reason": "end_turn",
-                "usage": {"input_tokens": 0, "output_tokens": 0}}),
-            false => crate::harness::upstream::chat_completion("hi", 0, 0),
+        let answer = if exchange.seen.path.ends_with("/messages") {
+            json!({"type": "message", "content": [], "stop_reason": "end_turn",
+                "usage": {"input_tokens": 0, "output_tokens": 0}})
+        } else {
+            crate::harness::upstream::chat_completion("hi", 0, 0)
         };
         exchange.json(200, &answer);
     });

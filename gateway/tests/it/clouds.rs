@@ -132,9 +132,10 @@ fn llama_at_bedrock_answers_a_stream_with_tools_in_one_piece() {
         let call = json!({"toolUse": {"toolUseId": "a", "name": "tide", "input": {}}});
         let answer = json!({"output": {"message": {"role": "assistant", "content": [call]}},
             "stopReason": "tool_use", "usage": {"inputTokens": 7, "outputTokens": 5}});
-        match exchange.seen.path.ends_with("/converse") {
-            true => exchange.json(200, &answer),
-            false => exchange.fail(400, &[]),
+        if exchange.seen.path.ends_with("/converse") {
+            exchange.json(200, &answer)
+        } else {
+            exchange.fail(400, &[])
         }
     });
     let mut conf = one_model(conf::provider(

@@ -134,12 +134,13 @@ fn a_connection_test_finds_a_wrong_credential_and_a_closed_port() {
             .header("authorization")
             .unwrap_or_default()
             .to_owned();
-        match sent.ends_with(OPENAI_SECRET) {
-            true => exchange.json(200, &json!({"data": []})),
-            false => exchange.json(
+        if sent.ends_with(OPENAI_SECRET) {
+            exchange.json(200, &json!({"data": []}))
+        } else {
+            exchange.json(
                 401,
                 &json!({"error": {"code": "invalid_api_key", "message": sent}}),
-            ),
+            )
         }
     });
     let providers = provider("right", "openai", upstream.address, OPENAI_SECRET, "")

@@ -57,9 +57,10 @@ fn uses(upstream: &Upstream, key: &str) -> usize {
 fn with_bad_key(fail: fn(&mut Exchange)) -> Upstream {
     Upstream::start(move |exchange| {
         let bearer = exchange.seen.header("authorization").unwrap_or_default();
-        match bearer.ends_with(FIRST) {
-            true => fail(exchange),
-            false => exchange.json(200, &chat_completion("pong", 1, 1)),
+        if bearer.ends_with(FIRST) {
+            fail(exchange)
+        } else {
+            exchange.json(200, &chat_completion("pong", 1, 1))
         }
     })
 }

@@ -69,9 +69,10 @@ fn an_error_that_quotes_our_credential_does_not_reach_the_client() {
         let plain: &[u8] = b"{ \"error\": {\"message\":\"no such thing\",\"code\":\"x\"} }";
         let upstream = Upstream::start(move |exchange| {
             let json = [("content-type", "application/json")];
-            match exchange.seen.json()["user"] == "quote" {
-                true => exchange.reply(status, &json, quoting.as_bytes()),
-                false => exchange.reply(status, &json, plain),
+            if exchange.seen.json()["user"] == "quote" {
+                exchange.reply(status, &json, quoting.as_bytes())
+            } else {
+                exchange.reply(status, &json, plain)
             }
         });
         let mut conf = Conf::for_upstream(upstream.address);

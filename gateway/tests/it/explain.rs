@@ -259,10 +259,11 @@ fn is_refused_alike(said: &Value, answer: &Answer, what: &str) {
 #[test]
 fn what_is_explained_is_what_happens() {
     let upstreams = [0, 1, 2].map(|_| {
-        Upstream::start(|exchange| match exchange.seen.path.starts_with(MESSAGES) {
-            true => exchange.json(200, &json!({"id": "msg_1", "type": "message", "role": "assistant", "model": "claude",
-                "content": [], "stop_reason": "end_turn", "usage": {"input_tokens": 10, "output_tokens": 5}})),
-            false => exchange.json(200, &chat_completion("pong", 10, 5)),
+        Upstream::start(|exchange| if exchange.seen.path.starts_with(MESSAGES) {
+exchange.json(200, &json!({"id": "msg_1", "type": "message", "role": "assistant", "model": "claude",
+                "content": [], "stop_reason": "end_turn", "usage": {"input_tokens": 10, "output_tokens": 5}}))
+} else {
+exchange.json(200, &chat_completion("pong", 10, 5))
         })
     });
     let node = Node::start(&conf(&upstreams));

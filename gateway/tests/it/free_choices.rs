@@ -11,9 +11,12 @@ const CHAT: &str = "/v1/chat/completions";
 
 /// A response of `paid` costs a dollar. `own` and `down` are free, and `down` fails.
 fn start(budget: &str) -> (Upstream, Node) {
-    let upstream = Upstream::start(|exchange| match exchange.seen.json()["model"] == "down" {
-        true => exchange.fail(500, &[]),
-        false => exchange.json(200, &chat_completion("pong", 1, 100)),
+    let upstream = Upstream::start(|exchange| {
+        if exchange.seen.json()["model"] == "down" {
+            exchange.fail(500, &[])
+        } else {
+            exchange.json(200, &chat_completion("pong", 1, 100))
+        }
     });
     let mut conf = Conf::for_upstream(upstream.address).limited(&format!("budgets: [{budget}]"));
     conf.providers += &provider(

@@ -94,13 +94,12 @@ fn searching() -> Upstream {
                 "groundingMetadata": searches}],
             "usageMetadata": {"promptTokenCount": 1, "trafficType": "ON_DEMAND_PRIORITY"},
         });
-        match exchange.seen.path.contains("stream") {
-            true => {
-                exchange.stream();
-                exchange.event(&answer.to_string());
-                exchange.end();
-            }
-            false => exchange.json(200, &answer),
+        if exchange.seen.path.contains("stream") {
+            exchange.stream();
+            exchange.event(&answer.to_string());
+            exchange.end();
+        } else {
+            exchange.json(200, &answer)
         }
     })
 }

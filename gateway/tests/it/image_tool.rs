@@ -15,12 +15,13 @@ fn start() -> (Upstream, Node) {
         let picture = json!({"image_gen": {"input_tokens": 0, "output_tokens": 1000}});
         let svg = exchange.seen.json().to_string().contains("svg");
         let svg = svg.then(|| json!({"model": "dear", "input_tokens": 0, "output_tokens": 1000}));
-        let answer = match exchange.seen.path.contains("images") {
-            true => json!({"usage": picture["image_gen"], "svg_usage": svg}),
-            false => json!({
+        let answer = if exchange.seen.path.contains("images") {
+            json!({"usage": picture["image_gen"], "svg_usage": svg})
+        } else {
+            json!({
                 "service_tier": exchange.seen.json()["service_tier"],
                 "status": "completed", "usage": usage, "tool_usage": picture, "output": [{"svg_usage": svg}],
-            }),
+            })
         };
         exchange.json(200, &answer);
     });

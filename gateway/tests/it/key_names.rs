@@ -58,9 +58,10 @@ fn keys_of_the_file_are_told_apart_at_reloads_and_restarts() {
                 node.process.kill();
             }
             node.write_conf(&conf);
-            match restarts {
-                true => node.start_again(),
-                false => assert_eq!(node.admin("POST", "/api/reload").status(), 200),
+            if restarts {
+                node.start_again()
+            } else {
+                assert_eq!(node.admin("POST", "/api/reload").status(), 200)
             }
         };
         let first = create(&node, KEY);

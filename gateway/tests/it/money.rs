@@ -133,9 +133,10 @@ fn leaving_after_the_head_and_before_any_output_costs_the_prompt() {
     ];
     for (what, ask) in asks {
         let upstream = Upstream::start(move |exchange| {
-            match exchange.seen.json()["stream"] == true {
-                true => exchange.stream(),
-                false => drop(exchange.raw(unary)),
+            if exchange.seen.json()["stream"] == true {
+                exchange.stream();
+            } else {
+                exchange.raw(unary);
             }
             exchange.left_within(LONG);
         });

@@ -30,9 +30,10 @@ pub fn provider(done: &Arc<AtomicBool>) -> Upstream {
         let body = match (&*seen.method, path) {
             ("POST", "/responses") => {
                 let id = format!("resp_{}", exchange.number);
-                match seen.json()["background"] == true {
-                    true => response(&id, "queued", Value::Null),
-                    false => response(&id, "completed", usage.clone()),
+                if seen.json()["background"] == true {
+                    response(&id, "queued", Value::Null)
+                } else {
+                    response(&id, "completed", usage.clone())
                 }
             }
             ("POST", "/conversations") => json!({"id": "conv_1", "object": "conversation"}),

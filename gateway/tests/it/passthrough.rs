@@ -415,9 +415,12 @@ fn a_base_url_works_with_and_without_its_version() {
             ["/openai", "/openai/", "/openai/v1", "/openai/v1/"],
         ),
     ] {
-        let upstream = Upstream::start(move |exchange| match exchange.seen.path == served {
-            true => exchange.json(200, &chat_completion("pong", 1, 1)),
-            false => exchange.fail(404, &[]),
+        let upstream = Upstream::start(move |exchange| {
+            if exchange.seen.path == served {
+                exchange.json(200, &chat_completion("pong", 1, 1))
+            } else {
+                exchange.fail(404, &[])
+            }
         });
         for base in bases {
             let mut conf = Conf::for_upstream(upstream.address);

@@ -165,9 +165,10 @@ fn the_matrix_knows_each_described_path() {
     let paths = description["paths"].as_object().expect("paths");
     let known: Vec<String> = matrix().into_iter().map(|(_, path, _)| path).collect();
     for path in paths.keys() {
-        let full = match path.starts_with("/api/") {
-            true => path.clone(),
-            false => format!("/api{path}"),
+        let full = if path.starts_with("/api/") {
+            path.clone()
+        } else {
+            format!("/api{path}")
         };
         let first = full.split('/').nth(2).expect("a resource");
         let found = known

@@ -246,9 +246,12 @@ fn walk(case: &Case) {
         let what = format!("{scope} {}", case.unit);
         let upstreams = [answering(), answering(), answering()];
         let addresses = [0, 1, 2].map(|n: usize| upstreams[n].address);
-        let limited = |found: &str| match found == scope {
-            true => (case.rate_limit.to_owned(), case.budget.to_owned()),
-            false => Default::default(),
+        let limited = |found: &str| {
+            if found == scope {
+                (case.rate_limit.to_owned(), case.budget.to_owned())
+            } else {
+                Default::default()
+            }
         };
         let node = Node::start(&ladder(addresses, &limited));
         for _ in 0..2 {
@@ -342,9 +345,12 @@ fn concurrency_limits_hold_at_every_scope() {
         let gate = Gate::default();
         let upstreams = [gate.upstream(700, 300), answering(), answering()];
         let addresses = [0, 1, 2].map(|n: usize| upstreams[n].address);
-        let limited = |found: &str| match found == scope {
-            true => (case.rate_limit.to_owned(), String::new()),
-            false => Default::default(),
+        let limited = |found: &str| {
+            if found == scope {
+                (case.rate_limit.to_owned(), String::new())
+            } else {
+                Default::default()
+            }
         };
         let node = Arc::new(Node::start(&ladder(addresses, &limited)));
         let held: Vec<_> = (0..2)
@@ -364,13 +370,14 @@ fn concurrency_limits_hold_at_every_scope() {
             "{scope}: a refusal took something"
         );
         let elsewhere = node.ask(&ask("any", 50));
-        match index < COMMON {
-            true => says_so(case, scope, &elsewhere),
-            false => assert_eq!(
+        if index < COMMON {
+            says_so(case, scope, &elsewhere)
+        } else {
+            assert_eq!(
                 (elsewhere.status(), upstreams[1].count()),
                 (200, 1),
                 "{scope}"
-            ),
+            )
         }
         gate.open();
         for thread in held {

@@ -25,9 +25,10 @@ impl Objects {
             return response;
         }
         let id = response["id"].as_str().unwrap_or_default().to_owned();
-        let sent = match background {
-            true => running(&response, "queued"),
-            false => response.clone(),
+        let sent = if background {
+            running(&response, "queued")
+        } else {
+            response.clone()
         };
         let mut kept = self
             .responses

@@ -287,17 +287,17 @@ fn refusal(
     };
     let spare = amount.checked_sub(taken.saturating_add(needed));
     let node_refusal = spare.and_then(|_| limit.counter().node_refusal(limit.bound(now)));
-    let retry_after = match node_refusal.is_some() {
-        true => TEMPORARY_RETRY,
-        false => {
-            let wanted = least.min(limit.ceiling(now)).max(1);
-            limit.counter().retry_after(wanted, limit.bound(now), now)
-        }
+    let retry_after = if node_refusal.is_some() {
+        TEMPORARY_RETRY
+    } else {
+        let wanted = least.min(limit.ceiling(now)).max(1);
+        limit.counter().retry_after(wanted, limit.bound(now), now)
     };
     // The likely use may fit already, while the request still has to wait for others to end.
-    let retry_after = match requested > least && level.reserved > 0 {
-        true => retry_after.max(TEMPORARY_RETRY),
-        false => retry_after,
+    let retry_after = if requested > least && level.reserved > 0 {
+        retry_after.max(TEMPORARY_RETRY)
+    } else {
+        retry_after
     };
     Rejection {
         kind,

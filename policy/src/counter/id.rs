@@ -82,9 +82,10 @@ impl CounterId {
     /// The oldest epoch that counts at `now`.
     #[must_use]
     pub fn oldest_epoch(&self, now: Timestamp) -> i64 {
-        match self.length().is_some() && self.slides() {
-            true => self.epoch(now) - sliding::PREVIOUS,
-            false => self.epoch(now),
+        if self.length().is_some() && self.slides() {
+            self.epoch(now) - sliding::PREVIOUS
+        } else {
+            self.epoch(now)
         }
     }
 

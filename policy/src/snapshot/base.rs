@@ -165,17 +165,19 @@ fn scopes_by_model(models: &[Model], scopes: &[Arc<Scope>]) -> Vec<Vec<Arc<Scope
             .filter(|scope| names.contains(&&*scope.entity));
         named.cloned().collect()
     };
-    match scopes.is_empty() {
-        true => Vec::new(),
-        false => models.iter().map(of_model).collect(),
+    if scopes.is_empty() {
+        Vec::new()
+    } else {
+        models.iter().map(of_model).collect()
     }
 }
 
 fn nearness(region: Option<&Arc<str>>, providers: &[Provider]) -> Vec<Nearness> {
     let of = |provider: &Provider| Nearness::between(region, provider.region.as_ref());
     let all: Vec<Nearness> = providers.iter().map(of).collect();
-    match all.iter().all(|one| *one == Nearness::Anywhere) {
-        true => Vec::new(),
-        false => all,
+    if all.iter().all(|one| *one == Nearness::Anywhere) {
+        Vec::new()
+    } else {
+        all
     }
 }

@@ -100,9 +100,10 @@ pub fn weight(frame: &wire::Frame) -> usize {
 
 /// Returns an error if `list` has more than `most` items.
 fn few<T>(list: Vec<T>, most: usize, what: &'static str) -> Result<Vec<T>, FrameError> {
-    match list.len() > most {
-        true => Err(FrameError::Many(what)),
-        false => Ok(list),
+    if list.len() > most {
+        Err(FrameError::Many(what))
+    } else {
+        Ok(list)
     }
 }
 

@@ -146,17 +146,19 @@ impl ClockSync {
         let before = self.offset_ms();
         let is_past =
             self.target_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS) < self.least_start_ms;
-        let target_ms = match self.may_step && is_past {
-            true => self.least_start_ms,
-            false => self.target_ms,
+        let target_ms = if self.may_step && is_past {
+            self.least_start_ms
+        } else {
+            self.target_ms
         };
         let left = target_ms
             .saturating_mul(1_000)
             .saturating_sub(self.offset_us);
         let most = i64::try_from(passed.as_micros()).unwrap_or(i64::MAX) / CREEP_PARTS;
-        self.offset_us += match self.may_step || left >= LEAP_MS * 1_000 {
-            true => left,
-            false => left.clamp(-most, most),
+        self.offset_us += if self.may_step || left >= LEAP_MS * 1_000 {
+            left
+        } else {
+            left.clamp(-most, most)
         };
         let moved = self.offset_ms() - before;
         if let Some(last) = &mut self.last {

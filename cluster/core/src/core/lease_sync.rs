@@ -31,9 +31,10 @@ impl Core {
         if !changed.is_empty() {
             self.on_lease_input(LeaseInput::Changed(changed), now);
         }
-        match self.leases.is_idle() {
-            true => self.refresh_fleet(IDLE_FLEET_AGE, now),
-            false => self.refresh_fleet(FLEET_AGE, now),
+        if self.leases.is_idle() {
+            self.refresh_fleet(IDLE_FLEET_AGE, now)
+        } else {
+            self.refresh_fleet(FLEET_AGE, now)
         }
         self.leases.tick(&self.counter_sync, now);
         self.apply_lease_effects();

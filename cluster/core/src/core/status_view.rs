@@ -225,9 +225,10 @@ impl Core {
         }
         if let Some(duplicate) = self.local.membership.duplicate_identity() {
             let at = duplicate.addr;
-            reasons.push(match duplicate.is_first {
-                true => DegradedReason::KeyTaken { at },
-                false => DegradedReason::KeyShared { at },
+            reasons.push(if duplicate.is_first {
+                DegradedReason::KeyTaken { at }
+            } else {
+                DegradedReason::KeyShared { at }
             });
         }
         if !self.partition.all_reachable() {

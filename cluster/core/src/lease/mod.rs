@@ -424,9 +424,10 @@ impl Leases {
             && self.router.stalled_for(now.mono) > self.config.timeout / 2;
         if std::mem::replace(&mut self.is_suspended, is_suspended) != is_suspended {
             self.table.suspend_leases(is_suspended);
-            match is_suspended {
-                true => tracing::warn!("cannot get leases: strict limits are eventual for now"),
-                false => tracing::info!("strict limits are leased again"),
+            if is_suspended {
+                tracing::warn!("cannot get leases: strict limits are eventual for now")
+            } else {
+                tracing::info!("strict limits are leased again")
             }
         }
     }

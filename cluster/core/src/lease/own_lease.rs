@@ -169,9 +169,10 @@ impl OwnLease {
         let is_valid = before.period == period && before.limit <= self.limit();
         let used = counter.in_window(&settled, now.wall);
         let used = used.saturating_sub(counter.in_window(&before.settled, now.wall));
-        let left = match is_valid && now.wall < before.until {
-            true => before.amount.saturating_sub(used),
-            false => 0,
+        let left = if is_valid && now.wall < before.until {
+            before.amount.saturating_sub(used)
+        } else {
+            0
         };
         let wanted = counter.usage_beyond(&settled, now.wall);
         self.lease = Lease {
@@ -229,10 +230,11 @@ impl OwnLease {
         } else {
             most - most / 4
         };
-        let unused = match self.is_contended(now) {
+        let unused = if self.is_contended(now) {
             // Otherwise each of two nodes could keep a part of what either of them needs.
-            true => self.waiters.woken(),
-            false => most.saturating_add(waiting),
+            self.waiters.woken()
+        } else {
+            most.saturating_add(waiting)
         };
         let mut claim = self.shrink(unused, holder, now);
         let (retained, held) = (claim.leased, self.in_use(now));
@@ -242,9 +244,10 @@ impl OwnLease {
             .saturating_mul(RENEW_INTERVAL.as_secs());
         let minimum_spare = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
         let needed = held.saturating_add(waiting);
-        let spare = match self.is_contended(now) {
-            true => 0,
-            false => (until_renewal / seconds).saturating_add(needed.max(minimum_spare)),
+        let spare = if self.is_contended(now) {
+            0
+        } else {
+            (until_renewal / seconds).saturating_add(needed.max(minimum_spare))
         };
         claim.leased = needed.saturating_add(spare.min(most)).max(retained);
         let (limit, until) = (self.limit(), now.wall.plus(LEASE_VALIDITY));
@@ -259,9 +262,10 @@ impl OwnLease {
                 .saturating_add(counter.faded_remote_usage(now.wall))
                 .saturating_sub(counter.in_window(&claim.settled, now.wall)),
             nodes,
-            epochs: match id.slides() {
-                true => id.oldest_epoch(now.wall)..=id.epoch(latest),
-                false => claim.period..=claim.period,
+            epochs: if id.slides() {
+                id.oldest_epoch(now.wall)..=id.epoch(latest)
+            } else {
+                claim.period..=claim.period
             },
             claim,
         };

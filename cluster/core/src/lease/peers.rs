@@ -88,9 +88,10 @@ impl Leases {
             round: poll.round,
             ledger: self.ledger.view_of(decided, now.wall),
             claims,
-            members: match is_without_store {
-                true => self.router.members(),
-                false => Vec::new(),
+            members: if is_without_store {
+                self.router.members()
+            } else {
+                Vec::new()
             },
         };
         self.send(from, reply);

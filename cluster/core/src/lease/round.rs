@@ -73,9 +73,10 @@ impl Round {
 impl Leases {
     /// Begins the next round, if one is due.
     pub(super) fn begin_round(&mut self, usage: &dyn KnownUsage, now: Now) {
-        let interval = match self.own.len() < MANY_LEASES {
-            true => URGENT_INTERVAL,
-            false => MEAN_ROUND_INTERVAL,
+        let interval = if self.own.len() < MANY_LEASES {
+            URGENT_INTERVAL
+        } else {
+            MEAN_ROUND_INTERVAL
         };
         let is_regular =
             now.mono >= self.last_round + MEAN_ROUND_INTERVAL && now.mono >= self.paced_until;
@@ -201,12 +202,13 @@ impl Leases {
         }
         if round.route == Route::Peers {
             let named = std::mem::take(&mut round.named).into_iter().collect();
-            return match self
+            return if self
                 .router
                 .confirm(&round.poll.asked, named, round.has_ledger, now.mono)
             {
-                true => self.finish(&round, None, usage, now),
-                false => self.abandon(round, now),
+                self.finish(&round, None, usage, now)
+            } else {
+                self.abandon(round, now)
             };
         }
         let requests = self.requests(&round.counters, now);

@@ -93,9 +93,10 @@ impl Router {
 
     /// Returns the names of all nodes that may be alive; none if this process cannot know them.
     pub(super) fn members(&self) -> Vec<String> {
-        match self.fleet.is_complete || !self.inherited.is_empty() {
-            true => self.fleet.members.union(&self.inherited).cloned().collect(),
-            false => Vec::new(),
+        if self.fleet.is_complete || !self.inherited.is_empty() {
+            self.fleet.members.union(&self.inherited).cloned().collect()
+        } else {
+            Vec::new()
         }
     }
 

@@ -154,9 +154,12 @@ impl LimitAccount {
     pub(super) fn total_by(&self, now: Timestamp, wall: impl Fn(usize) -> Timestamp) -> u64 {
         let counted = self.by_node.iter();
         counted
-            .filter(|((node, epoch), _)| match self.id.slides() {
-                true => self.counts(*epoch, now.max(wall(*node))),
-                false => *epoch == self.id.epoch(now),
+            .filter(|((node, epoch), _)| {
+                if self.id.slides() {
+                    self.counts(*epoch, now.max(wall(*node)))
+                } else {
+                    *epoch == self.id.epoch(now)
+                }
             })
             .map(|(_, amount)| amount)
             .sum()

@@ -206,9 +206,10 @@ impl Load {
 
     /// The node that the next request goes to.
     pub(super) fn node(&self, nodes: usize, rng: &mut SimRng) -> usize {
-        match self.skewed && rng.gen_bool(0.5) {
-            true => 0,
-            false => rng.index(nodes.min(self.busy)),
+        if self.skewed && rng.gen_bool(0.5) {
+            0
+        } else {
+            rng.index(nodes.min(self.busy))
         }
     }
 }
@@ -248,9 +249,10 @@ impl LimitSpec {
 
     /// What a request holds of it.
     pub(super) fn held(&self, request: &Request) -> u64 {
-        self.requested(match self.is_strict() {
-            true => request.most,
-            false => request.predicted,
+        self.requested(if self.is_strict() {
+            request.most
+        } else {
+            request.predicted
         })
     }
 

@@ -43,9 +43,10 @@ pub(super) fn finish(mut world: World) -> Result<Report, String> {
     world.heal();
     world.run_until(world.scenario.idle_at);
     await_returned_leases(&mut world);
-    let mut report = match world.scenario.judges_recovery {
-        true => recover(&mut world),
-        false => Report::default(),
+    let mut report = if world.scenario.judges_recovery {
+        recover(&mut world)
+    } else {
+        Report::default()
     };
     report.trace = world.trace;
     report.events = world.events;

@@ -423,9 +423,12 @@ fn random_clock(rng: &mut SimRng) -> (i64, i64) {
 fn random_distances(rng: &mut SimRng, nodes: usize) -> Vec<Duration> {
     let far = rng.gen_bool(0.3);
     (0..nodes)
-        .map(|_| match far && rng.gen_bool(0.3) {
-            true => Duration::from_millis(rng.between(5, 50)),
-            false => Duration::ZERO,
+        .map(|_| {
+            if far && rng.gen_bool(0.3) {
+                Duration::from_millis(rng.between(5, 50))
+            } else {
+                Duration::ZERO
+            }
         })
         .collect()
 }

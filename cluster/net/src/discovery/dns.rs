@@ -48,9 +48,10 @@ pub(super) async fn look(
     loop {
         let mut results = Vec::new();
         for name in names {
-            results.push(match name.starts_with('_') {
-                true => services(&resolver, name).await,
-                false => addresses(&resolver, name, port).await,
+            results.push(if name.starts_with('_') {
+                services(&resolver, name).await
+            } else {
+                addresses(&resolver, name, port).await
             });
         }
         let found = merge(results, Instant::now() + LONGEST)?;

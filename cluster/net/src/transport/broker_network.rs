@@ -163,9 +163,10 @@ impl BrokerNetwork {
             let Err(error) = ended else {
                 continue;
             };
-            match std::mem::replace(&mut failing, true) {
-                false => tracing::warn!(broker, %error, "not attached to the broker: trying again"),
-                true => tracing::debug!(broker, %error, "cannot attach to the broker"),
+            if std::mem::replace(&mut failing, true) {
+                tracing::debug!(broker, %error, "cannot attach to the broker")
+            } else {
+                tracing::warn!(broker, %error, "not attached to the broker: trying again")
             }
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
             pause = LONGEST_PAUSE.min(pause * 2);

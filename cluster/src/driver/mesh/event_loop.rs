@@ -374,9 +374,10 @@ impl EventLoop {
             } if self.links.is_open(link) => {
                 let quiet = is_quiet(&frame);
                 let input = Input::Frame { link, node, frame };
-                match quiet {
-                    true => self.apply_input_quietly(input),
-                    false => self.apply_input(input),
+                if quiet {
+                    self.apply_input_quietly(input)
+                } else {
+                    self.apply_input(input)
                 }
             }
             LinkEvent::Frame { .. } => {}

@@ -93,9 +93,10 @@ impl Seeds {
             closed: BTreeSet::new(),
             missing_since: None,
             has_warned: false,
-            most_others: RecentMaximum::new(match discovers {
-                true => config.forget_after,
-                false => Duration::MAX,
+            most_others: RecentMaximum::new(if discovers {
+                config.forget_after
+            } else {
+                Duration::MAX
             }),
         }
     }

@@ -257,9 +257,10 @@ impl LastGoodFile {
             let _ = file.set_len(len);
             return Err(error);
         }
-        match is_new {
-            true => sync_dir(&self.folder),
-            false => Ok(()),
+        if is_new {
+            sync_dir(&self.folder)
+        } else {
+            Ok(())
         }
     }
 

@@ -127,9 +127,10 @@ struct World {
 
 impl World {
     fn process(&mut self, new: bool) -> Option<&mut Process> {
-        match new {
-            true => self.new.as_mut(),
-            false => self.old.as_mut(),
+        if new {
+            self.new.as_mut()
+        } else {
+            self.old.as_mut()
         }
     }
 

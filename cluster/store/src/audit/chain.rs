@@ -74,11 +74,12 @@ pub(crate) fn verify_tail(
         }
         _ => false,
     };
-    match whole {
-        true => Ok(()),
-        false => Err(StoreError::AuditBroken {
+    if whole {
+        Ok(())
+    } else {
+        Err(StoreError::AuditBroken {
             seq: head.map_or(0, |head| head.seq),
-        }),
+        })
     }
 }
 

@@ -155,23 +155,23 @@ impl ClusterStore for MemoryStore {
 
     fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
         let mut tables = self.tables();
-        match tables.holds(sealing) {
-            true => {
-                let latest = Timestamp(OWN_CLOCK.0 - SEAL_AFTER_MS);
-                Ok(tables.seal(WindowSealRequest {
-                    before: sealing.before.min(latest),
-                    ..sealing
-                }))
-            }
-            false => Ok(STALE),
+        if tables.holds(sealing) {
+            let latest = Timestamp(OWN_CLOCK.0 - SEAL_AFTER_MS);
+            Ok(tables.seal(WindowSealRequest {
+                before: sealing.before.min(latest),
+                ..sealing
+            }))
+        } else {
+            Ok(STALE)
         }
     }
 
     fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
         let mut tables = self.tables();
-        match tables.holds(sealing) {
-            true => Ok(tables.purge_sealed(sealing)),
-            false => Ok(STALE),
+        if tables.holds(sealing) {
+            Ok(tables.purge_sealed(sealing))
+        } else {
+            Ok(STALE)
         }
     }
 }

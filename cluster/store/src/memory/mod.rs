@@ -155,9 +155,10 @@ impl Store for MemoryStore {
                     watcher: origin.node,
                     watched_until: Instant::now() + JOB_LEASE,
                 };
-                match state.deleted {
-                    true => drop(tables.objects.remove(&key)),
-                    false => drop(tables.objects.insert(key, kept)),
+                if state.deleted {
+                    drop(tables.objects.remove(&key))
+                } else {
+                    drop(tables.objects.insert(key, kept))
                 }
             }
             fresh += 1;
@@ -169,12 +170,13 @@ impl Store for MemoryStore {
         let tables = self.tables();
         let by_origin = tables.live_cells(loading.now);
         Ok(LoadedCells {
-            by_origin: match loading.per_origin {
-                true => by_origin,
-                false => sums(&by_origin)
+            by_origin: if loading.per_origin {
+                by_origin
+            } else {
+                sums(&by_origin)
                     .into_iter()
                     .map(|cell| (ALL_ORIGINS, cell))
-                    .collect(),
+                    .collect()
             },
             position: RecordPosition(tables.order.len() as i64),
         })

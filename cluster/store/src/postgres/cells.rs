@@ -334,14 +334,13 @@ impl<'a> ReportedCells<'a> {
 /// Truncates a name that is too long for an index. The counter then restarts with the process,
 /// because it is not found under that name, but no batch fails.
 pub(super) fn counter_name(counter: &str) -> Cow<'_, str> {
-    match counter.len() > COUNTER_BYTES {
-        true => {
-            tracing::warn!(
-                bytes = counter.len(),
-                "counter name is too long for the store"
-            );
-            clean(&counter[..counter.floor_char_boundary(COUNTER_BYTES)])
-        }
-        false => clean(counter),
+    if counter.len() > COUNTER_BYTES {
+        tracing::warn!(
+            bytes = counter.len(),
+            "counter name is too long for the store"
+        );
+        clean(&counter[..counter.floor_char_boundary(COUNTER_BYTES)])
+    } else {
+        clean(counter)
     }
 }

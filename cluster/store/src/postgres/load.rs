@@ -54,13 +54,14 @@ pub(super) async fn load(
         loading.tailed_origin.map(origin_id::derive),
     );
     let parameters: [&(dyn ToSql + Sync); 2] = [&now, &tailed];
-    let (select, parameters, read): (_, _, ReadRow) = match loading.per_origin {
-        true => (SELECT_CELLS, &parameters[..], |row| {
+    let (select, parameters, read): (_, _, ReadRow) = if loading.per_origin {
+        (SELECT_CELLS, &parameters[..], |row| {
             Ok((origin(row)?, cell(row)?))
-        }),
-        false => (SELECT_SUMS, &parameters[..1], |row| {
+        })
+    } else {
+        (SELECT_SUMS, &parameters[..1], |row| {
             Ok((ALL_ORIGINS, cell(row)?))
-        }),
+        })
     };
     let select = transaction.prepare_cached(select).await?;
     let portal = transaction.bind(&select, parameters).await?;

@@ -152,9 +152,10 @@ pub(super) async fn list(
     client: &mut Client,
     query: ObjectQuery<'_>,
 ) -> QueryResult<Vec<StoredObject>> {
-    let select = match query.oldest_first {
-        true => SELECT_OLDEST,
-        false => SELECT_NEWEST,
+    let select = if query.oldest_first {
+        SELECT_OLDEST
+    } else {
+        SELECT_NEWEST
     };
     let select = client.prepare_cached(select).await?;
     let after = query.after.map(clean);

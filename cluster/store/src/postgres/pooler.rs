@@ -66,11 +66,12 @@ pub(super) fn classify(error: tokio_postgres::Error) -> Result<StoreError, tokio
         SqlState::INVALID_SQL_STATEMENT_NAME,
         SqlState::DUPLICATE_PSTATEMENT,
     ];
-    match error.code().is_some_and(|code| lost.contains(code)) {
-        true => Ok(StoreError::TransactionPooler {
+    if error.code().is_some_and(|code| lost.contains(code)) {
+        Ok(StoreError::TransactionPooler {
             reason: DatabaseError::from(error).to_string(),
-        }),
-        false => Err(error),
+        })
+    } else {
+        Err(error)
     }
 }
 

@@ -62,9 +62,10 @@ pub(super) async fn begin_snapshot<'a>(
 
 /// Replaces NUL characters. Postgres rejects them, and one would fail its batch on every retry.
 pub(super) fn clean(text: &str) -> Cow<'_, str> {
-    match text.contains('\0') {
-        true => text.replace('\0', "\u{fffd}").into(),
-        false => text.into(),
+    if text.contains('\0') {
+        text.replace('\0', "\u{fffd}").into()
+    } else {
+        text.into()
     }
 }
 

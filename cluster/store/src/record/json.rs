@@ -19,9 +19,10 @@ pub fn append(record: &UsageRecord, to: &mut Vec<u8>) {
     optional(to, b",\"provider\":", record.provider.as_deref());
     optional(to, b",\"credential\":", record.credential.as_deref());
     text(to, b",\"endpoint\":", &record.endpoint);
-    to.extend_from_slice(match record.stream {
-        true => b",\"stream\":true",
-        false => b",\"stream\":false",
+    to.extend_from_slice(if record.stream {
+        b",\"stream\":true"
+    } else {
+        b",\"stream\":false"
     });
     number(to, b",\"usage\":{\"input\":", record.usage.input);
     number(to, b",\"cache_read\":", record.usage.cache_read);

@@ -242,9 +242,10 @@ pub(super) fn load(
     let transaction = reader.transaction()?;
     let position = transaction.query_row(SELECT_POSITION, [], |row| row.get(0))?;
     Ok(LoadedCells {
-        by_origin: match loading.per_origin {
-            true => by_origin(&transaction, loading.now)?,
-            false => summed(&transaction, loading.now)?,
+        by_origin: if loading.per_origin {
+            by_origin(&transaction, loading.now)?
+        } else {
+            summed(&transaction, loading.now)?
         },
         position: RecordPosition(position),
     })

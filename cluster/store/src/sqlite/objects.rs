@@ -113,9 +113,10 @@ pub(super) fn list(
     reader: &Connection,
     query: ObjectQuery<'_>,
 ) -> rusqlite::Result<Vec<StoredObject>> {
-    let mut select = reader.prepare_cached(match query.oldest_first {
-        true => SELECT_OLDEST,
-        false => SELECT_NEWEST,
+    let mut select = reader.prepare_cached(if query.oldest_first {
+        SELECT_OLDEST
+    } else {
+        SELECT_NEWEST
     })?;
     let parameters = params![query.owner, query.kind, query.after, query.limit];
     select.query_map(parameters, read)?.collect()

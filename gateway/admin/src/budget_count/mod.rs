@@ -218,9 +218,10 @@ impl BudgetCounter {
         }
         let json = self.list(&live, &ChangedPart::All).to_json();
         let written = json.map_err(std::io::Error::from).and_then(|json| {
-            match std::fs::read(&self.path).is_ok_and(|known| known == json) {
-                true => Ok(()),
-                false => durable_file::replace_shared_file(&self.path, &json),
+            if std::fs::read(&self.path).is_ok_and(|known| known == json) {
+                Ok(())
+            } else {
+                durable_file::replace_shared_file(&self.path, &json)
             }
         });
         match written {

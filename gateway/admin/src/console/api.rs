@@ -153,9 +153,10 @@ impl Api {
         path: &str,
     ) -> Result<T, ApiRefusal> {
         let message = "Usage figures are unavailable until the database is back.";
-        match status.has_store {
-            true => self.get(path).await,
-            false => Err(self.refusal(StatusCode::SERVICE_UNAVAILABLE, vec![message.to_owned()])),
+        if status.has_store {
+            self.get(path).await
+        } else {
+            Err(self.refusal(StatusCode::SERVICE_UNAVAILABLE, vec![message.to_owned()]))
         }
     }
 

@@ -91,9 +91,10 @@ pub(super) fn link(api: &Api, kind: &str, name: &str) -> Markup {
     }
     let resource =
         gateway_config::EntityKind::from_path(kind).map_or(kind, |it| it.resource().as_str());
-    match !name.is_empty() && api.me.may(&format!("{resource}:read")) {
-        true => html! { a href=(entity_url(kind, name)) { (name) } },
-        false => name.render(),
+    if !name.is_empty() && api.me.may(&format!("{resource}:read")) {
+        html! { a href=(entity_url(kind, name)) { (name) } }
+    } else {
+        name.render()
     }
 }
 

@@ -203,9 +203,10 @@ pub(crate) async fn replace(
         })
         .await?
         .map_err(|refusal| condition.explain(refusal))?;
-    let status = match written.created {
-        true => StatusCode::CREATED,
-        false => StatusCode::OK,
+    let status = if written.created {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
     };
     warnings.extend(effect_warnings(&shared, &caller, before, &written).await);
     Ok(answer(&shared, written, status, &warnings).await)

@@ -28,9 +28,10 @@ pub(super) fn tag(shown: &EntityView) -> HeaderValue {
 
 impl Precondition {
     pub(super) fn from_headers(headers: &HeaderMap) -> Result<Self, ApiError> {
-        let any_of = match headers.contains_key(header::IF_MATCH) {
-            true => Some(tags(headers)?),
-            false => None,
+        let any_of = if headers.contains_key(header::IF_MATCH) {
+            Some(tags(headers)?)
+        } else {
+            None
         };
         let absent = match headers.get(header::IF_NONE_MATCH) {
             None => false,
@@ -61,9 +62,10 @@ impl Precondition {
             (Some(found), Some(tags)) => {
                 let tag = tag(found);
                 let is_one = |one: &String| one == "*" || one.as_bytes() == tag.as_bytes();
-                match tags.iter().any(is_one) {
-                    true => Ok(()),
-                    false => Err(stale(Some(found.revision))),
+                if tags.iter().any(is_one) {
+                    Ok(())
+                } else {
+                    Err(stale(Some(found.revision)))
                 }
             }
             _ => Ok(()),

@@ -108,9 +108,10 @@ pub(crate) async fn show(
 /// Returns an error if the filter names nothing, so that a wrong name does not pass an audit.
 fn check_exists(shared: &AdminContext, filter: &CounterFilter) -> Result<(), ApiError> {
     let live = shared.state.live.load();
-    match live::exists(&live.policy, filter, shared.state.clock.now()) {
-        true => Ok(()),
-        false => Err(ApiError::not_found("no such limit, virtual key or team")),
+    if live::exists(&live.policy, filter, shared.state.clock.now()) {
+        Ok(())
+    } else {
+        Err(ApiError::not_found("no such limit, virtual key or team"))
     }
 }
 
@@ -277,9 +278,10 @@ impl Comparison<'_> {
         });
         let was_removed = removed_before.is_some_and(|before| before > period.from)
             && oldest.is_none_or(|oldest| oldest > period.from);
-        let missing_records = match was_removed {
-            true => Some(MissingRecords::Removed),
-            false => (!self.stored.has_read(period)).then_some(MissingRecords::Unread),
+        let missing_records = if was_removed {
+            Some(MissingRecords::Removed)
+        } else {
+            (!self.stored.has_read(period)).then_some(MissingRecords::Unread)
         };
         CounterFacts {
             recorded: self.nodes.by_name(&usage.recorded),

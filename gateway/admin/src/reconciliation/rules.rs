@@ -90,9 +90,10 @@ pub(super) fn explain(facts: &CounterFacts) -> Vec<Difference> {
     let mut differences = Vec::new();
     compare_records(facts, &mut differences);
     for (node, amount) in &facts.unstored {
-        let reason = match facts.gone.contains(node) {
-            true => Reason::NodeGone,
-            false => Reason::NotStored,
+        let reason = if facts.gone.contains(node) {
+            Reason::NodeGone
+        } else {
+            Reason::NotStored
         };
         differences.push(Difference::new(reason, node, *amount));
     }
@@ -108,17 +109,17 @@ pub(super) fn explain(facts: &CounterFacts) -> Vec<Difference> {
 /// are equal unless records or totals were removed.
 fn compare_records(facts: &CounterFacts, differences: &mut Vec<Difference>) {
     let is_merged = facts.sealed.is_some() || facts.stored.contains_key(NO_NODE);
-    let nodes: BTreeSet<&str> = match is_merged {
-        true => BTreeSet::from([NO_NODE]),
-        false => {
-            let nodes = facts.recorded.keys().chain(facts.stored.keys());
-            nodes.map(String::as_str).collect()
-        }
+    let nodes: BTreeSet<&str> = if is_merged {
+        BTreeSet::from([NO_NODE])
+    } else {
+        let nodes = facts.recorded.keys().chain(facts.stored.keys());
+        nodes.map(String::as_str).collect()
     };
     for node in nodes {
-        let (recorded, total) = match is_merged {
-            true => (sum(&facts.recorded), facts.total()),
-            false => (amount(&facts.recorded, node), amount(&facts.stored, node)),
+        let (recorded, total) = if is_merged {
+            (sum(&facts.recorded), facts.total())
+        } else {
+            (amount(&facts.recorded, node), amount(&facts.stored, node))
         };
         let reason = match (recorded < total, facts.missing_records) {
             (true, Some(MissingRecords::Removed)) => Reason::RecordsRemoved,
@@ -140,9 +141,10 @@ fn compare_live(facts: &CounterFacts, live: LiveFacts, differences: &mut Vec<Dif
     let overdue = live.before.unwrap_or_default().saturating_sub(counted);
     let overdue = overdue.min(more);
     add(Reason::Recent, more - overdue);
-    match facts.is_store_behind {
-        true => add(Reason::NotStored, overdue),
-        false => add(Reason::StoreTooSmall, overdue),
+    if facts.is_store_behind {
+        add(Reason::NotStored, overdue)
+    } else {
+        add(Reason::StoreTooSmall, overdue)
     }
     let less = counted.saturating_sub(live.used);
     match () {

@@ -71,11 +71,12 @@ impl Ledger {
             let place = place.clone();
             return Err(EntityWriteError::FileOwned { place });
         }
-        match expected.is_some_and(|expected| expected != found.revision) {
-            true => Err(EntityWriteError::Stale {
+        if expected.is_some_and(|expected| expected != found.revision) {
+            Err(EntityWriteError::Stale {
                 found: Some(found.revision),
-            }),
-            false => Ok(found),
+            })
+        } else {
+            Ok(found)
         }
     }
 
@@ -106,9 +107,10 @@ impl Ledger {
 
     fn store(&self) -> Result<(), EntityWriteError> {
         drop(self.slow.lock().expect("no panic holds it"));
-        match self.away.load(Ordering::Relaxed) {
-            true => Err(EntityWriteError::Store("the store is away".to_owned())),
-            false => Ok(()),
+        if self.away.load(Ordering::Relaxed) {
+            Err(EntityWriteError::Store("the store is away".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

@@ -272,12 +272,13 @@ impl World {
             readiness: Arc::clone(&readiness),
             reload: Arc::new(move || {
                 let problems = refused.lock().expect("no panic holds it").clone();
-                match problems.is_empty() {
-                    true => Ok(crate::ReloadResponse {
+                if problems.is_empty() {
+                    Ok(crate::ReloadResponse {
                         revision: counted.fetch_add(1, Ordering::Relaxed) + 1,
                         warnings: Vec::new(),
-                    }),
-                    false => Err(problems),
+                    })
+                } else {
+                    Err(problems)
                 }
             }),
             store_status: Arc::new(move || *status.lock().expect("no panic holds it")),

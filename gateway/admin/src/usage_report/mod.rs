@@ -262,9 +262,12 @@ impl Report {
 /// Spreadsheets run texts that begin like this as formulas. An apostrophe makes them texts.
 /// In many countries they also begin a cell at a semicolon.
 fn without_formula(text: &str) -> String {
-    let cell = |cell: &str| match cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']) {
-        true => format!("'{cell}"),
-        false => cell.to_owned(),
+    let cell = |cell: &str| {
+        if cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']) {
+            format!("'{cell}")
+        } else {
+            cell.to_owned()
+        }
     };
     text.split_inclusive(';').map(cell).collect()
 }

@@ -123,8 +123,9 @@ fn print_result(imported: &Imported) -> ExitCode {
     if let Some(why) = imported.unusable {
         print_error(&format!("tyr: the result can serve no request: {why}"));
     }
-    match imported.problems.is_empty() && imported.unusable.is_none() {
-        true => printed,
-        false => ExitCode::FAILURE,
+    if imported.problems.is_empty() && imported.unusable.is_none() {
+        printed
+    } else {
+        ExitCode::FAILURE
     }
 }

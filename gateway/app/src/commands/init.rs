@@ -129,9 +129,10 @@ fn prepare(home: &Path, providers: &[StarterProvider]) -> io::Result<PathBuf> {
         names.join(", "),
         home.display()
     );
-    text += &match is_new {
-        true => starter.request(key.expose()),
-        false => format!("Its virtual key is in {}.\n", key_file.display()),
+    text += &if is_new {
+        starter.request(key.expose())
+    } else {
+        format!("Its virtual key is in {}.\n", key_file.display())
     };
     // Without a reader the node still serves.
     let _ = writeln!(io::stderr().lock(), "{text}");

@@ -59,11 +59,12 @@ impl NodeClient<'_> {
         response: Value,
         for_people: impl FnOnce(T) -> String,
     ) -> Result<String, CommandError> {
-        match self.json {
-            true => Ok(format!("{response:#}\n")),
-            false => Ok(for_people(
+        if self.json {
+            Ok(format!("{response:#}\n"))
+        } else {
+            Ok(for_people(
                 serde_json::from_value(response).map_err(AdminClientError::Unreadable)?,
-            )),
+            ))
         }
     }
 

@@ -47,9 +47,12 @@ pub(super) fn run(command: &PeopleCommand, node: &NodeClient<'_>) -> Result<Stri
         node.api
             .get::<Value>(&format!("/api/people/{}", percent_encoded(name)))
     };
-    let account = |name: &str| match name.contains('/') {
-        true => Ok(name.to_owned()),
-        false => read(name).map(|it| it["account"].as_str().unwrap_or(name).to_owned()),
+    let account = |name: &str| {
+        if name.contains('/') {
+            Ok(name.to_owned())
+        } else {
+            read(name).map(|it| it["account"].as_str().unwrap_or(name).to_owned())
+        }
     };
     match command {
         PeopleCommand::List { team, search } => {

@@ -49,12 +49,13 @@ fn rotated(opened: &OpenedStore) -> Result<String, CommandError> {
          every running node must have this key in `encryption.keys`, or it cannot read them\n",
         first.id()
     );
-    match done.failed.is_empty() {
-        true => Ok(text),
-        false => Err(CommandError::CheckFailed(format!(
+    if done.failed.is_empty() {
+        Ok(text)
+    } else {
+        Err(CommandError::CheckFailed(format!(
             "{text}{}",
             done.failed.join("\n")
-        ))),
+        )))
     }
 }
 

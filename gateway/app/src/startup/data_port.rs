@@ -50,9 +50,10 @@ impl BoundPorts {
             .hub
             .as_ref()
             .map(|hub| bind_shareable(hub.listen, upgrade));
-        let data = match upgrade {
-            true => None,
-            false => Some(DataPorts::reserve(&startup.listen).context("server.listen")?),
+        let data = if upgrade {
+            None
+        } else {
+            Some(DataPorts::reserve(&startup.listen).context("server.listen")?)
         };
         let admin = bind_shareable(startup.admin_listen, upgrade).context("server.admin_listen")?;
         let health = startup

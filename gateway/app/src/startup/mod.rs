@@ -233,9 +233,10 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     server.bootstrap();
     // Sockets of the old process are open already.
     parts.readiness.set_ready(upgrade);
-    let admin = match upgrade {
-        true => catch_up::take_over(&parts, admin_ports, admin_closed)?,
-        false => self::admin::serve(&parts, admin_ports, admin_closed)?,
+    let admin = if upgrade {
+        catch_up::take_over(&parts, admin_ports, admin_closed)?
+    } else {
+        self::admin::serve(&parts, admin_ports, admin_closed)?
     };
     if upgrade || parts.cluster.is_none() {
         open.send_replace(true);

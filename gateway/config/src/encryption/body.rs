@@ -372,9 +372,10 @@ pub fn restore_masked(
             }
         }
     }
-    match unkept.is_empty() {
-        true => Ok(()),
-        false => Err(unkept),
+    if unkept.is_empty() {
+        Ok(())
+    } else {
+        Err(unkept)
     }
 }
 

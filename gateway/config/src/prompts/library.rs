@@ -43,9 +43,10 @@ impl<'a> PromptReference<'a> {
         if name.is_empty() || version.is_empty() || version.contains('@') {
             return Err(malformed());
         }
-        let version = match version.bytes().all(|byte| byte.is_ascii_digit()) {
-            true => PromptVersion::Number(version.parse().map_err(|_| malformed())?),
-            false => PromptVersion::Label(version),
+        let version = if version.bytes().all(|byte| byte.is_ascii_digit()) {
+            PromptVersion::Number(version.parse().map_err(|_| malformed())?)
+        } else {
+            PromptVersion::Label(version)
         };
         Ok(PromptReference { name, version })
     }

@@ -90,9 +90,10 @@ pub(super) fn values<'a>(
             break;
         }
     }
-    match problems.is_empty() {
-        true => Ok(values),
-        false => Err(problems.join(", ").into()),
+    if problems.is_empty() {
+        Ok(values)
+    } else {
+        Err(problems.join(", ").into())
     }
 }
 

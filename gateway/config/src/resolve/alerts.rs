@@ -34,12 +34,11 @@ pub(super) fn alerts(
                 at.key("secret"),
                 SecretContext::new("alert", &entry.name, "secret"),
             );
-            match checks.is_of_api(&at) {
-                true => {
-                    let stored = checks.credential(&at, &it.0, &context);
-                    checks.secret(&at, stored.expose(), LEAST_SECRET)
-                }
-                false => checks.secret(&at, &it.0, LEAST_SECRET),
+            if checks.is_of_api(&at) {
+                let stored = checks.credential(&at, &it.0, &context);
+                checks.secret(&at, stored.expose(), LEAST_SECRET)
+            } else {
+                checks.secret(&at, &it.0, LEAST_SECRET)
             }
         });
         channels.extend(url.map(|url| AlertChannel {
@@ -56,16 +55,17 @@ pub(super) fn alerts(
 }
 
 fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<Uri> {
-    let text = match checks.is_of_api(at) {
-        true => checks
+    let text = if checks.is_of_api(at) {
+        checks
             .credential(
                 at,
                 &entry.webhook.0,
                 &SecretContext::new("alert", &entry.name, "webhook"),
             )
             .expose()
-            .to_owned(),
-        false => checks.read(at, &entry.webhook.0)?,
+            .to_owned()
+    } else {
+        checks.read(at, &entry.webhook.0)?
     };
     // Chats put their secret into the query, which URLs of providers cannot have.
     let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));

@@ -218,9 +218,10 @@ impl AuthSection<'_, '_> {
         let is_fixed = auth.access_key_id.is_some()
             || auth.secret_access_key.is_some()
             || auth.session_token.is_some();
-        let reason = match self.is_of_api {
-            true => NEEDS_SECRET,
-            false => "is required with the other parts of the key",
+        let reason = if self.is_of_api {
+            NEEDS_SECRET
+        } else {
+            "is required with the other parts of the key"
         };
         if is_fixed || self.is_of_api {
             for (field, text) in [
@@ -290,9 +291,10 @@ impl AuthSection<'_, '_> {
         }
         let proof = self.entra_proof(variables);
         let is_foundry = |host: &&str| host.ends_with(".services.ai.azure.com");
-        let scope = match hosts.iter().any(is_foundry) {
-            true => FOUNDRY_SCOPE,
-            false => AZURE_SCOPE,
+        let scope = if hosts.iter().any(is_foundry) {
+            FOUNDRY_SCOPE
+        } else {
+            AZURE_SCOPE
         };
         let scope = auth.scope.clone().unwrap_or_else(|| scope.to_owned());
         let names_application = auth.tenant_id.is_some() || auth.authority_host.is_some();
@@ -429,9 +431,10 @@ impl AuthSection<'_, '_> {
             }
             return Some(GoogleAuth { credentials: None });
         };
-        let document = match self.is_of_api {
-            true => self.secret("credentials", Some(text))?.expose().to_owned(),
-            false => self.checks.read(&self.at.key("credentials"), &text.0)?,
+        let document = if self.is_of_api {
+            self.secret("credentials", Some(text))?.expose().to_owned()
+        } else {
+            self.checks.read(&self.at.key("credentials"), &text.0)?
         };
         let kind = serde_json::from_str::<Value>(&document).ok();
         let kind = kind.as_ref().and_then(|it| it.get("type")?.as_str());
@@ -439,20 +442,18 @@ impl AuthSection<'_, '_> {
             self.problem("credentials", "is not a credentials file of Google Cloud");
             return None;
         }
-        let document = match self.is_of_api {
+        let document = if self.is_of_api {
             // Other types, and further fields, name files and addresses to read.
-            true => {
-                let key = serde_json::from_str::<ServiceAccountKey>(&document).ok();
-                let Some(key) = key.filter(|_| kind == Some("service_account")) else {
-                    let message = "must be the key of a service account";
-                    self.problem("credentials", message);
-                    return None;
-                };
-                let (email, key) = (key.client_email, key.private_key);
-                serde_json::json!({"type": kind, "client_email": email, "private_key": key})
-                    .to_string()
-            }
-            false => document,
+            let key = serde_json::from_str::<ServiceAccountKey>(&document).ok();
+            let Some(key) = key.filter(|_| kind == Some("service_account")) else {
+                let message = "must be the key of a service account";
+                self.problem("credentials", message);
+                return None;
+            };
+            let (email, key) = (key.client_email, key.private_key);
+            serde_json::json!({"type": kind, "client_email": email, "private_key": key}).to_string()
+        } else {
+            document
         };
         Some(GoogleAuth {
             credentials: Some(Secret::new(document)),

@@ -195,9 +195,10 @@ impl Checks<'_> {
                 Tolerate::All => self.is_of_api(path),
                 Tolerate::Any => true,
             };
-        match is_tolerated {
-            true => self.dangling.push(found),
-            false => self.problems.push(found.problem),
+        if is_tolerated {
+            self.dangling.push(found)
+        } else {
+            self.problems.push(found.problem)
         }
         is_tolerated
     }

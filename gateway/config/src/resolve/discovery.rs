@@ -178,9 +178,10 @@ fn kubernetes(checks: &Checks<'_>, discovery: &Discovery, service: &str) -> Kube
     let api = match variable("KUBERNETES_SERVICE_HOST") {
         Some(host) => {
             let port = variable("KUBERNETES_SERVICE_PORT").unwrap_or_else(|| "443".to_owned());
-            match host.contains(':') {
-                true => format!("[{host}]:{port}"),
-                false => format!("{host}:{port}"),
+            if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
             }
         }
         None => API.to_owned(),
@@ -255,9 +256,10 @@ fn url(
 ) -> Option<String> {
     let address = checks.read(at, text)?;
     let address = address.trim_end_matches('/');
-    let url = match address.contains("://") {
-        true => address.to_owned(),
-        false => format!("http://{address}"),
+    let url = if address.contains("://") {
+        address.to_owned()
+    } else {
+        format!("http://{address}")
     };
     let valid = url.parse::<Uri>().is_ok_and(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))

@@ -85,9 +85,10 @@ fn unresolved_reference(at: &FieldPath, text: &str) -> Option<String> {
         }
         _ => placeholder::find(text),
     }?;
-    let advice = match takes_references(at) {
-        true => "replace it, or write `env.NAME` or `file.PATH` as the whole value",
-        false => "replace it",
+    let advice = if takes_references(at) {
+        "replace it, or write `env.NAME` or `file.PATH` as the whole value"
+    } else {
+        "replace it"
     };
     Some(format!(
         "looks like {found}, but is used literally: {advice}"

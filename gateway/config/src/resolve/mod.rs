@@ -492,9 +492,10 @@ impl<'a> Checks<'a> {
 
     /// Returns the problems, or the warnings if there are none.
     fn finish(self) -> Result<Vec<Problem>, Vec<Problem>> {
-        match self.problems.is_empty() {
-            true => Ok(in_order(self.warnings)),
-            false => Err(in_order(self.problems)),
+        if self.problems.is_empty() {
+            Ok(in_order(self.warnings))
+        } else {
+            Err(in_order(self.problems))
         }
     }
 
@@ -580,9 +581,10 @@ impl<'a> Checks<'a> {
         let Some(secret) = self.read(path, text) else {
             return Secret::new(text.to_owned());
         };
-        let whence = match is_reference(text) {
-            true => format!("the value of `{text}`"),
-            false => "the value".to_owned(),
+        let whence = if is_reference(text) {
+            format!("the value of `{text}`")
+        } else {
+            "the value".to_owned()
         };
         // `read` and the lint report the placeholders that any field can have.
         if let Some(found) = placeholder::find_in_secret(&secret)

@@ -115,8 +115,9 @@ fn read_secret(
     text: &file::SecretText,
     context: &SecretContext<'_>,
 ) -> Option<Secret> {
-    match is_sealed(&text.0) {
-        true => Some(checks.credential(at, &text.0, context)),
-        false => checks.read(at, &text.0).map(Secret::new),
+    if is_sealed(&text.0) {
+        Some(checks.credential(at, &text.0, context))
+    } else {
+        checks.read(at, &text.0).map(Secret::new)
     }
 }

@@ -21,9 +21,10 @@ pub(super) fn node_id(file: &ConfigFile) -> String {
         return name.clone();
     }
     let host = host_name().unwrap_or_else(|| "node".to_owned());
-    match is_broker_mode(file) && matches!(&*host, "localhost" | "node") {
-        true => format!("{host}-{:08x}", *SUFFIX),
-        false => host,
+    if is_broker_mode(file) && matches!(&*host, "localhost" | "node") {
+        format!("{host}-{:08x}", *SUFFIX)
+    } else {
+        host
     }
 }
 

@@ -76,11 +76,10 @@ impl Vendor {
         let uri = text.as_ref().and_then(|text| text.parse::<Uri>().ok());
         let host = uri.as_ref().and_then(Uri::host);
         let at_address = host.and_then(vendor::at);
-        let is_mantle = match url.is_empty() {
-            true => {
-                provider.name.eq_ignore_ascii_case(MANTLE) && dialect(provider) != Dialect::Bedrock
-            }
-            false => host.is_some_and(vendor::is_mantle),
+        let is_mantle = if url.is_empty() {
+            provider.name.eq_ignore_ascii_case(MANTLE) && dialect(provider) != Dialect::Bedrock
+        } else {
+            host.is_some_and(vendor::is_mantle)
         };
         let stated_region = || {
             let region = provider.auth.as_ref()?.region.as_ref()?;

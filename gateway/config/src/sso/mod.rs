@@ -334,9 +334,10 @@ impl Issuer {
         let own = self.url.trim_end_matches('/');
         let at = format!("{own}{DISCOVERY}");
         let found: Discovery = self.document(clients, get(None), &at).await?;
-        match self.has_url(&found.issuer) {
-            true => Ok(found),
-            false => Err(SsoError::OtherIssuer(shortened(&found.issuer))),
+        if self.has_url(&found.issuer) {
+            Ok(found)
+        } else {
+            Err(SsoError::OtherIssuer(shortened(&found.issuer)))
         }
     }
 

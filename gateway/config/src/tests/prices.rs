@@ -225,9 +225,10 @@ fn catalogue_name_says_which_model_a_deployment_or_a_profile_is() {
 
 /// The rate for input of a model that `provider` serves by `*`, or else by an entry.
 fn input_rate((name, fields): (&str, &str), model: &str, by_pattern: bool) -> Option<u64> {
-    let rest = match by_pattern {
-        true => ", models: ['*']}]".to_owned(),
-        false => format!("}}]\nmodels: [{{name: {model}, provider: {name}, price: catalogue}}]"),
+    let rest = if by_pattern {
+        ", models: ['*']}]".to_owned()
+    } else {
+        format!("}}]\nmodels: [{{name: {model}, provider: {name}, price: catalogue}}]")
     };
     let text = format!("version: 1\nproviders: [{{name: {name}, {fields}{rest}");
     let live = resolved(&text, &Arc::default()).live;

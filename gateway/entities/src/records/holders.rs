@@ -51,9 +51,12 @@ pub(super) fn after(
         return Err(invalid("", &message));
     }
     let name = holders_record(kind, step.name);
-    Ok((holders != before).then(|| match holders.is_empty() {
-        true => RecordWrite::delete(RecordKind::Holders, &name),
-        false => RecordWrite::put(RecordKind::Holders, &name, &holders),
+    Ok((holders != before).then(|| {
+        if holders.is_empty() {
+            RecordWrite::delete(RecordKind::Holders, &name)
+        } else {
+            RecordWrite::put(RecordKind::Holders, &name, &holders)
+        }
     }))
 }
 

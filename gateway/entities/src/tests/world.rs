@@ -63,12 +63,13 @@ impl std::fmt::Debug for Shelf {
 
 impl Shelf {
     fn store(&self) -> Result<(), StoreError> {
-        match self.away.load(Ordering::SeqCst) {
-            false => Ok(()),
-            true => Err(StoreError::Failed {
+        if self.away.load(Ordering::SeqCst) {
+            Err(StoreError::Failed {
                 action: "answer",
                 source: "it is away".into(),
-            }),
+            })
+        } else {
+            Ok(())
         }
     }
 

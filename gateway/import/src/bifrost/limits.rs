@@ -119,9 +119,10 @@ impl<'a> BifrostImport<'a> {
         let budget = BudgetNode {
             amount,
             period: node.field("reset_duration"),
-            start: match aligned || own {
-                true => PeriodStart::Calendar,
-                false => PeriodStart::FirstUse,
+            start: if aligned || own {
+                PeriodStart::Calendar
+            } else {
+                PeriodStart::FirstUse
             },
             fiscal_start: fiscal
                 .and_then(|fiscal| fiscal.whole("quarter_start_month"))

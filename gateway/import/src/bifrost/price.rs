@@ -182,9 +182,10 @@ fn is_meant(model: &Model, pattern: &str, is_exact: bool) -> bool {
 }
 
 fn is_match(name: &str, pattern: &str, is_exact: bool) -> bool {
-    match is_exact {
-        true => name == pattern,
-        false => name.starts_with(pattern.trim_end_matches('*')),
+    if is_exact {
+        name == pattern
+    } else {
+        name.starts_with(pattern.trim_end_matches('*'))
     }
 }
 

@@ -251,19 +251,21 @@ impl<'a> BifrostImport<'a> {
         if let Some(known) = addresses.get(&place) {
             return Some(*known);
         }
-        let wanted = match addresses.is_empty() {
-            true => template.source.to_owned(),
+        let wanted = if addresses.is_empty() {
+            template.source.to_owned()
+        } else {
             // Providers at further addresses are named after the key.
-            false => format!("{}-{key}", template.source).replace(' ', "-"),
+            format!("{}-{key}", template.source).replace(' ', "-")
         };
         let name = self
             .provider_names
             .take(self.notes, &node.at, &wanted, Alphabet::Provider);
         let kind = template.vendor.kind();
         let is_known = template.known == Some(url.as_str());
-        let comment = match is_known && kind == "openai" && template.source != "openai" {
-            true => format!("the OpenAI-compatible endpoint of {}", template.source),
-            false => String::new(),
+        let comment = if is_known && kind == "openai" && template.source != "openai" {
+            format!("the OpenAI-compatible endpoint of {}", template.source)
+        } else {
+            String::new()
         };
         let index = self.plan.providers.len();
         let auth = sign_in.map(|it| it.write(self.notes, &name));

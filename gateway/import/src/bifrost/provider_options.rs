@@ -42,9 +42,10 @@ pub(super) fn overridden_url(provider: &SourceNode, kind: &str) -> Option<String
         _ => return None,
     };
     let base_of = |path: &str, end: &str| {
-        let full = match path.contains("://") {
-            true => path.to_owned(),
-            false => format!("{origin}/{}", path.trim_start_matches('/')),
+        let full = if path.contains("://") {
+            path.to_owned()
+        } else {
+            format!("{origin}/{}", path.trim_start_matches('/'))
         };
         base_url(
             full.trim_end_matches('/').strip_suffix(end)?,

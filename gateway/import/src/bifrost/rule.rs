@@ -28,11 +28,11 @@ impl<'a> BifrostImport<'a> {
                 chain: node.flag("chain_rule").unwrap_or(false),
                 disabled: node.flag("enabled") == Some(false),
             };
-            match rule.targets.is_empty() {
-                true => self
-                    .notes
-                    .add(node, "the rule is not imported: it has no valid target"),
-                false => self.plan.rules.push((node.at.clone(), rule)),
+            if rule.targets.is_empty() {
+                self.notes
+                    .add(node, "the rule is not imported: it has no valid target")
+            } else {
+                self.plan.rules.push((node.at.clone(), rule))
             }
         }
     }

@@ -59,9 +59,10 @@ impl<'a> LiteLlmImport<'a> {
             Cloud::Bedrock | Cloud::Mantle => self.bedrock(entry, node, cloud, model)?,
         };
         let is_named = |name: &str| is_model(name) || has_pattern(name);
-        match is_named(entry.name) && is_named(&target.upstream) {
-            true => Ok(target),
-            false => Err((entry.node, INVALID_MODEL.to_owned())),
+        if is_named(entry.name) && is_named(&target.upstream) {
+            Ok(target)
+        } else {
+            Err((entry.node, INVALID_MODEL.to_owned()))
         }
     }
 
@@ -78,9 +79,10 @@ impl<'a> LiteLlmImport<'a> {
         }
         let region = self.region(entry, &model);
         let has_key = entry.field("api_key").is_some() || self.exported(BEARER).is_some();
-        let sign_in = match has_key {
-            true => None,
-            false => Some(self.aws(entry, &region)?),
+        let sign_in = if has_key {
+            None
+        } else {
+            Some(self.aws(entry, &region)?)
         };
         let layout = cloud.aws_layout(model.id);
         let vendor = Vendor::of_cloud(cloud, layout);

@@ -163,9 +163,10 @@ impl<'a> LiteLlmImport<'a> {
         self.plan.providers.push(Provider {
             name,
             kind: target.vendor.kind(),
-            comment: match is_translated && is_openai {
-                true => format!("the OpenAI-compatible endpoint of {}", target.source),
-                false => String::new(),
+            comment: if is_translated && is_openai {
+                format!("the OpenAI-compatible endpoint of {}", target.source)
+            } else {
+                String::new()
             },
             keys: auth.iter().map(Credential::of_cloud).collect(),
             auth,

@@ -35,9 +35,10 @@ fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
     Rule {
         name: format!("routes of {name}"),
         scope: "global",
-        when: match name == full {
-            true => format!("provider == '{provider}' && model == '{model}'"),
-            false => format!("model == '{model}'"),
+        when: if name == full {
+            format!("provider == '{provider}' && model == '{model}'")
+        } else {
+            format!("model == '{model}'")
         },
         targets: vec![Target {
             weight: 1,

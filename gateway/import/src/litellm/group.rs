@@ -66,9 +66,10 @@ fn levels(members: &[Member], is_shuffled: bool) -> Vec<Vec<Share>> {
 fn divide(members: &[&Member], is_shuffled: bool) -> Vec<Share> {
     let by = |measure: usize| {
         let has = |one: &&Member| one.measures[measure].is_some();
-        let given = match is_shuffled || measure == 0 {
-            true => members.iter().any(has),
-            false => members.iter().all(has),
+        let given = if is_shuffled || measure == 0 {
+            members.iter().any(has)
+        } else {
+            members.iter().all(has)
         };
         let numbers = members.iter().map(|one| {
             let number = one.measures[measure].as_deref();
@@ -189,9 +190,10 @@ impl<'a> LiteLlmImport<'a> {
                 if !pinned && beside.first() != Some(share) {
                     continue;
                 }
-                let weight = match pinned {
-                    true => share.weight,
-                    false => beside.iter().map(|one| one.weight).sum(),
+                let weight = if pinned {
+                    share.weight
+                } else {
+                    beside.iter().map(|one| one.weight).sum()
                 };
                 targets.push(Target {
                     provider: Some(provider.name.clone()),
@@ -260,14 +262,16 @@ impl<'a> LiteLlmImport<'a> {
         Some(Rule {
             name: format!("routes of {name}"),
             scope: "global",
-            when: match names_model {
+            when: if names_model {
                 // A request for `provider/name` selects the provider explicitly.
-                true => format!("provider == '' && ({asked})"),
-                false => asked,
+                format!("provider == '' && ({asked})")
+            } else {
+                asked
             },
-            targets: match is_plain {
-                true => vec![by_name],
-                false => self.targets(name, &levels),
+            targets: if is_plain {
+                vec![by_name]
+            } else {
+                self.targets(name, &levels)
             },
             fallbacks,
             ..Rule::default()

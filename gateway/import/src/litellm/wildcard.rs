@@ -80,9 +80,10 @@ impl<'a> LiteLlmImport<'a> {
         let found = all.find(covers)?;
         let provider = &self.plan.providers[found.provider].name;
         let own = name.strip_prefix(provider.as_str());
-        Some(match own.is_some_and(|rest| rest.starts_with('/')) {
-            true => name.to_owned(),
-            false => format!("{provider}/{name}"),
+        Some(if own.is_some_and(|rest| rest.starts_with('/')) {
+            name.to_owned()
+        } else {
+            format!("{provider}/{name}")
         })
     }
 }

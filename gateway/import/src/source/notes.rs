@@ -29,9 +29,10 @@ impl Notes {
 
     /// Adds a note without marking the value as read.
     pub(crate) fn at(&mut self, at: &SourcePosition, why: impl Into<String>) {
-        let path = match at.path.is_empty() {
-            true => "(the whole file)".to_owned(),
-            false => at.path.clone(),
+        let path = if at.path.is_empty() {
+            "(the whole file)".to_owned()
+        } else {
+            at.path.clone()
         };
         let line = (at.line > 0).then_some(at.line);
         let why = why.into();

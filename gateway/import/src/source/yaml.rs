@@ -85,9 +85,10 @@ impl Builder {
             Event::SequenceEnd | Event::MappingEnd => self.end()?,
             _ => {}
         }
-        match self.open.len() > MAX_DEPTH {
-            true => Err(format!("nested deeper than {MAX_DEPTH} levels")),
-            false => Ok(()),
+        if self.open.len() > MAX_DEPTH {
+            Err(format!("nested deeper than {MAX_DEPTH} levels"))
+        } else {
+            Ok(())
         }
     }
 

@@ -77,9 +77,10 @@ impl JsonIndex {
     /// The size of a document of short values that would take as long to translate. Long strings are
     /// only copied, unless they are in deeply nested schemas, which are read again at each level.
     pub fn structure_bytes(&self) -> usize {
-        match self.depth <= 16 {
-            true => self.length.min(self.length / 8 + 16 * self.values),
-            false => self.length,
+        if self.depth <= 16 {
+            self.length.min(self.length / 8 + 16 * self.values)
+        } else {
+            self.length
         }
     }
 

@@ -57,9 +57,12 @@ fn document() -> impl Strategy<Value = String> {
         let entries = prop::collection::vec((literal(), value), 0..4);
         (entries, any::<bool>(), select(&["", " ", "\r\n\t"][..])).prop_map(
             |(entries, is_object, gap)| {
-                let entries = entries.iter().map(|(name, value)| match is_object {
-                    true => format!("{name}{gap}:{gap}{value}{gap}"),
-                    false => format!("{gap}{value}"),
+                let entries = entries.iter().map(|(name, value)| {
+                    if is_object {
+                        format!("{name}{gap}:{gap}{value}{gap}")
+                    } else {
+                        format!("{gap}{value}")
+                    }
                 });
                 let (open, close) = if is_object { ('{', '}') } else { ('[', ']') };
                 format!(

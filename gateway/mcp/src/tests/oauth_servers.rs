@@ -50,9 +50,10 @@ async fn guarded() -> (SocketAddr, Arc<AtomicUsize>) {
         let wanted = format!("Bearer token-{}", newest.load(Ordering::SeqCst));
         async move {
             let given = request.headers().get(header::AUTHORIZATION);
-            match given.is_some_and(|given| *given == *wanted) {
-                true => next.run(request).await,
-                false => StatusCode::UNAUTHORIZED.into_response(),
+            if given.is_some_and(|given| *given == *wanted) {
+                next.run(request).await
+            } else {
+                StatusCode::UNAUTHORIZED.into_response()
             }
         }
     };

@@ -256,9 +256,10 @@ impl HeadValidator {
                 return Err(HeadError::UriTooLong);
             }
         }
-        match end > self.limits.max_head {
-            true => Err(HeadError::TooLarge),
-            false => Ok(()),
+        if end > self.limits.max_head {
+            Err(HeadError::TooLarge)
+        } else {
+            Ok(())
         }
     }
 
@@ -344,9 +345,10 @@ impl HeadValidator {
             || value.eq_ignore_ascii_case(b"TLS/1.2")
             || value.eq_ignore_ascii_case(b"TLS/1.3")
             || self.websocket && value.eq_ignore_ascii_case(b"websocket");
-        match is_allowed {
-            true => Ok(()),
-            false => Err(HeadError::Upgrade),
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(HeadError::Upgrade)
         }
     }
 
@@ -416,9 +418,10 @@ pub fn client_protocol(bytes: &[u8]) -> ClientProtocol {
         name.trim_ascii()
             .eq_ignore_ascii_case(anthropic::VERSION_HEADER.as_ref())
     };
-    match path == "/v1/messages" || path.starts_with("/v1/messages/") || lines.any(named) {
-        true => ClientProtocol::Anthropic,
-        false => ClientProtocol::OpenAi,
+    if path == "/v1/messages" || path.starts_with("/v1/messages/") || lines.any(named) {
+        ClientProtocol::Anthropic
+    } else {
+        ClientProtocol::OpenAi
     }
 }
 

@@ -297,9 +297,10 @@ where
         // while it waited in the backlog.
         tokio::task::yield_now().await;
         loop {
-            let wait = match first {
-                true => self.bounds.header_timeout,
-                false => self.bounds.idle_timeout,
+            let wait = if first {
+                self.bounds.header_timeout
+            } else {
+                self.bounds.idle_timeout
             };
             if stream.ahead().is_empty() && !first_byte(&mut stream, wait, &mut watch).await {
                 return;
@@ -373,9 +374,10 @@ where
     ) -> HeadOutcome {
         let http2 = matches!(stream.selected_alpn_proto(), Some(ALPN::H2));
         let work = async {
-            match http2 {
-                true => read_preface(stream).await,
-                false => self.read_head(stream, first).await,
+            if http2 {
+                read_preface(stream).await
+            } else {
+                self.read_head(stream, first).await
             }
         };
         let left = || self.bounds.header_timeout.saturating_sub(began.elapsed());

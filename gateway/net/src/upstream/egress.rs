@@ -36,9 +36,10 @@ pub enum EgressRule {
 impl EgressRule {
     /// The rule for a value of `allow_private_addresses`.
     pub fn new(allow_private_addresses: bool) -> Self {
-        match allow_private_addresses {
-            true => EgressRule::AllowPrivate,
-            false => EgressRule::PublicOnly,
+        if allow_private_addresses {
+            EgressRule::AllowPrivate
+        } else {
+            EgressRule::PublicOnly
         }
     }
 

@@ -100,9 +100,10 @@ impl SendError {
 
 impl From<hyper::Error> for SendError {
     fn from(error: hyper::Error) -> Self {
-        match error.is_parse() {
-            true => SendError::Protocol(error.into()),
-            false => SendError::Closed(error.into()),
+        if error.is_parse() {
+            SendError::Protocol(error.into())
+        } else {
+            SendError::Closed(error.into())
         }
     }
 }

@@ -170,9 +170,10 @@ impl HealthCheck for EndpointCheck {
             let status = response.status();
             // Read to its end, so that the connection can be reused.
             let _ = Limited::new(response.into_body(), BODY_MAX).collect().await;
-            match status.is_success() || self.config.is_implied && !status.is_server_error() {
-                true => Ok(()),
-                false => Error::e_explain(ErrorType::HTTPStatus(status.as_u16()), "health check"),
+            if status.is_success() || self.config.is_implied && !status.is_server_error() {
+                Ok(())
+            } else {
+                Error::e_explain(ErrorType::HTTPStatus(status.as_u16()), "health check")
             }
         };
         let checked = tokio::time::timeout(self.config.timeout, checking).await;

@@ -168,10 +168,7 @@ impl ResponseTimeout {
 
     /// Returns the timeout for a stream, or for any other response.
     pub const fn select(self, stream: bool) -> Duration {
-        match stream {
-            true => self.stream,
-            false => self.unary,
-        }
+        if stream { self.stream } else { self.unary }
     }
 }
 

@@ -141,9 +141,10 @@ fn capabilities(known: Capabilities) -> Value {
         Some((name.to_owned(), json!({"supported": supported})))
     });
     let known: serde_json::Map<String, Value> = known.collect();
-    match known.is_empty() {
-        true => Value::Null,
-        false => Value::Object(known),
+    if known.is_empty() {
+        Value::Null
+    } else {
+        Value::Object(known)
     }
 }
 

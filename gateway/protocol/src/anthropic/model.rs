@@ -122,9 +122,10 @@ impl Model {
 
     /// It can be held to a JSON schema.
     pub(crate) fn takes_schemas(self) -> bool {
-        match self.is_at_bedrock {
-            true => self.takes_schemas_at_bedrock(),
-            false => self.is_claude && self.version >= (4, 1),
+        if self.is_at_bedrock {
+            self.takes_schemas_at_bedrock()
+        } else {
+            self.is_claude && self.version >= (4, 1)
         }
     }
 

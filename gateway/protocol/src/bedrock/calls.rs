@@ -33,9 +33,10 @@ pub(super) fn past_name(name: &str) -> Cow<'_, str> {
 pub(super) fn call_id<'a>(id: &'a str, model: &Model<'_>) -> Cow<'a, str> {
     let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
-    let is_taken = match model.profile.call_ids == CallIds::NineAlphanumeric {
-        true => id.len() == SHORT_ID && is_plain,
-        false => (1..=NAME_MAX).contains(&id.len()) && id.bytes().all(is_allowed),
+    let is_taken = if model.profile.call_ids == CallIds::NineAlphanumeric {
+        id.len() == SHORT_ID && is_plain
+    } else {
+        (1..=NAME_MAX).contains(&id.len()) && id.bytes().all(is_allowed)
     };
     if is_taken {
         return id.into();

@@ -34,9 +34,10 @@ pub enum StreamOperation {
 impl StreamOperation {
     /// The operation with this path.
     pub fn of_path(path: &str) -> Self {
-        match path.ends_with("/converse-stream") {
-            true => StreamOperation::Converse,
-            false => StreamOperation::Invoke,
+        if path.ends_with("/converse-stream") {
+            StreamOperation::Converse
+        } else {
+            StreamOperation::Invoke
         }
     }
 }
@@ -99,9 +100,10 @@ impl EventStreamDecoder {
 
     /// Checks that the stream did not end within a frame.
     pub fn end(&self) -> Result<(), InvalidFrame> {
-        match self.partial.is_empty() {
-            true => Ok(()),
-            false => Err(InvalidFrame::Truncated),
+        if self.partial.is_empty() {
+            Ok(())
+        } else {
+            Err(InvalidFrame::Truncated)
         }
     }
 }
@@ -124,9 +126,10 @@ fn next_frame(bytes: &[u8]) -> Result<Option<&[u8]>, InvalidFrame> {
         return Ok(None);
     };
     let (content, crc) = frame.split_at(len - CRC);
-    match crc32fast::hash(content) == number(crc) {
-        true => Ok(Some(frame)),
-        false => Err(InvalidFrame::Checksum),
+    if crc32fast::hash(content) == number(crc) {
+        Ok(Some(frame))
+    } else {
+        Err(InvalidFrame::Checksum)
     }
 }
 

@@ -61,9 +61,10 @@ impl DocumentNames {
         let mut name = words.join(" ");
         name.truncate(NAME_MAX);
         let has_letters = name.contains(|letter: char| letter.is_ascii_alphanumeric());
-        self.number(match has_letters {
-            true => name.trim_end().to_owned(),
-            false => "Document".to_owned(),
+        self.number(if has_letters {
+            name.trim_end().to_owned()
+        } else {
+            "Document".to_owned()
         })
     }
 

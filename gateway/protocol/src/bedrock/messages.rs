@@ -91,12 +91,13 @@ pub(super) fn own_reasoning<'a>(
         SignatureOrigin::RedactedConverse => true,
         _ => return None,
     };
-    let written = match is_encrypted {
-        true => Reasoning::RedactedContent(&signature.data),
-        false => Reasoning::ReasoningText {
+    let written = if is_encrypted {
+        Reasoning::RedactedContent(&signature.data)
+    } else {
+        Reasoning::ReasoningText {
             text: &reasoning.text,
             signature: &signature.data,
-        },
+        }
     };
     model.takes_reasoning(is_encrypted).then_some(written)
 }
@@ -351,9 +352,10 @@ impl<'a> Writer<'a, '_> {
         let Some(turn) = self.turns.last_mut() else {
             return;
         };
-        let blocks = match is_result {
-            true => &mut turn.results,
-            false => &mut turn.others,
+        let blocks = if is_result {
+            &mut turn.results
+        } else {
+            &mut turn.others
         };
         let has_other = blocks.iter().any(|it| !matches!(it, Block::Document(_)));
         let may_precede = |block: &Block<'_>| match block {

@@ -55,10 +55,13 @@ pub(super) fn write_tools<'a>(
         conversation::ToolChoice::None => (Choice::None, None),
         conversation::ToolChoice::Required => (Choice::Any, None),
         conversation::ToolChoice::Named(name) => (Choice::Named(name), None),
-        conversation::ToolChoice::Allowed(AllowedTools { names, required }) => match required {
-            true => (Choice::Any, Some(names)),
-            false => (Choice::Auto, Some(names)),
-        },
+        conversation::ToolChoice::Allowed(AllowedTools { names, required }) => {
+            if *required {
+                (Choice::Any, Some(names))
+            } else {
+                (Choice::Auto, Some(names))
+            }
+        }
     };
     let is_allowed = |name: &String| only.is_none_or(|names| names.contains(name));
     let mut tools = Vec::new();
@@ -68,9 +71,10 @@ pub(super) fn write_tools<'a>(
             write_tool(tool, index, model, &mut tools, &mut inlined_left, notes)?;
         }
     }
-    let choice = match tools.is_empty() {
-        true => Choice::None,
-        false => choice,
+    let choice = if tools.is_empty() {
+        Choice::None
+    } else {
+        choice
     };
     let (choice, instruction) = accepted_choice(choice, model, notes)?;
     if matches!(choice, Choice::None) {

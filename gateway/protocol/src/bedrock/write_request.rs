@@ -64,9 +64,10 @@ fn write_format<'a>(
 ) -> Result<(), TranslationError> {
     let accepted = match format {
         OutputFormat::JsonSchema { schema, .. } if model.takes_schema() => {
-            match model.is_claude() {
-                true => output_schema::accepted(schema).map(|it| it.get().to_owned()),
-                false => Some(schema::for_output(schema)),
+            if model.is_claude() {
+                output_schema::accepted(schema).map(|it| it.get().to_owned())
+            } else {
+                Some(schema::for_output(schema))
             }
         }
         _ => None,

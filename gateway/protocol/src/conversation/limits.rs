@@ -105,9 +105,10 @@ fn schema(tool: &Tool) -> Option<&RawValue> {
 }
 
 fn at_most(field: &str, count: usize, limit: usize, what: &str) -> Result<(), TranslationError> {
-    match count <= limit {
-        true => Ok(()),
-        false => Err(refusal(field, limit, what)),
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(refusal(field, limit, what))
     }
 }
 

@@ -213,9 +213,10 @@ impl Signature {
     /// The text for a field of the protocol `own`. A signature from another protocol is marked with
     /// its origin.
     pub(crate) fn to_text(&self, own: SignatureOrigin) -> String {
-        match self.origin == own {
-            true => self.data.clone(),
-            false => self.to_marked_text(),
+        if self.origin == own {
+            self.data.clone()
+        } else {
+            self.to_marked_text()
         }
     }
 

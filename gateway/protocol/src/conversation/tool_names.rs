@@ -51,9 +51,10 @@ pub fn replace(request: &mut Request, rule: NameRule) -> ToolNames {
 
 fn shortened(name: &str, rule: NameRule) -> Option<String> {
     let is_letter = |first: char| first.is_ascii_alphabetic() || first == '_';
-    let prefix = match rule.needs_letter_first && !name.starts_with(is_letter) {
-        true => "_",
-        false => "",
+    let prefix = if rule.needs_letter_first && !name.starts_with(is_letter) {
+        "_"
+    } else {
+        ""
     };
     if name.is_empty() || prefix.is_empty() && identifier::is_plain(name, rule.max) {
         return None;

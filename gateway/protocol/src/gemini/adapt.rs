@@ -56,9 +56,10 @@ pub(crate) fn needs_user_last(model: &str) -> bool {
 
 /// Returns the lowest effort that a model takes in chat completions.
 pub(crate) fn lowest_effort(model: &str) -> Effort {
-    match Capabilities::of(model).has_minimal() {
-        true => Effort::Minimal,
-        false => Effort::Low,
+    if Capabilities::of(model).has_minimal() {
+        Effort::Minimal
+    } else {
+        Effort::Low
     }
 }
 
@@ -73,10 +74,11 @@ pub(crate) fn placeholder_signature() -> Signature {
 /// Returns the name of a model at a base URL with this path. Vertex AI's endpoint for OpenAI's protocol
 /// needs the publisher in it.
 pub fn name_at<'a>(path: &str, model: &'a str) -> Cow<'a, str> {
-    match (model.starts_with("gemini-") || model.starts_with("gemma-"))
+    if (model.starts_with("gemini-") || model.starts_with("gemma-"))
         && path.trim_end_matches('/').ends_with("/endpoints/openapi")
     {
-        true => format!("google/{model}").into(),
-        false => model.into(),
+        format!("google/{model}").into()
+    } else {
+        model.into()
     }
 }

@@ -59,9 +59,10 @@ pub(super) fn file(uri: String, media_type: Option<String>, name: Option<String>
     let is_public = uri.starts_with("http") && !uri.contains("generativelanguage.googleapis.com");
     Media {
         kind,
-        source: match is_public {
-            true => MediaSource::Url(uri),
-            false => MediaSource::File(uri),
+        source: if is_public {
+            MediaSource::Url(uri)
+        } else {
+            MediaSource::File(uri)
         },
         name,
         detail: None,

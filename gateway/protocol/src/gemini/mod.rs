@@ -139,8 +139,9 @@ pub fn without_version(model: &str) -> &str {
 
 /// Returns how many of a response's searches are billed. Gemini 2 bills one for all of them.
 pub fn billed_searches(model: &str, searches: u64) -> u64 {
-    match searches > 1 && model.contains("gemini-2.") {
-        true => 1,
-        false => searches,
+    if searches > 1 && model.contains("gemini-2.") {
+        1
+    } else {
+        searches
     }
 }

@@ -116,9 +116,10 @@ impl Reader {
             usage: self.usage,
         });
         // Ids of calls have to differ from those of earlier responses.
-        self.id = match id.is_empty() {
-            true => format!("{:x}", RandomState::new().hash_one(0)),
-            false => id,
+        self.id = if id.is_empty() {
+            format!("{:x}", RandomState::new().hash_one(0))
+        } else {
+            id
         };
         self.state = State::Started;
     }

@@ -63,9 +63,10 @@ impl<'a> Context<'a> {
             b"type" => {
                 write_name(b"type", out);
                 let kind = value.to_ascii_lowercase();
-                match self.is_nullable && kind.starts_with(b"\"") {
-                    true => write_list(&[&*kind, b"\"null\""], out),
-                    false => out.extend_from_slice(&kind),
+                if self.is_nullable && kind.starts_with(b"\"") {
+                    write_list(&[&*kind, b"\"null\""], out)
+                } else {
+                    out.extend_from_slice(&kind)
                 }
             }
             b"properties" | b"defs" | b"$defs" => {

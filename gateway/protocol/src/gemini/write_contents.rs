@@ -53,9 +53,10 @@ pub(super) fn write_contents(
     for turn in rest.chunk_by(|left, right| is_model(left) == is_model(right)) {
         let parts = turn.iter().flat_map(|message| &message.parts);
         let parts: Vec<&Neutral> = parts.map(|part| &part.content).collect();
-        match is_model(&turn[0]) {
-            true => turns.model_turn(&parts)?,
-            false => turns.user_turn(&parts)?,
+        if is_model(&turn[0]) {
+            turns.model_turn(&parts)?
+        } else {
+            turns.user_turn(&parts)?
         }
     }
     Ok((instruction, turns.finish()?))

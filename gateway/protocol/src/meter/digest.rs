@@ -168,9 +168,10 @@ impl Digest {
             return;
         }
         self.level.expects_name = false;
-        let limit = match self.is_usage() {
-            true => COPY_MAX,
-            false => self.level.limit,
+        let limit = if self.is_usage() {
+            COPY_MAX
+        } else {
+            self.level.limit
         };
         if self.copy.len() >= limit {
             self.leave_out();
@@ -200,9 +201,10 @@ impl Digest {
         let in_usage = self.level.in_usage || self.is_usage();
         let len = self.copy.len();
         let room = self.level.limit.saturating_sub(len);
-        let limit = match in_usage || self.outer.is_empty() {
-            true => COPY_MAX,
-            false => len + room / 2,
+        let limit = if in_usage || self.outer.is_empty() {
+            COPY_MAX
+        } else {
+            len + room / 2
         };
         self.copy.push(mark);
         let inner = Level {
@@ -222,10 +224,8 @@ impl Digest {
         }
         self.skipped = 0;
         if let Some(outer) = self.outer.pop() {
-            self.copy.push(match self.level.is_object {
-                true => b'}',
-                false => b']',
-            });
+            self.copy
+                .push(if self.level.is_object { b'}' } else { b']' });
             self.level = outer;
         }
     }

@@ -286,9 +286,10 @@ impl Meter {
         json.push(chunk);
         self.body_bytes += chunk.len() as u64;
         let tally = &mut self.tally;
-        tally.output_bytes = match has_text(self.endpoint) {
-            false => 0,
-            true => json.output_bytes(),
+        tally.output_bytes = if has_text(self.endpoint) {
+            json.output_bytes()
+        } else {
+            0
         };
         tally.terminal = json.is_complete();
         tally.finish = json.is_complete();
@@ -381,9 +382,10 @@ impl Meter {
             Some(model) => (ServedBy::Named(model), call.usage),
             None => (ServedBy::Requested, call.usage),
         });
-        let rest = match tally.message.calls().is_empty() {
-            true => tally.billed().unwrap_or_default(),
-            false => tally.message.rest(),
+        let rest = if tally.message.calls().is_empty() {
+            tally.billed().unwrap_or_default()
+        } else {
+            tally.message.rest()
         };
         let rest = (self.served_by(), tally.with_tools(rest));
         let images = (ServedBy::ImageTool, tally.hosted.images);
@@ -443,9 +445,10 @@ impl Meter {
         if self.lacks_prompt(&usage) {
             usage.input = prompt_estimate.0;
         }
-        let estimate = match has_text(self.endpoint) {
-            false => 0,
-            true => self.relayed_output_bytes().div_ceil(BYTES_PER_TOKEN),
+        let estimate = if has_text(self.endpoint) {
+            self.relayed_output_bytes().div_ceil(BYTES_PER_TOKEN)
+        } else {
+            0
         };
         let output = estimate.saturating_sub(usage.answer() - usage.output);
         usage.output = usage.output.max(output);

@@ -79,9 +79,10 @@ impl EventSplitter {
 
     /// Takes the next bytes of the stream.
     pub fn push(&mut self, chunk: Bytes) {
-        self.input = match self.input.is_empty() {
-            true => chunk,
-            false => [&self.input[..], &chunk[..]].concat().into(),
+        self.input = if self.input.is_empty() {
+            chunk
+        } else {
+            [&self.input[..], &chunk[..]].concat().into()
         };
     }
 
@@ -237,9 +238,10 @@ pub struct Events<'a> {
 impl<'a> Events<'a> {
     /// `at_start`: these are the first bytes of the stream, where a byte order mark has no meaning.
     pub fn new(batch: &'a [u8], at_start: bool) -> Self {
-        let at = match at_start && batch.starts_with(BYTE_ORDER_MARK) {
-            true => BYTE_ORDER_MARK.len(),
-            false => 0,
+        let at = if at_start && batch.starts_with(BYTE_ORDER_MARK) {
+            BYTE_ORDER_MARK.len()
+        } else {
+            0
         };
         Self { batch, at }
     }

@@ -40,9 +40,10 @@ pub(super) fn guessed_type(name: Option<&str>, data: &str) -> &'static str {
     let extension = name.and_then(|name| name.rsplit_once('.'));
     let is_other = extension.is_some_and(|(_, it)| !it.eq_ignore_ascii_case("pdf"));
     // `%PDF`
-    match is_other && !data.starts_with("JVBER") {
-        true => "text/plain",
-        false => "application/pdf",
+    if is_other && !data.starts_with("JVBER") {
+        "text/plain"
+    } else {
+        "application/pdf"
     }
 }
 

@@ -187,14 +187,15 @@ pub(crate) fn openai(usage: &[u8]) -> Option<Usage> {
         (Some(_), Some(_), Some(total)) => total.saturating_sub(prompt.saturating_add(output)),
         _ => 0,
     };
-    let (citations, beside, searches) = match read.is_perplexity {
+    let (citations, beside, searches) = if read.is_perplexity {
         // Each request has the fee of a search.
-        true => (
+        (
             read.citations,
             beside.max(read.top_level_reasoning),
             read.searches.max(1),
-        ),
-        false => (0, beside, read.searches),
+        )
+    } else {
+        (0, beside, read.searches)
     };
     let mut input = prompt.saturating_add(citations);
     let mut cache_read = take(&mut input, read.cached.unwrap_or(read.cache_hits));

@@ -167,11 +167,12 @@ impl BatchRequests {
     }
 
     fn checked(self, why_empty: &'static str) -> Result<Self, RequestBodyError> {
-        match self.items.is_empty() {
-            true => Err(RequestBodyError::Batch {
+        if self.items.is_empty() {
+            Err(RequestBodyError::Batch {
                 why: why_empty.into(),
-            }),
-            false => Ok(self),
+            })
+        } else {
+            Ok(self)
         }
     }
 

@@ -117,9 +117,10 @@ impl Separator {
             }
             let after = &body[at + self.0.len()..];
             if let Some(rest) = after.strip_prefix(b"--") {
-                return match rest.trim_ascii().is_empty() {
-                    true => Ok(fields),
-                    false => Err(malformed("something follows its end")),
+                return if rest.trim_ascii().is_empty() {
+                    Ok(fields)
+                } else {
+                    Err(malformed("something follows its end"))
                 };
             }
             let Some(after) = after.strip_prefix(b"\r\n") else {

@@ -92,16 +92,15 @@ fn kind(head: &[u8]) -> Option<MediaKind> {
 /// Measures a string's content if it is media, bare or as a `data:` URL. Of escapes it may have only
 /// those of slashes.
 pub(super) fn measure(content: &[u8]) -> Option<InlineFile> {
-    let encoded = match content.starts_with(b"data:") {
-        false => content,
-        true => {
-            let head = &content[..content.len().min(256)];
-            let comma = memchr::memchr(b',', head)?;
-            if !head[..comma].ends_with(b";base64") {
-                return None;
-            }
-            &content[comma + 1..]
+    let encoded = if content.starts_with(b"data:") {
+        let head = &content[..content.len().min(256)];
+        let comma = memchr::memchr(b',', head)?;
+        if !head[..comma].ends_with(b";base64") {
+            return None;
         }
+        &content[comma + 1..]
+    } else {
+        content
     };
     let kind = kind(&text_file::bytes_in_json(encoded, HEAD_LENGTH)?)?;
     // Text may follow the head of an image, so every byte is checked.

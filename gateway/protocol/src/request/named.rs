@@ -127,9 +127,10 @@ pub(super) fn models(
 ) -> Result<NamedModels, RequestBodyError> {
     let may_have_tool =
         || endpoint == ApiOperation::Responses && may_have_image_tool(body.get().as_bytes());
-    match names.may_name_models(has_model) || may_have_tool() {
-        true => search_from(body, FieldRole::Top),
-        false => Ok(NamedModels::default()),
+    if names.may_name_models(has_model) || may_have_tool() {
+        search_from(body, FieldRole::Top)
+    } else {
+        Ok(NamedModels::default())
     }
 }
 
@@ -192,9 +193,10 @@ pub(super) fn add_name(names: &mut Vec<Box<str>>, name: &str) {
 }
 
 fn check_count(count: usize, limit: usize) -> Result<(), RequestBodyError> {
-    match count > limit {
-        true => Err(RequestBodyError::TooManyModels { limit }),
-        false => Ok(()),
+    if count > limit {
+        Err(RequestBodyError::TooManyModels { limit })
+    } else {
+        Ok(())
     }
 }
 
@@ -370,9 +372,10 @@ impl NamedModels {
         let tool = std::mem::take(&mut self.tool);
         for name in &tool.models {
             // A list that was cut off must fail the count.
-            match tool.is_of_client && tool.models.len() <= NAMES_MAX {
-                true => self.terms.mention(name),
-                false => add_name(&mut self.names, name),
+            if tool.is_of_client && tool.models.len() <= NAMES_MAX {
+                self.terms.mention(name)
+            } else {
+                add_name(&mut self.names, name)
             }
         }
         if !tool.makes_images {

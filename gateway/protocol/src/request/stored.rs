@@ -117,9 +117,10 @@ pub(super) fn read(
             endpoint,
             ApiOperation::ChatCompletions | ApiOperation::ImageEdits | ApiOperation::Decisions
         );
-    let files = match has_files && names.may_name_files() {
-        true => files(body)?,
-        false => Vec::new(),
+    let files = if has_files && names.may_name_files() {
+        files(body)?
+    } else {
+        Vec::new()
     };
     if !has_state {
         let thread = known.thread.filter(|_| endpoint == ApiOperation::Messages);
@@ -202,9 +203,10 @@ pub(super) const FILES_MAX: usize = 500;
 fn files(body: RawJson<'_>) -> Result<Vec<Box<str>>, RequestBodyError> {
     let mut found = FoundFiles::default();
     found.search(body, false, 0)?;
-    match found.ids.len() > FILES_MAX {
-        true => Err(RequestBodyError::TooManyFiles { limit: FILES_MAX }),
-        false => Ok(found.ids),
+    if found.ids.len() > FILES_MAX {
+        Err(RequestBodyError::TooManyFiles { limit: FILES_MAX })
+    } else {
+        Ok(found.ids)
     }
 }
 

@@ -31,9 +31,10 @@ pub fn adapt_request(
         endpoint,
         ApiOperation::ChatCompletions | ApiOperation::Converse
     );
-    match takes_any_id && target.profile.needs_numbered_calls {
-        true => call_ids::number(request),
-        false => call_ids::make_unique(request),
+    if takes_any_id && target.profile.needs_numbered_calls {
+        call_ids::number(request)
+    } else {
+        call_ids::make_unique(request)
     }
     match endpoint {
         ApiOperation::ChatCompletions => {

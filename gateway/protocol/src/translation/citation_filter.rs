@@ -58,9 +58,10 @@ impl CitationFilter {
             return;
         }
         self.count += 1;
-        match self.length > 0 && citation.span.end <= self.length {
-            true => out.push(StreamEvent::Cite(citation.within(&(0..self.length)))),
-            false => self.held.push(citation),
+        if self.length > 0 && citation.span.end <= self.length {
+            out.push(StreamEvent::Cite(citation.within(&(0..self.length))))
+        } else {
+            self.held.push(citation)
         }
     }
 }

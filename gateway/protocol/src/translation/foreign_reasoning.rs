@@ -17,9 +17,10 @@ pub fn without_foreign_reasoning(endpoint: ApiOperation, body: &[u8]) -> Option<
         }
         ApiOperation::CountTokens if has_foreign_signature(ApiOperation::Messages, body) => {
             with_items(body, "messages", |message| {
-                match view::field(message, b"content")?.starts_with(b"[") {
-                    true => with_items(message, "content", |it| unless_marked(it, b"signature")),
-                    false => text(message),
+                if view::field(message, b"content")?.starts_with(b"[") {
+                    with_items(message, "content", |it| unless_marked(it, b"signature"))
+                } else {
+                    text(message)
                 }
             })
         }
@@ -83,21 +84,23 @@ fn without_thinking(body: &[u8]) -> Option<String> {
     let messages = view::field(body, b"messages")?;
     view::items(messages).find(|message| has_block(message, &is_signed))?;
     let edited = with_items(body, "messages", |message| {
-        match has_block(message, &is_signed) {
-            true => with_items(message, "content", |it| text(it).filter(|_| !is_signed(it))),
-            false => text(message),
+        if has_block(message, &is_signed) {
+            with_items(message, "content", |it| text(it).filter(|_| !is_signed(it)))
+        } else {
+            text(message)
         }
     })?;
     // With a budget, a turn that goes on must begin with thinking.
     let has_budget = view::field(body, b"thinking").is_some_and(|it| has_type(it, &["enabled"]));
     let last = view::items(messages).last()?;
-    match has_budget && has_block(last, &|block| has_type(block, &["tool_result"])) {
-        true => JsonObject::edited(&edited, |request| {
+    if has_budget && has_block(last, &|block| has_type(block, &["tool_result"])) {
+        JsonObject::edited(&edited, |request| {
             request.take("thinking");
             // Its rules for thinking are refused without it.
             request.take("context_management");
-        }),
-        false => Some(edited),
+        })
+    } else {
+        Some(edited)
     }
 }
 

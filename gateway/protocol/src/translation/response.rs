@@ -63,9 +63,10 @@ impl ResponseTranslation {
         events.for_each(|event| reader.read(&event, &mut read));
         reader.end(&mut read);
         let response = self.edit(read)?;
-        Some(match as_stream {
-            true => self.write_stream(response),
-            false => write_response(self.to, response, &self.caller),
+        Some(if as_stream {
+            self.write_stream(response)
+        } else {
+            write_response(self.to, response, &self.caller)
         })
     }
 

@@ -75,9 +75,10 @@ impl ResponseEditor {
             }
             self.stop.push(event, &mut edited);
         }
-        self.citations.filter(match self.caller.wants_json {
-            true => self.fence.filter(edited),
-            false => edited,
+        self.citations.filter(if self.caller.wants_json {
+            self.fence.filter(edited)
+        } else {
+            edited
         })
     }
 

@@ -18,9 +18,10 @@ pub(crate) fn list(
     query: &str,
 ) -> Bytes {
     let models = policy::visible_models(snapshot, key);
-    let unasked = match protocol.pages_models() {
-        true => PAGE_MAX,
-        false => usize::MAX,
+    let unasked = if protocol.pages_models() {
+        PAGE_MAX
+    } else {
+        usize::MAX
     };
     let ModelPage { shown, more } = page(&models, query, unasked);
     Bytes::from(protocol.model_list(shown, more, now).to_string())

@@ -96,9 +96,10 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
         content::parse(session, request).await?;
     }
     let (outcome, status, found) =
-        match !directives.ttl.is_zero() && is_cacheable(request, call.endpoint) {
-            true => find(session, &call, request, &directives).await?,
-            false => ("bypass", "tyr; fwd=bypass", None),
+        if !directives.ttl.is_zero() && is_cacheable(request, call.endpoint) {
+            find(session, &call, request, &directives).await?
+        } else {
+            ("bypass", "tyr; fwd=bypass", None)
         };
     call.services.metrics.content().cache_request(outcome);
     let Some(found) = found else {

@@ -43,9 +43,10 @@ pub(super) async fn parse(session: &mut ServerSession, request: &mut ProxyReques
         let body = reader.with_model(received)?;
         reader.facts(&body).map(|facts| (body, facts))
     };
-    let scanned = match is_large {
-        true => Box::pin(SCANNERS.run(scan)).await,
-        false => scan(),
+    let scanned = if is_large {
+        Box::pin(SCANNERS.run(scan)).await
+    } else {
+        scan()
     };
     let (body, mut facts) = scanned.map_err(invalid_body)?;
     model.body = body;

@@ -42,11 +42,12 @@ pub(super) async fn identify(
         return Ok(Flow::Continue);
     }
     let headers = &session.req_header().headers;
-    let named = match body::is_form(headers) {
-        true => Separator::read(headers)
+    let named = if body::is_form(headers) {
+        Separator::read(headers)
             .ok()
-            .and_then(|form| form.text(body, "user").map(str::to_owned)),
-        false => user_in_json(body),
+            .and_then(|form| form.text(body, "user").map(str::to_owned))
+    } else {
+        user_in_json(body)
     };
     let user = live.users.identify_by_body(named.as_deref());
     caller.user = user.map_err(user_error_reply)?;

@@ -335,9 +335,10 @@ fn credential(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
 
 fn standard_keys(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     KEY_HEADERS.iter().flat_map(|name| {
-        let read = match name == AUTHORIZATION {
-            true => bearer,
-            false => HeaderValue::as_bytes,
+        let read = if name == AUTHORIZATION {
+            bearer
+        } else {
+            HeaderValue::as_bytes
         };
         present(headers, name.clone(), read)
     })

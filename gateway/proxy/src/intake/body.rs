@@ -241,9 +241,10 @@ fn judge_content_type(
     if json || takes_forms && is_form(headers) {
         return Ok(());
     }
-    let message = match takes_forms {
-        true => "the content type must be multipart/form-data or application/json",
-        false => "the content type must be application/json",
+    let message = if takes_forms {
+        "the content type must be multipart/form-data or application/json"
+    } else {
+        "the content type must be application/json"
     };
     Err(ErrorReply::new(ErrorReason::UnsupportedMediaType, message))
 }

@@ -135,9 +135,10 @@ impl RequestProfile {
     /// bound for good is not known to assume one for a request without.
     fn quota_bound(&self, model: &Model) -> u64 {
         let is_stated = self.max_output_tokens.is_some() || self.clamp.of(model).is_some();
-        match is_stated || model.quota.max_tokens == MaxTokensRule::Reserved {
-            true => self.most_output(model).saturating_mul(self.answers.max(1)),
-            false => 0,
+        if is_stated || model.quota.max_tokens == MaxTokensRule::Reserved {
+            self.most_output(model).saturating_mul(self.answers.max(1))
+        } else {
+            0
         }
     }
 
@@ -185,9 +186,10 @@ impl RequestProfile {
     }
 
     fn with_media(&self, model: &Model, text: Tokens) -> Tokens {
-        match self.has_media {
-            true => text.saturating_add(Tokens(self.media.usage_at(&model.identity).prompt())),
-            false => text,
+        if self.has_media {
+            text.saturating_add(Tokens(self.media.usage_at(&model.identity).prompt()))
+        } else {
+            text
         }
     }
 

@@ -37,11 +37,12 @@ pub(crate) fn check_room(
     let candidates: Vec<Candidate> = choices.iter().map(longest).collect();
     let key = &caller.key;
     let user = caller.user_scope.as_ref();
-    match policy::is_near_strict_limit(policy, key, user, &candidates, now) {
-        true => Err(refusal(
+    if policy::is_near_strict_limit(policy, key, user, &candidates, now) {
+        Err(refusal(
             "while a strict limit has less room than twice the model's longest prompt",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

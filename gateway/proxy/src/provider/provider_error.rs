@@ -302,9 +302,10 @@ impl ProviderError {
         let mut reply = match self.replacement(provider) {
             Some(message) => ErrorReply::new(ErrorReason::UpstreamFailed, message),
             None => {
-                let reason = match self.has(ErrorCause::ContextTooLong) {
-                    true => ErrorReason::ContextTooLong,
-                    false => reason_of(self.status, self.category),
+                let reason = if self.has(ErrorCause::ContextTooLong) {
+                    ErrorReason::ContextTooLong
+                } else {
+                    reason_of(self.status, self.category)
                 };
                 let said = &self.said.message;
                 let message = match reason {
@@ -450,9 +451,10 @@ fn without(secrets: &[&str], body: Bytes) -> Bytes {
         secrets.any(|secret| memchr::memmem::find(text, secret.as_bytes()).is_some())
     };
     let escapes = memchr::memchr(b'\\', &body).is_some();
-    let plain: Option<Value> = match escapes {
-        true => serde_json::from_slice(&to_unicode(&body)).ok(),
-        false => None,
+    let plain: Option<Value> = if escapes {
+        serde_json::from_slice(&to_unicode(&body)).ok()
+    } else {
+        None
     };
     let text = match plain.map(|value| value.to_string()) {
         Some(plain) if quotes(plain.as_bytes()) => plain,

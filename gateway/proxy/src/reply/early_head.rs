@@ -59,11 +59,10 @@ pub(crate) async fn keep_alive(
 pub(crate) fn error_event(endpoint: ApiOperation, request_id: &str, body: &[u8]) -> Bytes {
     // SDKs raise only an event that has this member.
     let has_error = serde_json::from_slice::<Value>(body).is_ok_and(|it| it["error"].is_object());
-    Bytes::from(match has_error {
-        true => gateway_protocol::stream_refusal(endpoint, body, None),
-        false => {
-            let why = String::from_utf8_lossy(body);
-            gateway_protocol::stream_error(endpoint, request_id, &why, None)
-        }
+    Bytes::from(if has_error {
+        gateway_protocol::stream_refusal(endpoint, body, None)
+    } else {
+        let why = String::from_utf8_lossy(body);
+        gateway_protocol::stream_error(endpoint, request_id, &why, None)
     })
 }

@@ -27,9 +27,10 @@ pub(crate) async fn conclude(
         Err(_) => on_panic(session, request),
     };
     // Boxed, so that successful requests do not carry its state.
-    match Box::pin(respond(session, request, error)).await {
-        true => Ok(Flow::Responded),
-        false => Error::err(ErrorType::ConnectionClosed),
+    if Box::pin(respond(session, request, error)).await {
+        Ok(Flow::Responded)
+    } else {
+        Error::err(ErrorType::ConnectionClosed)
     }
 }
 
@@ -67,9 +68,10 @@ async fn respond(
 fn on_panic(session: &ServerSession, request: &mut ProxyRequest) -> RequestError {
     tracing::error!(request_id = %request.ctx.origin.request_id, "a request panicked");
     set_end(request, EndReason::Panic);
-    match early_head::is_sent(session) {
-        true => RequestError::Abort,
-        false => ErrorReply::internal().into(),
+    if early_head::is_sent(session) {
+        RequestError::Abort
+    } else {
+        ErrorReply::internal().into()
     }
 }
 

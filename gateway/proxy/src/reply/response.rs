@@ -39,9 +39,12 @@ pub(crate) fn relayed_head(
 ) -> Option<ResponseHeader> {
     let mut head = HeaderMap::with_capacity(24);
     // A clone shares the buffer of the provider's head, which a stream should not keep for minutes.
-    let own = |value: &HeaderValue| match events {
-        true => HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone()),
-        false => value.clone(),
+    let own = |value: &HeaderValue| {
+        if events {
+            HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
+        } else {
+            value.clone()
+        }
     };
     for (name, value) in headers::towards_client(&parts.headers) {
         head.append(name.clone(), own(value));

@@ -109,9 +109,10 @@ pub(crate) fn keep_allowed(
         at_provider(live, model.provider, NamedModels { named, terms }).find_map(|name| {
             let shown = truncated_name(name);
             let is_only_mentioned = terms.mentioned.contains(name) && !named.iter().any(|it| **it == *name);
-            let may_use = match is_only_mentioned && live.price_of(model.provider, name).is_none() {
-                true => is_allowed_elsewhere(live, key, model.provider, name),
-                false => is_allowed(live, key, model.provider, name),
+            let may_use = if is_only_mentioned && live.price_of(model.provider, name).is_none() {
+is_allowed_elsewhere(live, key, model.provider, name)
+} else {
+is_allowed(live, key, model.provider, name)
             };
             if !may_use {
                 return Some(match name {

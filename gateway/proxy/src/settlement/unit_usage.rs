@@ -78,9 +78,10 @@ impl RequestProfile {
         let by_token = model.price.has_tokens_for(unit);
         let reported = reported.unwrap_or_default();
         let reported_units = reported.units();
-        let units = match reported_units.is_zero() {
-            true => self.requested_units(response_bytes),
-            false => reported_units,
+        let units = if reported_units.is_zero() {
+            self.requested_units(response_bytes)
+        } else {
+            reported_units
         };
         let has_tokens = reported.total() > 0;
         if has_tokens && by_token {
@@ -93,9 +94,10 @@ impl RequestProfile {
         if by_unit {
             // The length of audio is an estimate unless the provider reports it.
             let is_exact = unit != BillingUnit::AudioSecond || !reported_units.is_zero();
-            let basis = match is_exact {
-                true => Basis::Reported,
-                false => Basis::PartialEstimate,
+            let basis = if is_exact {
+                Basis::Reported
+            } else {
+                Basis::PartialEstimate
             };
             return (without_units(&reported).plus(&units), basis);
         }

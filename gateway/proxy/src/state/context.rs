@@ -127,17 +127,19 @@ impl RequestContext {
     /// Counts bytes of the body as held until a provider has answered. Refuses the
     /// request if all requests together would hold more than `max_held_bodies`.
     pub(crate) fn hold_bytes(&mut self, bytes: usize) -> Result<(), ErrorReply> {
-        match self.held_bytes.add(bytes) {
-            true => Ok(()),
-            false => Err(held_bytes::refusal()),
+        if self.held_bytes.add(bytes) {
+            Ok(())
+        } else {
+            Err(held_bytes::refusal())
         }
     }
 
     /// The same for a body that is being read, with all its bytes.
     pub(crate) fn hold_body(&mut self, bytes: u64) -> Result<(), ErrorReply> {
-        match self.held_bytes.resize(bytes as usize) {
-            true => Ok(()),
-            false => Err(held_bytes::refusal()),
+        if self.held_bytes.resize(bytes as usize) {
+            Ok(())
+        } else {
+            Err(held_bytes::refusal())
         }
     }
 

@@ -44,9 +44,10 @@ impl Offload {
         size: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        match size <= INLINE_MAX {
-            true => work(),
-            false => self.run(work).await,
+        if size <= INLINE_MAX {
+            work()
+        } else {
+            self.run(work).await
         }
     }
 }

@@ -79,9 +79,12 @@ fn rules_apply_with_and_without_translation_and_in_batches() {
 
 #[test]
 fn a_fallback_starts_from_the_clients_request() {
-    let upstream = Upstream::start(|exchange| match exchange.seen.json()["model"] == GPT {
-        true => exchange.fail(500, &[]),
-        false => exchange.json(200, &chat_completion("ok", 1, 1)),
+    let upstream = Upstream::start(|exchange| {
+        if exchange.seen.json()["model"] == GPT {
+            exchange.fail(500, &[])
+        } else {
+            exchange.json(200, &chat_completion("ok", 1, 1))
+        }
     });
     let mut conf = one_model(
         &upstream,
@@ -125,16 +128,16 @@ fn the_reservation_is_for_the_changed_request() {
 #[test]
 fn a_refused_parameter_is_dropped_on_request_and_remembered() {
     for (drops, status, calls) in [(true, 200, 4), (false, 400, 3)] {
-        let upstream =
-            Upstream::start(
-                |exchange| match exchange.seen.json()["temperature"].is_null() {
-                    true => exchange.json(200, &chat_completion("ok", 1, 1)),
-                    false => exchange.json(
-                        400,
-                        &json!({"error": {"message": "'temperature' is not supported"}}),
-                    ),
-                },
-            );
+        let upstream = Upstream::start(|exchange| {
+            if exchange.seen.json()["temperature"].is_null() {
+                exchange.json(200, &chat_completion("ok", 1, 1))
+            } else {
+                exchange.json(
+                    400,
+                    &json!({"error": {"message": "'temperature' is not supported"}}),
+                )
+            }
+        });
         let node = Node::start(&one_model(
             &upstream,
             &format!("parameters: {{drop_refused: {drops}}}"),

@@ -224,9 +224,10 @@ pub fn faulty(fault: Fault, protocol: &'static Protocol, stream: bool) -> Upstre
             exchange.chunk(protocol.events[0].as_bytes());
         }
         // A whole answer has no events; its body breaks off after this part.
-        let (output, end) = match stream {
-            true => (protocol.events[1], protocol.end),
-            false => protocol.unary.split_at(20),
+        let (output, end) = if stream {
+            (protocol.events[1], protocol.end)
+        } else {
+            protocol.unary.split_at(20)
         };
         let error = if stream { protocol.events[2] } else { "" };
         let next = output;

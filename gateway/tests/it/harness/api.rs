@@ -91,9 +91,10 @@ impl Node {
 
 /// Whether no request in flight has a part of this limit.
 pub fn is_idle(limit: &Value) -> bool {
-    let held = match limit["unit"] == "concurrent" {
-        true => &limit["used"],
-        false => &limit["reserved"],
+    let held = if limit["unit"] == "concurrent" {
+        &limit["used"]
+    } else {
+        &limit["reserved"]
     };
     number(held) == 0.0
 }

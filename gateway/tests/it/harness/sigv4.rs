@@ -82,11 +82,12 @@ impl Signer<'_> {
         for part in scope.split('/') {
             key = hmac_sha256(&key, part);
         }
-        match hex::encode(hmac_sha256(&key, &text)) == signature {
-            true => Ok(()),
-            false => Err(format!(
+        if hex::encode(hmac_sha256(&key, &text)) == signature {
+            Ok(())
+        } else {
+            Err(format!(
                 "the signature does not match this request:\n{canonical}"
-            )),
+            ))
         }
     }
 }

@@ -138,9 +138,10 @@ impl Default for NodeAllowance {
 impl QuotaPart {
     pub(super) fn set(&self, parts: u64, of: u64) {
         let low = |number: u64| number.min(u64::from(u32::MAX));
-        let word = match parts < of {
-            true => low(of) << 32 | low(parts),
-            false => 0,
+        let word = if parts < of {
+            low(of) << 32 | low(parts)
+        } else {
+            0
         };
         // No other memory is published with this word.
         self.0.store(word, Ordering::Relaxed);
@@ -338,9 +339,10 @@ impl Counter {
     /// The part of a reservation that other nodes count, and that its end frees for them.
     #[inline]
     pub(super) fn shared_amount(&self, reservation: &CounterReservation, now: Timestamp) -> u64 {
-        match self.tracker_handle.is_none() || self.has_ended(reservation, now) {
-            true => 0,
-            false => self.current_amount(reservation, now),
+        if self.tracker_handle.is_none() || self.has_ended(reservation, now) {
+            0
+        } else {
+            self.current_amount(reservation, now)
         }
     }
 

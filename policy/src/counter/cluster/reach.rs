@@ -66,11 +66,11 @@ impl Counter {
     /// Like `own_ceiling`, without waiting for a lease.
     #[inline]
     pub(in crate::counter) fn reservable(&self, bound: Bound, now: Timestamp) -> u64 {
-        match self.is_leased(bound) {
-            true => self
-                .lease_ceiling(bound.amount, now)
-                .min(self.attainable(bound, now)),
-            false => self.own_ceiling(bound, now),
+        if self.is_leased(bound) {
+            self.lease_ceiling(bound.amount, now)
+                .min(self.attainable(bound, now))
+        } else {
+            self.own_ceiling(bound, now)
         }
     }
 

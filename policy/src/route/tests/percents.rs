@@ -118,9 +118,12 @@ fn a_limit_without_room_for_the_request_is_full() {
 
 #[test]
 fn a_common_limit_needs_room_for_the_largest_choice_and_another_for_its_own() {
-    let only_first = |id| match id == CHOICES[0] {
-        true => demand(),
-        false => crate::Demand::default(),
+    let only_first = |id| {
+        if id == CHOICES[0] {
+            demand()
+        } else {
+            crate::Demand::default()
+        }
     };
     for (place, expected) in [("team", 100.0), ("gpt", 60.0)] {
         let world = World::new(&[(place, &["1000 tokens/1m strict"])]);

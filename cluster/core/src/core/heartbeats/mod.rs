@@ -93,9 +93,10 @@ impl HeartbeatTable {
         let mut non_members = std::mem::take(&mut self.non_members);
         for (node, non_member) in &mut non_members {
             let known = is_known(*node, non_member, local);
-            non_member.since = match known {
-                true => None,
-                false => non_member.since.or(Some(now.mono)),
+            non_member.since = if known {
+                None
+            } else {
+                non_member.since.or(Some(now.mono))
             };
         }
         self.non_members = non_members;
@@ -114,9 +115,10 @@ impl HeartbeatTable {
     pub(super) fn is_defunct(&self, origin: Origin, local: &LocalNode) -> bool {
         let me = local.config.me;
         let listed = local.membership.by_node(origin.node);
-        let known = match origin.node == me.node {
-            true => Some(me.boot),
-            false => listed.map(|member| member.identity.boot),
+        let known = if origin.node == me.node {
+            Some(me.boot)
+        } else {
+            listed.map(|member| member.identity.boot)
         };
         self.is_replaced(origin)
             || match known {

@@ -118,9 +118,12 @@ impl HeartbeatTable {
 
     /// Updates the rows of all nodes but `me`.
     pub(crate) fn update_rows(&mut self, me: NodeKey, rows: &[HeartbeatRow], now: Duration) {
-        let age = |row: &HeartbeatRow| match row.name == DEPARTED_NAME {
-            true => HEARTBEAT_STALE_AFTER.max(row.stale_for),
-            false => row.stale_for,
+        let age = |row: &HeartbeatRow| {
+            if row.name == DEPARTED_NAME {
+                HEARTBEAT_STALE_AFTER.max(row.stale_for)
+            } else {
+                row.stale_for
+            }
         };
         let others = || rows.iter().filter(|row| row.origin.node != me);
         let kept = others().map(|row| {

@@ -179,9 +179,10 @@ impl Core {
             .retain(|(node, _)| live.binary_search(node).is_ok());
         let (burst, overrun) = (limited.burst(now.mono), limited.largest_overrun());
         let makes_claims = limited.enforcement == Enforcement::Eventual && quota.is_none();
-        let mut bound = match makes_claims && self.claims.are_exact(now.mono) {
-            true => enforcement::bound_with_claims(peak, overrun, timing),
-            false => enforcement::overshoot_bound(limit, peak, burst, overrun, timing),
+        let mut bound = if makes_claims && self.claims.are_exact(now.mono) {
+            enforcement::bound_with_claims(peak, overrun, timing)
+        } else {
+            enforcement::overshoot_bound(limit, peak, burst, overrun, timing)
         };
         let id = counter.id();
         let until = id.expires_at(id.epoch(now.wall));

@@ -82,12 +82,13 @@ impl LimitEvaluator {
 impl LimitDecision {
     /// Leases enforce a strict limit. `eventual_bound` applies while some node does without them.
     pub(super) fn strict(limited: &LimitState, eventual_bound: u64, is_bypassed: bool) -> Self {
-        match is_bypassed {
-            true => Self::open(eventual_bound),
-            false => Self {
+        if is_bypassed {
+            Self::open(eventual_bound)
+        } else {
+            Self {
                 mode: LimitMode::Divided,
                 ..Self::open(limited.largest_overrun())
-            },
+            }
         }
     }
 

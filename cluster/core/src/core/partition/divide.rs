@@ -22,9 +22,10 @@ use crate::origin::NodeKey;
 impl Core {
     /// Sets the default quota of limits that are not evaluated yet.
     pub(in crate::core) fn set_common_quota(&mut self, now: Now) {
-        let part = match self.partition.has_quotas(&self.local) {
-            true => self.partition.quota_part(&self.local),
-            false => QuotaFraction::WHOLE,
+        let part = if self.partition.has_quotas(&self.local) {
+            self.partition.quota_part(&self.local)
+        } else {
+            QuotaFraction::WHOLE
         };
         if self.limit_evaluator.set_quota_part(part) {
             self.counter_sync.table().set_quota(part.parts, part.of);
@@ -91,9 +92,10 @@ impl PartitionState {
     pub(super) fn quota_nodes(&self, local: &LocalNode) -> u64 {
         let (partition, expected) = (self, self.expected_nodes(local));
         let (_, known) = partition.visible_and_total(&partition.unreachable, expected);
-        match partition.unreachable.is_empty() || partition.at_start.is_some() {
-            true => known.max(expected),
-            false => known,
+        if partition.unreachable.is_empty() || partition.at_start.is_some() {
+            known.max(expected)
+        } else {
+            known
         }
     }
 
@@ -197,9 +199,10 @@ impl PartitionState {
         let id = counter.id();
         let dead_for = u64::try_from(self.dead_for.as_millis()).unwrap_or(u64::MAX);
         let epoch = id.epoch(Timestamp(now.wall.0.saturating_sub(dead_for)));
-        let known = match epoch == id.epoch(now.wall) && id.expires_at(epoch).is_some() {
-            true => used_before(slot, counter, now, counter_sync).all,
-            false => 0,
+        let known = if epoch == id.epoch(now.wall) && id.expires_at(epoch).is_some() {
+            used_before(slot, counter, now, counter_sync).all
+        } else {
+            0
         };
         let together = limit(slot, counter_sync)?
             .saturating_sub(known)
@@ -253,9 +256,10 @@ impl PartitionState {
         let unreachable: &BTreeSet<NodeKey> = &self.unreachable;
         let id = counter.id();
         let counts = |epoch| id.expires_at(epoch).is_none_or(|end| end > now.wall);
-        let theirs = match unreachable.is_empty() {
-            true => 0,
-            false => counter_sync.of_nodes(unreachable, slot, counts),
+        let theirs = if unreachable.is_empty() {
+            0
+        } else {
+            counter_sync.of_nodes(unreachable, slot, counts)
         };
         if let Some(limited) = counter_sync.limit_mut(slot) {
             limited.update_unreachable_usage(self.changes, theirs);

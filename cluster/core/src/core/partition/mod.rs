@@ -221,9 +221,10 @@ impl PartitionState {
         let isolated = self.detects_isolation(&unreachable, now.mono, ready, heartbeats, local);
         // Of newly unreachable nodes only; the others were noticed before.
         let new = unreachable.difference(&self.unreachable);
-        let heard = new.map(|node| match self.unreachable.is_empty() {
-            true => self.heard,
-            false => {
+        let heard = new.map(|node| {
+            if self.unreachable.is_empty() {
+                self.heard
+            } else {
                 let heard = local.peers.get(node).and_then(Peer::heard);
                 heard.unwrap_or(self.heard)
             }

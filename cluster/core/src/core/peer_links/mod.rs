@@ -273,9 +273,10 @@ impl Core {
 
     fn on_member_down(&mut self, origin: Origin, left: bool, now: Now) {
         tracing::info!(%origin, left, "a member is gone");
-        match left {
-            true => self.local.figures.members_left += 1,
-            false => self.local.figures.members_down += 1,
+        if left {
+            self.local.figures.members_left += 1
+        } else {
+            self.local.figures.members_down += 1
         }
         self.local.members_changed = true;
         self.local.name_taken = self.local.membership.name_taken_by();
@@ -360,9 +361,10 @@ impl LocalNode {
         dial.failures = dial.failures.saturating_add(1);
         let wait = REDIAL.after(dial.failures);
         dial.not_before = now.mono + wait.mul_f64(jitter);
-        let outcome = match refused {
-            true => ProbeOutcome::Refused,
-            false => ProbeOutcome::Silent,
+        let outcome = if refused {
+            ProbeOutcome::Refused
+        } else {
+            ProbeOutcome::Silent
         };
         self.membership.on_link_probed(node, outcome, now.mono);
     }

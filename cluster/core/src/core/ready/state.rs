@@ -53,12 +53,11 @@ impl StartupState {
 
     /// Records whether the cells of the store were loaded. Returns true for the first success.
     pub(crate) fn note_load(&mut self, ok: bool) -> bool {
-        match ok {
-            true => !std::mem::replace(&mut self.loaded, true),
-            false => {
-                self.store_away = true;
-                false
-            }
+        if ok {
+            !std::mem::replace(&mut self.loaded, true)
+        } else {
+            self.store_away = true;
+            false
         }
     }
 

@@ -69,9 +69,10 @@ impl RoundTrips {
 
     /// Handles a member's answer to a ping over UDP or TCP.
     pub(super) fn ping_answered(&mut self, ping: Ping, now: Now, local: &mut LocalNode) {
-        let channel = match ping.by_tcp {
-            true => Channel::Tcp,
-            false => Channel::Udp,
+        let channel = if ping.by_tcp {
+            Channel::Tcp
+        } else {
+            Channel::Udp
         };
         self.round_trip_ended(ping.to, channel, ping.number.into(), now, local);
     }
@@ -183,9 +184,10 @@ fn ping_by_gossip(
     local: &mut LocalNode,
 ) -> Result<u64, String> {
     let ping = Ping { to, by_tcp, number };
-    match local.membership.ping(ping, now.mono) {
-        true => Ok(number.into()),
-        false => Err("not sent: too many exchanges with this member are pending".to_owned()),
+    if local.membership.ping(ping, now.mono) {
+        Ok(number.into())
+    } else {
+        Err("not sent: too many exchanges with this member are pending".to_owned())
     }
 }
 

@@ -218,17 +218,19 @@ impl Fleet {
                     }
                 }
                 Effect::ProbeLink { node: key, .. } => {
-                    let outcome = match self.hears(node, index(key)) {
-                        true => ProbeOutcome::Open,
-                        false => ProbeOutcome::Silent,
+                    let outcome = if self.hears(node, index(key)) {
+                        ProbeOutcome::Open
+                    } else {
+                        ProbeOutcome::Silent
                     };
                     let input = Input::Probed { node: key, outcome };
                     self.on_way.push_back((node, input));
                 }
                 Effect::Store(request) => {
-                    let reply = match self.stored[node] {
-                        true => self.serve(node, request),
-                        false => request.failed(),
+                    let reply = if self.stored[node] {
+                        self.serve(node, request)
+                    } else {
+                        request.failed()
                     };
                     self.on_way.push_back((node, Input::Store(reply)));
                 }

@@ -27,9 +27,10 @@ impl RejoinBackoff {
         let is_calm = self
             .last
             .is_none_or(|last| now >= last + REJOIN_BACKOFF.max * 2);
-        self.wait = match is_calm {
-            true => REJOIN_BACKOFF.min,
-            false => REJOIN_BACKOFF.next(self.wait),
+        self.wait = if is_calm {
+            REJOIN_BACKOFF.min
+        } else {
+            REJOIN_BACKOFF.next(self.wait)
         };
         self.last = Some(now);
     }

@@ -103,9 +103,10 @@ fn pressed_line(
             over,
             confirms_claims,
             partition: PartitionPolicy::Share,
-            lasts: match nodes < MANY && !extent.is_trial() {
-                true => LASTS,
-                false => filling * 3 / 2 + Duration::from_secs(5),
+            lasts: if nodes < MANY && !extent.is_trial() {
+                LASTS
+            } else {
+                filling * 3 / 2 + Duration::from_secs(5)
             },
             cut: None,
         };

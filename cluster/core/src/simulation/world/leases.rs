@@ -90,9 +90,10 @@ impl World {
             }
         });
         // A connection is refused at once, or it times out.
-        let delay = match answers || self.rng.gen_bool(0.5) {
-            true => self.way_to_database(),
-            false => PATIENCE,
+        let delay = if answers || self.rng.gen_bool(0.5) {
+            self.way_to_database()
+        } else {
+            PATIENCE
         };
         let event = SimEvent::DeliverInput {
             node,

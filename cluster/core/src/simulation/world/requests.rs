@@ -106,9 +106,10 @@ impl World {
     pub(super) fn readmit(&mut self, node: usize, id: u64) {
         let process = self.nodes[node].process.as_mut();
         if let Some(mut admission) = process.and_then(|process| process.admissions.remove(&id)) {
-            let done = match std::mem::take(&mut admission.claim).is_empty() {
-                true => Input::Lease(LeaseInput::Done { id }),
-                false => Input::Claim(ClaimInput::Done { id }),
+            let done = if std::mem::take(&mut admission.claim).is_empty() {
+                Input::Lease(LeaseInput::Done { id })
+            } else {
+                Input::Claim(ClaimInput::Done { id })
             };
             self.admit(node, admission);
             self.send_input(node, done);

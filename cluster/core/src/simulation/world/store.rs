@@ -93,9 +93,10 @@ impl World {
         let back = self
             .rng
             .time(Duration::from_micros(500), Duration::from_millis(5));
-        let health = match self.nodes[node].without_store {
-            true => DatabaseHealth::Down,
-            false => self.health,
+        let health = if self.nodes[node].without_store {
+            DatabaseHealth::Down
+        } else {
+            self.health
         };
         let (reply, after) = match health {
             DatabaseHealth::Down => (self.without_store(node, process_id, request), PATIENCE),

@@ -325,9 +325,10 @@ impl World {
             return silent;
         }
         let hears = self.links.joined(node, other) && !self.paths.is_cut(other, node);
-        match hears && silent < Duration::from_millis(1_200) + self.paths.longest() * 2 {
-            true => Duration::ZERO,
-            false => silent,
+        if hears && silent < Duration::from_millis(1_200) + self.paths.longest() * 2 {
+            Duration::ZERO
+        } else {
+            silent
         }
     }
 

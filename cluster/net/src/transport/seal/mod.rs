@@ -168,9 +168,10 @@ pub fn open(
         let cipher = derived.cipher(purpose);
         cipher.decrypt(&XNonce::from(nonce), payload).ok()
     });
-    let mut plain = plain.ok_or(match known {
-        true => OpenError::NotAuthentic,
-        false => OpenError::UnknownKey,
+    let mut plain = plain.ok_or(if known {
+        OpenError::NotAuthentic
+    } else {
+        OpenError::UnknownKey
     })?;
     let (sender, number) = sender_of(&plain).ok_or(OpenError::Malformed)?;
     plain.drain(..SENDER_PART);

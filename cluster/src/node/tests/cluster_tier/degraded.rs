@@ -272,9 +272,10 @@ fn a_running_node_rides_out_stops_and_crashes() {
     for crash in [false, true, true] {
         // In flight when the server goes.
         record_some(200);
-        match crash {
-            true => bench.server.crash(),
-            false => bench.server.stop(),
+        if crash {
+            bench.server.crash()
+        } else {
+            bench.server.stop()
         }
         record_some(300);
         recorder.flush().unwrap_err();

@@ -98,9 +98,10 @@ fn diagnose(arguments: &NodeArgs) -> Result<(), CommandError> {
         match serde_json::from_value(line) {
             Ok(DiagnosisLine::Found(finding)) => {
                 has_findings = true;
-                let printed = match arguments.json {
-                    true => text,
-                    false => text::of_finding(&finding),
+                let printed = if arguments.json {
+                    text
+                } else {
+                    text::of_finding(&finding)
                 };
                 // Stop if stdout is closed.
                 writeln!(out, "{printed}")

@@ -63,9 +63,10 @@ fn write(text: &mut String, shown: &ClusterResponse) -> std::fmt::Result {
     {
         let nodes = degraded.nodes.join(", ");
         let (reason, message) = (&degraded.reason, &degraded.message);
-        match nodes.is_empty() {
-            true => writeln!(text, "{level} {reason}: {message}")?,
-            false => writeln!(text, "{level} {reason}: {nodes}: {message}")?,
+        if nodes.is_empty() {
+            writeln!(text, "{level} {reason}: {message}")?
+        } else {
+            writeln!(text, "{level} {reason}: {nodes}: {message}")?
         }
     }
     write_limits(text, shown)
@@ -127,9 +128,12 @@ fn duration(seconds: f64) -> String {
 }
 
 fn cells(member: &MemberResponse) -> [String; HEADS.len()] {
-    let or_none = |text: &str| match text.is_empty() {
-        true => "-".to_owned(),
-        false => text.to_owned(),
+    let or_none = |text: &str| {
+        if text.is_empty() {
+            "-".to_owned()
+        } else {
+            text.to_owned()
+        }
     };
     let mut role = Vec::new();
     if member.is_self {

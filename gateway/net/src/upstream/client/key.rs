@@ -74,9 +74,10 @@ impl ClientKey {
     }
 
     pub(super) fn host_header(&self) -> HeaderValue {
-        let host = match self.authority.port_u16() == Some(self.default_port()) {
-            true => self.authority.host(),
-            false => self.authority.as_str(),
+        let host = if self.authority.port_u16() == Some(self.default_port()) {
+            self.authority.host()
+        } else {
+            self.authority.as_str()
         };
         // An authority has only characters that a header allows.
         HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static(""))

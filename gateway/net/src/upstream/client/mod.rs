@@ -104,9 +104,10 @@ impl Client {
         progress: &SendProgress,
     ) -> Result<Response<WireBody>, SendError> {
         let pool = self.pool(set_length(request) > BULK_BYTES);
-        let purpose = match request.headers().contains_key(UPGRADE) {
-            true => Purpose::Upgrade,
-            false => Purpose::Requests,
+        let purpose = if request.headers().contains_key(UPGRADE) {
+            Purpose::Upgrade
+        } else {
+            Purpose::Requests
         };
         let mut resends = 0;
         loop {
@@ -320,9 +321,10 @@ async fn maintain(client: Weak<Client>, pool: Weak<Mutex<ConnectionPool>>) {
 fn set_length(request: &mut Request<Full<Bytes>>) -> u64 {
     let length = request.body().size_hint().lower();
     request.headers_mut().remove(TRANSFER_ENCODING);
-    match length > 0 || request.method() == Method::POST {
-        true => request.headers_mut().insert(CONTENT_LENGTH, length.into()),
-        false => request.headers_mut().remove(CONTENT_LENGTH),
+    if length > 0 || request.method() == Method::POST {
+        request.headers_mut().insert(CONTENT_LENGTH, length.into())
+    } else {
+        request.headers_mut().remove(CONTENT_LENGTH)
     };
     length
 }

@@ -209,9 +209,10 @@ impl AsyncWrite for BufferedSocket {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut writer = self.writer.lock();
-        match writer.batch.is_some() {
-            true => Poll::Ready(Ok(())),
-            false => writer.poll_send(cx),
+        if writer.batch.is_some() {
+            Poll::Ready(Ok(()))
+        } else {
+            writer.poll_send(cx)
         }
     }
 

@@ -263,9 +263,10 @@ pub fn is_region(name: &str) -> bool {
 
 /// Returns the name under which requests to an endpoint of Bedrock are signed.
 fn service_in(host: &str) -> &'static str {
-    match host.split('.').any(|label| label == "bedrock-mantle") {
-        true => "bedrock-mantle",
-        false => "bedrock",
+    if host.split('.').any(|label| label == "bedrock-mantle") {
+        "bedrock-mantle"
+    } else {
+        "bedrock"
     }
 }
 

@@ -377,9 +377,10 @@ impl CloudCredential {
     /// Returns true if there is no valid credential, and a lookup may soon bring one.
     fn expects_credential(&self, now: Instant) -> bool {
         let lookups = self.lookups.lock();
-        match lookups.is_in_outage {
-            true => self.at(now).is_none() && lookups.renewal.is_pending(now),
-            false => !self.is_valid(now),
+        if lookups.is_in_outage {
+            self.at(now).is_none() && lookups.renewal.is_pending(now)
+        } else {
+            !self.is_valid(now)
         }
     }
 

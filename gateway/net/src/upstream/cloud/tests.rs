@@ -98,9 +98,10 @@ async fn entra(refused: &'static [usize]) -> CloudAuth {
     let url = mock(move |_| {
         let number = asked.fetch_add(1, Ordering::SeqCst);
         let token = format!(r#"{{"access_token": "token-{number}", "expires_in": 3600}}"#);
-        match refused.contains(&number) {
-            true => (401, r#"{"error": "invalid_client"}"#.to_owned()),
-            false => (200, token),
+        if refused.contains(&number) {
+            (401, r#"{"error": "invalid_client"}"#.to_owned())
+        } else {
+            (200, token)
         }
     })
     .await;

@@ -111,9 +111,10 @@ async fn only_a_body_without_framing_ends_with_its_connection() {
 async fn an_idle_connection_that_the_server_has_touched_is_not_used() {
     for closes in [false, true] {
         let mut done = exchange(SHORT, false).await;
-        match closes {
-            true => done.socket.shutdown().await.unwrap(),
-            false => done.socket.write_all(SHORT.as_bytes()).await.unwrap(),
+        if closes {
+            done.socket.shutdown().await.unwrap()
+        } else {
+            done.socket.write_all(SHORT.as_bytes()).await.unwrap()
         }
         skip_seconds(1).await;
         assert!(!done.is_reused().await, "{closes}");

@@ -130,10 +130,11 @@ async fn only_a_request_that_was_not_processed_is_sent_again() {
         let counted = Arc::clone(&accepted);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let frames = match counted.fetch_add(1, Ordering::SeqCst) < times {
-                    true => frames.clone(),
+                let frames = if counted.fetch_add(1, Ordering::SeqCst) < times {
+                    frames.clone()
+                } else {
                     // The status 200, and the end of the stream.
-                    false => b"\0\0\x01\x01\x05\0\0\0\x01\x88".to_vec(),
+                    b"\0\0\x01\x01\x05\0\0\0\x01\x88".to_vec()
                 };
                 tokio::spawn(answer_with(stream, frames));
             }

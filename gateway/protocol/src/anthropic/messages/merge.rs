@@ -158,12 +158,13 @@ impl ResponseMerger for Merger {
         } = std::mem::take(&mut self.round);
         // Code that has called a tool goes on in its container.
         if let Some(id) = container["id"].as_str().map(json_text) {
-            match request
+            if request
                 .value("container")
                 .is_some_and(|it| it.starts_with('{'))
             {
-                true => request.edit_object("container", |container| container.set("id", id)),
-                false => request.set("container", id),
+                request.edit_object("container", |container| container.set("id", id))
+            } else {
+                request.set("container", id)
             }
         }
         let is_lost = |block: &Value| match block["type"].as_str() {

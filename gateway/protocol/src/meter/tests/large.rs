@@ -242,9 +242,10 @@ fn shortened(value: &Value) -> Value {
 proptest! {
     #[test]
     fn a_digest_is_the_same_json_with_short_strings(value in any_json(), size in 1..60_usize, pretty: bool) {
-        let text = match pretty {
-            true => serde_json::to_vec_pretty(&value),
-            false => serde_json::to_vec(&value),
+        let text = if pretty {
+serde_json::to_vec_pretty(&value)
+} else {
+serde_json::to_vec(&value)
         }.expect("JSON");
         let short = digest(text.chunks(size));
         prop_assert_eq!(&short, &digest([text.as_slice()]));

@@ -93,9 +93,10 @@ pub(super) fn tool_call(caller: &Caller, index: usize, call: &ToolCall, status: 
     let (prefix, mut item) = match ToolName::parse(&call.name) {
         ToolName::Builtin(tool) => (tool.id_prefix, tool.call_item(&call.id, &call.arguments)),
         ToolName::Own { namespace, name } => {
-            let (prefix, kind, field) = match call.is_custom {
-                true => ("ctc", "custom_tool_call", "input"),
-                false => ("fc", "function_call", "arguments"),
+            let (prefix, kind, field) = if call.is_custom {
+                ("ctc", "custom_tool_call", "input")
+            } else {
+                ("fc", "function_call", "arguments")
             };
             let mut item = Map::new();
             item.insert("type".to_owned(), kind.into());

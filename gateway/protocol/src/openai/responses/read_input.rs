@@ -216,9 +216,10 @@ impl Input {
         let output = if tool.kind == "tool_search" {
             // The model may call these tools from now on.
             let found = self.tools.read(item.objects("tools")?, notes)?;
-            match found.is_empty() {
-                true => "No tools were found.".to_owned(),
-                false => format!("These tools can be called now: {}", found.join(", ")),
+            if found.is_empty() {
+                "No tools were found.".to_owned()
+            } else {
+                format!("These tools can be called now: {}", found.join(", "))
             }
         } else {
             item.raw("output").map(text_of).unwrap_or_default()

@@ -337,9 +337,10 @@ impl Reader {
         let open = open.and_then(|(_, item)| Output::read(item, self.is_json));
         self.close_item(open.unwrap_or_default(), events);
         let output = response.output(self.is_json).unwrap_or_default();
-        let rest = match self.has_content {
-            true => unread(output.contents, self.length, self.calls),
-            false => output.contents,
+        let rest = if self.has_content {
+            unread(output.contents, self.length, self.calls)
+        } else {
+            output.contents
         };
         self.read_contents(rest, events);
         if !self.has_cited {

@@ -233,17 +233,18 @@ fn write_reasoning(reasoning: &ReasoningText) -> Option<Item<'_>> {
 
 fn write_call(call: &ToolCall) -> Item<'_> {
     let call_id = short_id(&call.id);
-    match call.is_custom {
-        true => Item::CustomToolCall {
+    if call.is_custom {
+        Item::CustomToolCall {
             call_id,
             name: &call.name,
             input: &call.arguments,
-        },
-        false => Item::FunctionCall {
+        }
+    } else {
+        Item::FunctionCall {
             call_id,
             name: &call.name,
             arguments: &call.arguments,
-        },
+        }
     }
 }
 

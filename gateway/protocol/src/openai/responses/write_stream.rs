@@ -208,9 +208,10 @@ impl Writer {
                     self.item_event(out, "response.content_part.added", data);
                 }
                 text.push_str(piece);
-                let kind = match is_refusal {
-                    true => "response.refusal.delta",
-                    false => "response.output_text.delta",
+                let kind = if *is_refusal {
+                    "response.refusal.delta"
+                } else {
+                    "response.output_text.delta"
                 };
                 self.delta(out, kind, Some(index), piece);
             }
@@ -237,9 +238,10 @@ impl Writer {
     fn append_arguments(&mut self, call: &mut ToolCall, piece: &str, out: &mut String) {
         if !piece.is_empty() {
             call.arguments.push_str(piece);
-            let kind = match call.is_custom {
-                true => "response.custom_tool_call_input.delta",
-                false => "response.function_call_arguments.delta",
+            let kind = if call.is_custom {
+                "response.custom_tool_call_input.delta"
+            } else {
+                "response.function_call_arguments.delta"
             };
             self.delta(out, kind, None, piece);
         }
@@ -264,12 +266,13 @@ impl Writer {
             if !is_refusal {
                 part["annotations"] = self.annotate(index, &text, out).into();
             }
-            let (kind, data) = match is_refusal {
-                true => ("response.refusal.done", json!({"refusal": text})),
-                false => (
+            let (kind, data) = if is_refusal {
+                ("response.refusal.done", json!({"refusal": text}))
+            } else {
+                (
                     "response.output_text.done",
                     json!({"text": text, "logprobs": []}),
-                ),
+                )
             };
             for (kind, mut data) in [
                 (kind, data),
@@ -376,9 +379,10 @@ impl Writer {
     /// because the SDKs raise an error only for that. The current item is left out: clients would
     /// run a call that is not complete.
     fn fail(&mut self, error: &StreamError, out: &mut String) {
-        let code = match error.kind.contains("rate_limit") {
-            true => "rate_limit_exceeded",
-            false => "server_error",
+        let code = if error.kind.contains("rate_limit") {
+            "rate_limit_exceeded"
+        } else {
+            "server_error"
         };
         self.finish(Outcome::Failed(code, &error.message), None, out);
         let kind = if error.kind.is_empty() {
@@ -443,9 +447,10 @@ impl StreamWriter for Writer {
 }
 
 fn text_part(text: &str, is_refusal: bool) -> Value {
-    match is_refusal {
-        true => items::refusal_part(text),
-        false => items::text_part(text),
+    if is_refusal {
+        items::refusal_part(text)
+    } else {
+        items::text_part(text)
     }
 }
 

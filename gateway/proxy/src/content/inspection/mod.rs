@@ -35,11 +35,12 @@ pub(crate) struct Inspection(Vec<Stage>);
 
 /// The format of a request's body.
 pub(crate) fn format_of(headers: &HeaderMap) -> Result<Format, ErrorReply> {
-    match crate::intake::body::is_form(headers) {
-        true => Separator::read(headers)
+    if crate::intake::body::is_form(headers) {
+        Separator::read(headers)
             .map(Format::Form)
-            .map_err(invalid_body),
-        false => Ok(Format::Document),
+            .map_err(invalid_body)
+    } else {
+        Ok(Format::Document)
     }
 }
 

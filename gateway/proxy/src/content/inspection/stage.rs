@@ -264,9 +264,10 @@ impl Stage {
 impl Drop for Stage {
     fn drop(&mut self) {
         let Some(outcome) = self.outcome else { return };
-        let found = match self.found.is_empty() {
-            true => (outcome != "passed").then(|| "unchecked content".to_owned()),
-            false => Some(Vec::from_iter(self.found.iter().map(|it| &**it)).join(", ")),
+        let found = if self.found.is_empty() {
+            (outcome != "passed").then(|| "unchecked content".to_owned())
+        } else {
+            Some(Vec::from_iter(self.found.iter().map(|it| &**it)).join(", "))
         };
         self.owner
             .report(&self.guardrail, self.direction, outcome, found.as_deref());

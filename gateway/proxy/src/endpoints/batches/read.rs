@@ -40,9 +40,10 @@ pub(super) async fn serve(
     let asking = async {
         let sent = exchange(ctx, &account.targets, &client, request, body).await?;
         let response = &sent.response;
-        let files = match response.status().is_success() {
-            true => result_files(ctx, &sent.account, owner, kind, response.body()).await,
-            false => Vec::new(),
+        let files = if response.status().is_success() {
+            result_files(ctx, &sent.account, owner, kind, response.body()).await
+        } else {
+            Vec::new()
         };
         Ok::<_, RequestError>((sent, files))
     };

@@ -108,9 +108,10 @@ impl GatewayServer {
         let token = self.headers.get(caller_token_header(server));
         let token = token.and_then(|token| token.to_str().ok()).map(|token| {
             let (scheme, rest) = token.split_at_checked(7).unwrap_or_default();
-            match scheme.eq_ignore_ascii_case("bearer ") {
-                true => rest.trim(),
-                false => token,
+            if scheme.eq_ignore_ascii_case("bearer ") {
+                rest.trim()
+            } else {
+                token
             }
         });
         McpCaller {
@@ -255,9 +256,10 @@ impl GatewayServer {
         let authorize = |call: &CallContext| {
             let policy = &call.live.policy;
             let key = &call.caller.key;
-            match policy.may_use_tool_server(key, server) {
-                true => Ok(NanoUsd::ZERO),
-                false => Err(refuse(call, server, &forbidden(server))),
+            if policy.may_use_tool_server(key, server) {
+                Ok(NanoUsd::ZERO)
+            } else {
+                Err(refuse(call, server, &forbidden(server)))
             }
         };
         let mut call = ServerCall::admit(&self.call, server, method, authorize).await?;

@@ -90,9 +90,10 @@ pub(crate) async fn serve(
         message_size::check_listen(&body, values)?;
         ctx.stop_counting();
     }
-    let body = match method == CALL {
-        true => without_null_arguments(&body).unwrap_or(body),
-        false => body,
+    let body = if method == CALL {
+        without_null_arguments(&body).unwrap_or(body)
+    } else {
+        body
     };
     let request = request(session, body);
     let mut server = GatewayServer::new(ctx.call()?, request.headers().clone()).restricted_to(only);

@@ -17,9 +17,10 @@ use gateway_net::encoding::{Coding, ResponseDecoder};
 
 /// A meter for a response object, which comes whole or as a stream of events.
 pub(super) fn meter(response: &Response<Body>) -> Meter {
-    match event_stream::is_labelled(response.headers()) {
-        true => Meter::for_stream(ApiOperation::Responses, false),
-        false => Meter::for_json(ApiOperation::Responses),
+    if event_stream::is_labelled(response.headers()) {
+        Meter::for_stream(ApiOperation::Responses, false)
+    } else {
+        Meter::for_json(ApiOperation::Responses)
     }
 }
 

@@ -72,9 +72,12 @@ pub(crate) async fn serve(
         let continued = conversation.push(response.parts, results, |request, history| {
             reply.next_round(request, history)
         });
-        let continued = continued.and_then(|()| match round < runner.max_rounds() {
-            true => Ok(()),
-            false => conversation.forbid_calls(),
+        let continued = continued.and_then(|()| {
+            if round < runner.max_rounds() {
+                Ok(())
+            } else {
+                conversation.forbid_calls()
+            }
         });
         if let Err(error) = continued {
             return reply.fail(session, &error.to_string()).await;

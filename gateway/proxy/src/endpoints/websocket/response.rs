@@ -153,16 +153,17 @@ impl ResponseMessages<'_> {
             self.held.release();
             self.input = None;
         }
-        self.body = match head.status.is_success() && event_stream::is_labelled(&head.headers) {
-            true => ResponseBody::Events {
+        self.body = if head.status.is_success() && event_stream::is_labelled(&head.headers) {
+            ResponseBody::Events {
                 events: WholeEvents::new(MESSAGE_MAX),
                 is_first: true,
-            },
-            false => ResponseBody::Document {
+            }
+        } else {
+            ResponseBody::Document {
                 status: head.status,
                 headers: head.headers.clone(),
                 bytes: BytesMut::new(),
-            },
+            }
         };
     }
 
@@ -241,13 +242,14 @@ impl ResponseMessages<'_> {
                 headers,
                 bytes,
             } => {
-                let message = match status.is_success() {
-                    true => message_of_document(&bytes, self.stream_id()),
-                    false => ServerMessage {
+                let message = if status.is_success() {
+                    message_of_document(&bytes, self.stream_id())
+                } else {
+                    ServerMessage {
                         text: error_message(status.as_u16(), &headers, &bytes, self.stream_id()),
                         is_last: true,
                         finished: None,
-                    },
+                    }
                 };
                 self.send(message).await
             }

@@ -57,9 +57,10 @@ pub(super) fn below_version(path: &str) -> Option<&str> {
         .iter()
         .find_map(|version| path.strip_prefix(version))
         .unwrap_or(path);
-    let path = match path.starts_with("/projects/") || path.starts_with(PUBLISHER) {
-        true => path.split_once(PUBLISHER)?.1,
-        false => path,
+    let path = if path.starts_with("/projects/") || path.starts_with(PUBLISHER) {
+        path.split_once(PUBLISHER)?.1
+    } else {
+        path
     };
     path.strip_prefix("/models")
 }

@@ -67,9 +67,10 @@ impl<'a> ClusterWait<'a> {
         let now = Instant::now();
         let left = *self.lease_deadline.get_or_insert(now + client.timeout()) - now;
         let _waiting = timeline.during(Phase::Cluster);
-        let granted = match left.is_zero() {
-            true => Err(LeaseDenial::UNAVAILABLE),
-            false => Box::pin(client.wait(needs.clone(), left)).await,
+        let granted = if left.is_zero() {
+            Err(LeaseDenial::UNAVAILABLE)
+        } else {
+            Box::pin(client.wait(needs.clone(), left)).await
         };
         match granted {
             Ok(ticket) => (self.lease_ticket, self.lease_needs) = (Some(ticket), needs),

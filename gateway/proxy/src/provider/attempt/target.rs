@@ -143,9 +143,10 @@ impl<'a> TargetSelector<'a> {
             if obeys_circuit && self.status(endpoint, now).availability >= Availability::LastResort
             {
                 self.avoided_endpoints.push(place);
-                match self.avoided_endpoints.len() == self.query.upstream.endpoints.len() {
-                    true => return NextTarget::Avoided,
-                    false => continue,
+                if self.avoided_endpoints.len() == self.query.upstream.endpoints.len() {
+                    return NextTarget::Avoided;
+                } else {
+                    continue;
                 }
             }
             let tried = self.tried.iter().filter(|it| it.endpoint == place);

@@ -294,9 +294,10 @@ impl ResponseRelay<'_> {
                 .and_then(|id| id.to_str().ok())
                 .map(str::to_owned);
         if parts.status.is_success() && !self.is_metered {
-            let meter = account.meter.insert(match events {
-                true => Meter::for_stream(endpoint, hide_usage),
-                false => Meter::for_body(endpoint, event_stream::is_labelled_json(&parts.headers)),
+            let meter = account.meter.insert(if events {
+                Meter::for_stream(endpoint, hide_usage)
+            } else {
+                Meter::for_body(endpoint, event_stream::is_labelled_json(&parts.headers))
             });
             meter.on_headers(&parts.headers);
         }
@@ -452,9 +453,10 @@ impl ResponseRelay<'_> {
         if finished && !terminal && reported.is_none() {
             let _ = tokio::time::timeout(USAGE_WAIT, self.read_usage(splitter)).await;
         }
-        let end = match terminal {
-            true => self.whole_end(),
-            false => EndReason::ClientGone,
+        let end = if terminal {
+            self.whole_end()
+        } else {
+            EndReason::ClientGone
         };
         if end == EndReason::Success && self.has_ended() && !self.filter.has_blocked() {
             self.account.complete_copy();

@@ -47,9 +47,10 @@ impl RequestAccount {
         if !self.reach.any || self.is_pending() {
             return;
         }
-        let (usage, basis) = match self.in_attempt {
-            true => self.usage(EndReason::Shutdown),
-            false => (Usage::default(), Basis::None),
+        let (usage, basis) = if self.in_attempt {
+            self.usage(EndReason::Shutdown)
+        } else {
+            (Usage::default(), Basis::None)
         };
         let cost = self.bill(&usage, basis).map_or(NanoUsd::ZERO, |it| it.cost);
         let has_changed = self.checkpoints.written.is_none_or(|(attempts, before)| {

@@ -79,9 +79,10 @@ impl RequestAccount {
         configured.unwrap_or_else(|| {
             let capabilities = served.model().capabilities;
             let is_strict = self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd);
-            let reasons = match is_strict {
-                true => may_reason(capabilities),
-                false => capabilities.supports(Capability::Reasoning) == Some(true),
+            let reasons = if is_strict {
+                may_reason(capabilities)
+            } else {
+                capabilities.supports(Capability::Reasoning) == Some(true)
             };
             // An operator's own server sends no bill, and is better off without the work.
             let is_billed = self.is_paid() && served.upstream().config.server.is_none();

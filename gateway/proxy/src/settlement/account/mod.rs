@@ -367,12 +367,13 @@ impl RequestAccount {
         if let Some(usage) = self.meter.as_ref().and_then(Meter::reported) {
             return (usage, Basis::Reported);
         }
-        match self.is_billed() {
-            true => (
+        if self.is_billed() {
+            (
                 self.likely_usage(self.meter.as_ref()),
                 Basis::PartialEstimate,
-            ),
-            false => (Usage::default(), Basis::None),
+            )
+        } else {
+            (Usage::default(), Basis::None)
         }
     }
 

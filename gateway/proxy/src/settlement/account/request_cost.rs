@@ -232,9 +232,10 @@ fn billed_terms<'a>(
         request.endpoint == ApiOperation::Compact
             || served.live.destination(served.model).profile.implied_tier == Some(tier)
     };
-    match request.terms.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {
-        true => &request.terms,
-        false => meter.terms(),
+    if request.terms.tier.as_deref().is_some_and(is_implied) && meter.terms().is_standard() {
+        &request.terms
+    } else {
+        meter.terms()
     }
 }
 

@@ -161,9 +161,10 @@ impl Lines {
 
     fn extend(&mut self, part: &[u8]) {
         self.is_skipped |= self.begun.len() + part.len() > LINE_MAX;
-        match self.is_skipped {
-            true => self.begun = Vec::new(),
-            false => self.begun.extend_from_slice(part),
+        if self.is_skipped {
+            self.begun = Vec::new()
+        } else {
+            self.begun.extend_from_slice(part)
         }
     }
 
@@ -307,9 +308,10 @@ impl<'a> BatchBill<'a> {
     }
 
     fn result(self, state: &BatchState) -> JobResult {
-        let cost = match self.models.is_empty() {
-            true => NanoUsd(self.estimate.cost),
-            false => self.cost,
+        let cost = if self.models.is_empty() {
+            NanoUsd(self.estimate.cost)
+        } else {
+            self.cost
         };
         JobResult {
             usage: self.usage,
@@ -319,9 +321,10 @@ impl<'a> BatchBill<'a> {
                 true => Basis::Reported,
                 false => Basis::PartialEstimate,
             },
-            end: match state.has_failed {
-                true => EndReason::UpstreamError,
-                false => EndReason::Success,
+            end: if state.has_failed {
+                EndReason::UpstreamError
+            } else {
+                EndReason::Success
             },
             details: Some(Box::new(self.details)),
             objects: Vec::new(),

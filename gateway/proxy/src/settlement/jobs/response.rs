@@ -61,9 +61,10 @@ pub(super) fn lost(services: &Services, job: &Job) -> JobResult {
 fn estimated(services: &Services, job: &Job, usage: Usage, end: EndReason) -> JobResult {
     let calls = [(ServedBy::Requested, usage)];
     let result = billed(services, job, &calls, &PriceTerms::default(), end);
-    let basis = match usage.is_zero() {
-        true => Basis::None,
-        false => Basis::PartialEstimate,
+    let basis = if usage.is_zero() {
+        Basis::None
+    } else {
+        Basis::PartialEstimate
     };
     JobResult { basis, ..result }
 }

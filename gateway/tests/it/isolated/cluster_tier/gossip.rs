@@ -44,9 +44,10 @@ fn lost_and_late_datagrams_evict_nobody() {
     look_for(scale().storm, || {
         for (node, since) in fleet.nodes.iter().zip(&mut gone) {
             let down = |member: &Value| member["state"] == "down" || member["state"] == "left";
-            match members(node).iter().any(down) {
-                true => longest = longest.max(since.get_or_insert_with(Instant::now).elapsed()),
-                false => *since = None,
+            if members(node).iter().any(down) {
+                longest = longest.max(since.get_or_insert_with(Instant::now).elapsed())
+            } else {
+                *since = None
             }
         }
     });

@@ -31,12 +31,13 @@ impl Provider {
         let sick = Arc::new(AtomicBool::new(false));
         let served = Arc::new(AtomicUsize::new(0));
         let (is_sick, count) = (Arc::clone(&sick), Arc::clone(&served));
-        let web = Upstream::start(move |exchange| match is_sick.load(Ordering::SeqCst) {
-            false => {
+        let web = Upstream::start(move |exchange| {
+            if is_sick.load(Ordering::SeqCst) {
+                exchange.fail(500, &[])
+            } else {
                 count.fetch_add(1, Ordering::SeqCst);
                 exchange.json(200, &chat_completion("pong", 10, 5));
             }
-            true => exchange.fail(500, &[]),
         });
         Self { web, sick, served }
     }

@@ -163,9 +163,12 @@ impl Fleet {
         let port = self.database.server.port();
         let (near, far) = (format!("127.0.0.1:{port}"), format!("{outside}:{port}"));
         conf.store = conf.store.replace(&near, &far) + "  tls: {mode: disable}\n";
-        let seen_at = |node| match self.plan.weather {
-            true => self.network.proxy(node),
-            false => self.network.address(node),
+        let seen_at = |node| {
+            if self.plan.weather {
+                self.network.proxy(node)
+            } else {
+                self.network.address(node)
+            }
         };
         let others = || (0..self.count()).filter(|peer| *peer != node).collect();
         let seeds = self.plan.seeds.get(node).cloned();

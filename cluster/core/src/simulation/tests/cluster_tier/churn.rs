@@ -40,9 +40,10 @@ fn churn(seed: u64) -> Scenario {
             .map(|it| it % nodes)
         {
             let with_host = rng.gen_bool(0.5);
-            let end = match seed % 2 == 1 && rng.gen_bool(0.5) {
-                true => Operation::Crash { node, with_host },
-                false => Operation::Leave { node },
+            let end = if seed % 2 == 1 && rng.gen_bool(0.5) {
+                Operation::Crash { node, with_host }
+            } else {
+                Operation::Leave { node }
             };
             let back = at + rng.time(3 * SECOND, 6 * SECOND);
             let operations = [(at, end), (back, Operation::Replace { node })];

@@ -90,14 +90,13 @@ fn simulation_of_a_member_that_sends_anything() {
         let honest = world.nodes[0].process.as_ref().expect("it runs").origin;
         for _ in 0..ROUNDS {
             for _ in 0..PER_ROUND {
-                let bytes = match rng.gen_bool(0.1) {
-                    true => (0..rng.index(64))
+                let bytes = if rng.gen_bool(0.1) {
+                    (0..rng.index(64))
                         .map(|_| rng.next().to_le_bytes()[0])
-                        .collect(),
-                    false => {
-                        let bytes = rng.pick(&known).clone();
-                        spoilt(&bytes, &mut rng)
-                    }
+                        .collect()
+                } else {
+                    let bytes = rng.pick(&known).clone();
+                    spoilt(&bytes, &mut rng)
                 };
                 let Some(frame) = read(&mut inbound, &bytes) else {
                     continue;

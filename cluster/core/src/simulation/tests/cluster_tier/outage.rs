@@ -25,9 +25,10 @@ fn limit(of: LimitOwner, unit: Unit, every: &'static str, amount: u64) -> LimitS
         of,
         unit,
         every,
-        window: match sliding {
-            true => WindowKind::Sliding,
-            false => WindowKind::Fixed,
+        window: if sliding {
+            WindowKind::Sliding
+        } else {
+            WindowKind::Fixed
         },
         amount,
         enforcement: Enforcement::Eventual,

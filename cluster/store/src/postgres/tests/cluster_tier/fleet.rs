@@ -97,9 +97,10 @@ fn a_listener_comes_back_after_the_server_and_looks_for_what_it_missed() {
     until("it listens", || heard() == 1);
     for crash in [false, true] {
         let before = heard();
-        match crash {
-            true => server.crash(),
-            false => server.stop(),
+        if crash {
+            server.crash()
+        } else {
+            server.stop()
         }
         server.resume();
         // A notification may have been missed.

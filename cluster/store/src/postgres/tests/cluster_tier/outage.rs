@@ -46,9 +46,10 @@ fn writes_go_on_after_stops_and_crashes_and_count_once() {
         });
         for (after, crash) in [(20, false), (100, true), (200, false)] {
             until("writes go on", || *total.lock().unwrap() >= after);
-            match crash {
-                true => server.crash(),
-                false => server.stop(),
+            if crash {
+                server.crash()
+            } else {
+                server.stop()
             }
             let away = |error: &StoreError| matches!(error, StoreError::Unavailable { .. });
             until("the outage is noticed", || {

@@ -78,9 +78,10 @@ impl ProviderReport {
     /// Parses a report.
     pub(super) fn parse(text: &str) -> Result<Self, ReportError> {
         let text = text.trim_start_matches('\u{feff}').trim_start();
-        let (source, rows) = match text.starts_with(['{', '[']) {
-            true => json::read(text)?,
-            false => csv::read(text)?,
+        let (source, rows) = if text.starts_with(['{', '[']) {
+            json::read(text)?
+        } else {
+            csv::read(text)?
         };
         let mut days: BTreeMap<String, ReportedModels> = BTreeMap::new();
         let from = rows.iter().map(|row| row.from).min();

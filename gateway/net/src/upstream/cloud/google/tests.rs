@@ -53,9 +53,10 @@ fn google(request: &Asked) -> (u16, String) {
                 && claims["aud"] == format!("http://{host}/token")
                 && claims["scope"] == SCOPE
                 && seconds("exp") - seconds("iat") <= 3_600;
-            match is_right {
-                true => answer("of the service account"),
-                false => refuse("invalid_scope"),
+            if is_right {
+                answer("of the service account")
+            } else {
+                refuse("invalid_scope")
             }
         }
         "/federated" => {
@@ -64,9 +65,10 @@ fn google(request: &Asked) -> (u16, String) {
                 && field("subject_token_type") == "urn:ietf:params:oauth:token-type:jwt"
                 && field("subject_token") == "of-kubernetes"
                 && field("scope") == SCOPE;
-            match is_right {
-                true => answer("of the pool"),
-                false => refuse("invalid_grant"),
+            if is_right {
+                answer("of the pool")
+            } else {
+                refuse("invalid_grant")
             }
         }
         "/computeMetadata/v1/instance/service-accounts/default/token" => {

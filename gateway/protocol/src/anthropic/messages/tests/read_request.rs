@@ -203,9 +203,10 @@ fn the_rest_is_listed_or_refused() {
             Err("tool_choice.name"),
         ),
     ] {
-        let body = match fields.contains(r#""messages""#) {
-            true => format!("{{{fields}}}"),
-            false => format!("{{{fields},{ask}}}"),
+        let body = if fields.contains(r#""messages""#) {
+            format!("{{{fields}}}")
+        } else {
+            format!("{{{fields},{ask}}}")
         };
         let read = read(&body).map(|(_, left_out)| left_out);
         let read = read.as_deref().map_err(TranslationError::field);

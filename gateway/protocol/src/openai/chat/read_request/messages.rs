@@ -19,9 +19,10 @@ pub(super) fn read(
     for message in fields.objects("messages")? {
         conversation.read(message, notes)?;
     }
-    match conversation.messages.is_empty() {
-        true => Err(TranslationError::invalid("messages", "it has no content")),
-        false => Ok(conversation.messages),
+    if conversation.messages.is_empty() {
+        Err(TranslationError::invalid("messages", "it has no content"))
+    } else {
+        Ok(conversation.messages)
     }
 }
 

@@ -193,14 +193,15 @@ impl<'a> Conversation<'a> {
                 let (media, text) = self.result(result)?;
                 let text = text.into_iter().map(|it| it.cached(part.cache));
                 // Codex's tools may report several times, but a call has one result here.
-                match self.answered.insert(&result.call_id) {
-                    true => self.drafts.push(Draft {
+                if self.answered.insert(&result.call_id) {
+                    self.drafts.push(Draft {
                         role: "tool",
                         parts: text.collect(),
                         call_id: Some(self.profile.call_ids.fit(&result.call_id)),
                         ..Draft::default()
-                    }),
-                    false => rest.extend(text),
+                    })
+                } else {
+                    rest.extend(text)
                 }
                 rest.extend(media);
             }
@@ -299,9 +300,12 @@ impl<'a> Draft<'a> {
                 Text::Absent if self.calls.is_empty() => Text::Whole("".into()),
                 text => text,
             },
-            reasoning_content: with_reasoning.then(|| match self.reasoning.is_empty() {
-                true => NO_REASONING.to_owned(),
-                false => self.reasoning,
+            reasoning_content: with_reasoning.then(|| {
+                if self.reasoning.is_empty() {
+                    NO_REASONING.to_owned()
+                } else {
+                    self.reasoning
+                }
             }),
             tool_calls: self.calls,
             tool_call_id: self.call_id,

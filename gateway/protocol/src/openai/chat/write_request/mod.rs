@@ -98,9 +98,10 @@ pub fn write_request(
 
 /// Clients of other protocols send longer ids: Claude Code one of 160 bytes.
 fn user(id: &str) -> Cow<'_, str> {
-    match id.len() > USER_MAX {
-        true => Cow::Owned(format!("{:016x}", fingerprint(id))),
-        false => Cow::Borrowed(id),
+    if id.len() > USER_MAX {
+        Cow::Owned(format!("{:016x}", fingerprint(id)))
+    } else {
+        Cow::Borrowed(id)
     }
 }
 

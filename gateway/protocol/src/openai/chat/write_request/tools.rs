@@ -131,8 +131,9 @@ fn named<'a>(request: &Request, name: &'a String, has_extensions: bool) -> Named
     let tool = tools.find(|tool| tool.name == *name);
     let is_custom = tool.is_some_and(|tool| matches!(tool.kind, ToolKind::Custom));
     let name = Name { name };
-    match is_custom && has_extensions {
-        true => Named::Custom { custom: name },
-        false => Named::Function { function: name },
+    if is_custom && has_extensions {
+        Named::Custom { custom: name }
+    } else {
+        Named::Function { function: name }
     }
 }

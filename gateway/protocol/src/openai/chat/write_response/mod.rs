@@ -105,9 +105,12 @@ impl Message {
     }
 
     fn finish(mut self, caller: &Caller) -> Map<String, Value> {
-        let text = |text: String| match text.is_empty() {
-            true => Value::Null,
-            false => Value::String(text),
+        let text = |text: String| {
+            if text.is_empty() {
+                Value::Null
+            } else {
+                Value::String(text)
+            }
         };
         let mut message = Map::new();
         let mut set = |name: &str, value| message.insert(name.to_owned(), value);
@@ -122,9 +125,10 @@ impl Message {
             set("reasoning_details", json!(self.details));
         }
         if !self.calls.is_empty() {
-            let calls = match caller.has_legacy_functions {
-                true => self.calls[0]["function"].take(),
-                false => Value::Array(self.calls),
+            let calls = if caller.has_legacy_functions {
+                self.calls[0]["function"].take()
+            } else {
+                Value::Array(self.calls)
             };
             set(calls_field(caller), calls);
         }
@@ -147,12 +151,11 @@ fn next_call(part: &Part) -> Option<&ToolCall> {
 
 fn tool_call(call: ToolCall) -> Value {
     let (id, name, arguments) = (call.id, call.name, call.arguments);
-    match call.is_custom {
-        true => json!({"id": id, "type": "custom", "custom": {"name": name, "input": arguments}}),
-        false => {
-            let function = json!({"name": name, "arguments": arguments});
-            json!({"id": id, "type": "function", "function": function})
-        }
+    if call.is_custom {
+        json!({"id": id, "type": "custom", "custom": {"name": name, "input": arguments}})
+    } else {
+        let function = json!({"name": name, "arguments": arguments});
+        json!({"id": id, "type": "function", "function": function})
     }
 }
 
@@ -169,9 +172,10 @@ fn image(media: &Media, index: usize) -> Option<Value> {
 
 /// The field of a message that has the calls. It is also the reason of a response that ends with them.
 fn calls_field(caller: &Caller) -> &'static str {
-    match caller.has_legacy_functions {
-        true => "function_call",
-        false => "tool_calls",
+    if caller.has_legacy_functions {
+        "function_call"
+    } else {
+        "tool_calls"
     }
 }
 

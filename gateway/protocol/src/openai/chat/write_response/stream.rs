@@ -184,12 +184,11 @@ impl Writer {
             return Current::Wrapped(call, extra_content);
         }
         let name = Some(&*call.name);
-        let (kind, function, custom) = match call.is_custom {
-            true => ("custom", None, Some(Custom { name, input: "" })),
-            false => {
-                let arguments = "";
-                ("function", Some(Function { name, arguments }), None)
-            }
+        let (kind, function, custom) = if call.is_custom {
+            ("custom", None, Some(Custom { name, input: "" }))
+        } else {
+            let arguments = "";
+            ("function", Some(Function { name, arguments }), None)
         };
         self.calls += 1;
         let begun = CallDelta {
@@ -201,11 +200,12 @@ impl Writer {
             ..CallDelta::default()
         };
         self.call(begun, out);
-        match call.is_custom {
-            true => Current::Custom,
-            false => Current::Function {
+        if call.is_custom {
+            Current::Custom
+        } else {
+            Current::Function {
                 has_arguments: false,
-            },
+            }
         }
     }
 

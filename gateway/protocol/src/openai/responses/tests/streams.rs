@@ -183,9 +183,10 @@ fn items_that_overlap_are_read_one_after_another() {
             arguments(1, "{\"b\""),
             arguments(0, ":1}"),
         ];
-        match second_ends_first {
-            true => events.extend([arguments(1, ":2}"), done(1, &second), done(0, &first)]),
-            false => events.extend([done(0, &first), arguments(1, ":2}"), done(1, &second)]),
+        if second_ends_first {
+            events.extend([arguments(1, ":2}"), done(1, &second), done(0, &first)])
+        } else {
+            events.extend([done(0, &first), arguments(1, ":2}"), done(1, &second)])
         }
         events.push(end("completed", &json!({})));
         let read = Response::from_events(read_all(&events)).unwrap();

@@ -248,15 +248,16 @@ where
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let received = tokio::select! {
-            received = timeout_at(heard + SILENCE_MAX, reader.next()) => received,
-            _ = ping.tick() => {
-                let ping = writer.send(Message::Ping(Bytes::new()));
-                match is_sent(ping, written, stall).await {
-                    true => continue,
-                    false => return Stop::Stalled,
-                }
-            }
-        };
+                    received = timeout_at(heard + SILENCE_MAX, reader.next()) => received,
+                    _ = ping.tick() => {
+                        let ping = writer.send(Message::Ping(Bytes::new()));
+                        if is_sent(ping, written, stall).await {
+        continue
+        } else {
+        return Stop::Stalled
+                        }
+                    }
+                };
         let message = match received {
             Ok(Some(Ok(Message::Close(frame)))) => return Stop::Closed(frame),
             Ok(Some(Ok(Message::Ping(_)))) if !read.count_ping() => {
