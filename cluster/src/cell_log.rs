@@ -1,12 +1,14 @@
-//! The cells that a node needs if it starts again while it is cut off: the usage of other nodes, and
-//! what it has used of its quotas.
+//! The cell log: what a node needs to enforce limits if it restarts during a network partition. It
+//! holds the usage of other nodes, and how much this node has used of its quotas.
 //!
-//! Each process appends to `cluster-BOOT.log` in `data_dir`. The file also has what earlier
-//! processes left, so theirs are removed once it is written.
+//! Each process appends changed cells to `cluster-BOOT.log` in `data_dir`. Its first write also
+//! copies the cells of earlier processes, and then removes their files. A reader keeps the highest
+//! version of each cell, so the order of lines and files does not matter. For example, lines with
+//! (version 3, used 40) and (version 5, used 70) for one cell load as 70, in either order.
 //!
-//! If a write fails, the next one replaces the file. So does a fold, which removes cells and adds their
-//! totals at once. The folded processes have a line of their own kind, which version 0.5 drops: it would
-//! not keep that line in step with the totals.
+//! The whole file is replaced when it has grown long, after a failed write, and by a fold, which must remove
+//! cells and add their totals atomically. The set of folded processes is a separate kind of line. Version 0.5
+//! drops that line, because it would not keep it consistent with the totals.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,13 +28,13 @@ use crate::frame;
 
 const PREFIX: &str = "cluster-";
 
-/// Version 0.2 wrote the same format under this name.
+/// The prefix under which version 0.2 named its cell logs. Their format is the current one.
 const FORMER_PREFIX: &str = "rights-";
 
 /// Number of lines below which the log is not compacted.
 const SHORT: usize = 10_000;
 
-/// The log of one process. Calls block on the disk.
+/// The cell log of one process. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct CellLog {
     folder: PathBuf,
@@ -41,9 +43,9 @@ pub(crate) struct CellLog {
     cells: BTreeMap<(Origin, Arc<str>, i64), WireCell>,
     /// The processes whose usage is in the totals; `None` before the first fold.
     folded: Option<Folded>,
-    /// Files of earlier processes that were read.
+    /// The loaded logs of earlier processes, which are removed after this process has written its own.
     earlier: Vec<PathBuf>,
-    /// `None` if the next write has to replace the file.
+    /// The file that is open for appending. `None` if the next write must replace the whole file.
     file: Option<File>,
     /// How many lines may be appended before the log is compacted.
     room: usize,
@@ -51,7 +53,7 @@ pub(crate) struct CellLog {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct CellLogLine {
-    /// In hexadecimal digits.
+    /// The node key in hexadecimal digits.
     node: String,
     boot: u64,
     name: Arc<str>,
@@ -64,7 +66,7 @@ struct CellLogLine {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct FoldedLine {
-    /// The node in hexadecimal digits, and its last folded boot.
+    /// For each node: its key in hexadecimal digits, and its last folded boot.
     folded: Vec<(String, u64)>,
 }
 
@@ -113,8 +115,7 @@ impl CellLog {
             .collect())
     }
 
-    /// Adds cells, and returns when they are on disk. After an error, the next call
-    /// writes them too.
+    /// Appends cells, and returns once they are on disk. After an error, the next call writes them again.
     pub(crate) fn append(
         &mut self,
         cells: &[(Origin, WireCell)],
@@ -175,7 +176,8 @@ impl CellLog {
         self.file = Some(replace_file(&path, &path.with_extension("log.new"), write)?);
         self.room = self.cells.len().max(SHORT);
         for earlier in self.earlier.drain(..).filter(|earlier| *earlier != path) {
-            // A file that stays is read again at the next start, which changes nothing.
+            // A log that cannot be removed is harmless: the next start reads the same cells twice
+            // and keeps one.
             let _ = std::fs::remove_file(earlier);
         }
         Ok(())

@@ -12,6 +12,10 @@
 //! The thread `tyr-store` appends, and so does [`crate::Predecessor`]. A process whose log was
 //! replaced by its successor stops writing; its last lines are ignored. If an append fails, the log
 //! is removed, so that no start trusts it, and rewritten from the store later.
+//!
+//! For example, the log begins with 100 for a counter. A stored batch appends a charge of 5 and the
+//! offset 700 of its usage file. Beyond that offset, the file has a record with a charge of 2. A
+//! start without the store counts 100 + 5 + 2 = 107.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -41,12 +45,13 @@ const CELLS_A_LINE: usize = 1_000;
 /// Size below which the log is not compacted, in bytes.
 const SMALL: u64 = 1024 * 1024;
 
-/// The log of one `data_dir`. Ignores appended cells until it was written or opened. Calls block on
-/// the disk.
+/// The counter log of one `data_dir`. It ignores appended cells until `replace`, `load` or `reopen`
+/// has opened the file. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct CounterLog {
     folder: PathBuf,
-    /// After a panic every line of the file is still valid by itself.
+    /// The open file and its size. Every line is valid by itself, so a panic under this lock
+    /// corrupts nothing.
     state: Mutex<CounterLogState>,
 }
 
@@ -54,7 +59,7 @@ pub(crate) struct CounterLog {
 struct CounterLogState {
     file: Option<File>,
     bytes: u64,
-    /// Size after the last compaction.
+    /// The size of the log after its last compaction, in bytes. The next one is due at twice this size.
     least: u64,
     unsynced: bool,
     /// True if the log is incomplete and must be rewritten from the store.
@@ -66,15 +71,15 @@ struct CounterLogState {
 pub(crate) struct SegmentOffset {
     pub(crate) boot: u64,
     pub(crate) number: u64,
-    /// Offset in bytes.
+    /// The number of bytes of the usage file whose records are stored.
     pub(crate) to: u64,
 }
 
-/// The contents of the log.
+/// The counter log in memory: the sums of cells by origin, and how far each usage file is included.
 #[derive(Debug, Default)]
 pub(crate) struct CounterLogContents {
     sums: BTreeMap<Origin, CellSums>,
-    /// By boot and number of the usage file.
+    /// The included bytes of each usage file, by the file's boot and number.
     offsets: BTreeMap<(u64, u64), u64>,
 }
 
@@ -83,7 +88,7 @@ pub(crate) struct CounterLogContents {
 struct CounterLogLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     read: Option<(u64, u64, u64)>,
-    /// Node in hexadecimal digits, and boot. Earlier versions did not write it.
+    /// The origin of the cells: the node key in hexadecimal digits, and the boot. Absent in older logs.
     #[serde(skip_serializing_if = "Option::is_none", default, borrow)]
     of: Option<(Cow<'a, str>, u64)>,
     #[serde(borrow)]
@@ -152,15 +157,15 @@ impl CounterLog {
         })
     }
 
-    /// Rewrites the log with the cells of the store. `read` has the offsets up to which remaining
-    /// usage files are included.
+    /// Rewrites the log with the cells of the store. `read` gives, for each remaining usage file,
+    /// the offset up to which these cells include it.
     pub(crate) fn replace(&self, cells: &[(Origin, Cell)], read: &[SegmentOffset]) {
         let mut state = self.state.lock();
         let written = self.write_anew(&mut state, cells, read);
         self.abandon_on_error(&mut state, written);
     }
 
-    /// Adds charges of the origin that the store has just accepted.
+    /// Appends the charges of `origin` that the store has just accepted.
     pub(crate) fn append<'a>(
         &self,
         origin: Origin,
@@ -189,7 +194,7 @@ impl CounterLog {
         self.abandon_on_error(&mut state, appended);
     }
 
-    /// Makes the log durable. Required before usage files that it covers are removed.
+    /// Syncs the log to disk. Call it before removing a usage file whose charges are in the log.
     pub(crate) fn sync(&self) {
         let mut state = self.state.lock();
         if let Some(file) = state.file.as_ref().filter(|_| state.unsynced) {
@@ -199,8 +204,8 @@ impl CounterLog {
         }
     }
 
-    /// Removes expired cells and sums up the others, if the log has grown much. Keeps the offsets
-    /// of usage files for which `there` returns true.
+    /// Drops expired cells and sums up the rest, if the log has doubled in size. Keeps the offset
+    /// of each usage file for which `is_on_disk` returns true.
     pub(crate) fn compact(&self, now: Timestamp, there: impl Fn(u64, u64) -> bool) {
         let mut state = self.state.lock();
         let large = state.bytes >= SMALL && state.bytes / 2 >= state.least;
@@ -328,7 +333,7 @@ fn snapshot<'a>(cells: &'a [(Origin, Cell)], offsets: &[SegmentOffset]) -> Vec<C
             lines.push(CounterLogLine::new(Some(origin), None, some));
         }
     }
-    // Distinguishes an empty log from a torn one.
+    // A final line without cells distinguishes an empty log from a torn one.
     lines.push(CounterLogLine::new(None, None, Vec::new()));
     lines
 }
@@ -356,7 +361,7 @@ fn read(path: &Path) -> io::Result<(CounterLogContents, u64, u64)> {
         // A line that lacks only its newline is valid: reopening the log adds one.
         match frame::decode(text.strip_suffix(b"\n").unwrap_or(&text)) {
             Some(line) => contents.take(line),
-            // Empty lines are written after a line that may be torn.
+            // An empty line is not damage: reopening the log writes one, to end a line that may be torn.
             None => damaged += u64::from(text != b"\n"),
         }
     }
@@ -371,17 +376,17 @@ impl CounterLogContents {
         contents
     }
 
-    /// Returns the offset up to which a usage file is included.
+    /// Returns how many bytes of a usage file the log includes; 0 for an unknown file.
     pub(crate) fn offset(&self, boot: u64, number: u64) -> u64 {
         self.offsets.get(&(boot, number)).copied().unwrap_or(0)
     }
 
-    /// Adds charges of a usage file from beyond its offset.
+    /// Adds the charges of a record that lies beyond the included part of its usage file.
     pub(crate) fn add(&mut self, origin: Origin, charges: &[Charge]) {
         self.sums.entry(origin).or_default().add_charges(charges);
     }
 
-    /// Returns true if an earlier version wrote some of it, without origins.
+    /// Returns true if some cells have no origin, because an earlier version of Tyr wrote them.
     pub(crate) fn is_mixed(&self) -> bool {
         self.sums.contains_key(&ALL_ORIGINS)
     }

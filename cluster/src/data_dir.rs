@@ -1,8 +1,9 @@
-//! The folder of a node: its locks, its id and its boot number.
+//! The data directory of a node: its locks, its node key and its boot number.
 //!
-//! One process uses a folder, or two during a takeover. A node keeps its id for life, and each
+//! One process uses a directory, or two during a takeover. A node keeps its key for life, and each
 //! start has a larger boot number than every earlier one. In a cluster the boot number is also
-//! larger than every one that the store knows, even if clocks are wrong or the folder is new. Small
+//! larger than every one that the store knows, even if clocks are wrong or the directory is new.
+//! For example, if the last boot was 5000 and the clock shows 4000 ms, the new boot is 5001. Small
 //! files are replaced atomically (written aside, synced, renamed).
 //!
 //! There are two locks. `lock` belongs to the running process and contains its boot number as text.
@@ -29,23 +30,23 @@ const LOCK_NEXT: &str = "lock.next";
 const NODE_KEY: &str = "node-key";
 const BOOT: &str = "boot";
 
-/// The reaction of a start to another process that uses the folder.
+/// What a starting node does if another process already uses its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LockMode {
-    /// The start fails.
+    /// The start fails if the directory is in use.
     Exclusive,
     /// The other process is about to exit, and this one takes over.
     TakeOver,
 }
 
-/// A locked folder. The locks end when this value is dropped or the process exits.
+/// A locked data directory. The locks end when this value is dropped or the process exits.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
     node_key: NodeKey,
     boot: u64,
     predecessor: Option<u64>,
-    /// Each change is one assignment.
+    /// The file locks that this process holds. Each update is one assignment, so a panic leaves them valid.
     locks: Mutex<Locks>,
     pub(crate) reserve: Arc<DiskReserve>,
 }
@@ -57,20 +58,19 @@ pub(crate) struct Locks {
     next: Option<FileLock>,
 }
 
-/// A locked file.
+/// An exclusive lock on a file, which is released on drop.
 #[derive(Debug)]
 struct FileLock(File);
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child process shares the file between its fork and its exec.
+        // Closing the file may not release the lock, because a child process shares it between fork and exec.
         let _ = self.0.unlock();
     }
 }
 
 impl DataDir {
-    /// Creates the folder if needed (mode 0700), locks it, and assigns the boot number of this
-    /// start.
+    /// Creates the directory if needed (mode 0700), locks it, and assigns the boot number of this start.
     pub(crate) fn open(
         path: &Path,
         now: Timestamp,
@@ -99,8 +99,8 @@ impl DataDir {
         })
     }
 
-    /// Raises the boot number above `boot`, which is that of an earlier run. That run may have had
-    /// a wrong clock or another folder.
+    /// Raises the boot number above `boot`, the number of an earlier run. That run may have had a
+    /// wrong clock or another directory.
     pub(crate) fn start_after(&mut self, boot: u64) -> Result<(), StartError> {
         if boot < self.boot {
             return Ok(());
@@ -121,13 +121,13 @@ impl DataDir {
         self.node_key
     }
 
-    /// Returns the boot number: Unix milliseconds of this start, larger than that of the last start
-    /// and of all that the store knows.
+    /// Returns the boot number: the time of this start in Unix milliseconds, raised if needed above
+    /// every earlier boot that the directory or the store knows.
     pub(crate) fn boot(&self) -> u64 {
         self.boot
     }
 
-    /// Returns the origin of this process.
+    /// Returns the node key and the boot number, which together identify this process.
     pub(crate) fn origin(&self) -> Origin {
         Origin {
             node: self.node_key,
@@ -135,13 +135,13 @@ impl DataDir {
         }
     }
 
-    /// Returns the boot of the process that used the folder when this one started.
+    /// Returns the boot number of the process that was using the directory when this one started.
     pub(crate) fn predecessor(&self) -> Option<u64> {
         self.predecessor
     }
 
-    /// Returns true if the predecessor has exited. This process then has `lock`, so another one
-    /// cannot use the folder.
+    /// Tries to take the main lock, which succeeds once the predecessor has exited. Returns true if
+    /// this process holds it.
     pub(crate) fn try_acquire_lock(&self) -> Result<bool, StartError> {
         let mut locks = self.locks.lock();
         if locks.lock.is_some() {
@@ -161,13 +161,13 @@ impl DataDir {
     }
 }
 
-/// Returns true if a node has ever started in this folder.
+/// Returns true if a node has ever started in this data directory.
 pub fn has_had_node(dir: &Path) -> bool {
     dir.join(BOOT).exists()
 }
 
-/// Keeps nodes out of a folder until the result is dropped. Creates nothing in a folder that no node
-/// has used, because the caller may be another user.
+/// Keeps nodes out of a data directory until the result is dropped. Creates no file in a directory
+/// that no node has used, because the caller may run as another user.
 pub(crate) fn exclude_nodes(dir: &Path) -> Result<Option<Locks>, StartError> {
     if !dir.join(LOCK).exists() {
         return Ok(None);
@@ -226,7 +226,7 @@ fn sign(lock: &FileLock, boot: u64) -> io::Result<()> {
 
 fn signature(path: &Path) -> Result<u64, StartError> {
     let text = read(path)?.unwrap_or_default();
-    // Earlier versions leave a hole at the start when they raise the number.
+    // Earlier versions of Tyr leave NUL bytes at the start of the file when they raise the boot number.
     let text = text.trim_start_matches('\0');
     text.trim_end().parse().map_err(|_| StartError::Damaged {
         path: path.to_owned(),
@@ -262,7 +262,7 @@ fn next_boot(dir: &Path, now: Timestamp) -> Result<u64, StartError> {
                 reason: "expected the number of the last boot",
             })?,
     };
-    // A clock that was set back must not repeat a number.
+    // The boot number must grow even if the clock was set back.
     let boot = now.0.max(last.saturating_add(1));
     replace(&path, &boot.to_string())?;
     Ok(boot)

@@ -15,7 +15,7 @@ use crate::entity_log::{Entities, LastGoodContents, LastGoodFile, kept_writes};
 use crate::error::{RestoreError, StartError};
 use crate::site::UserErasure;
 
-/// The inputs of a restore.
+/// The paths and the audit information for restoring a SQLite store from a backup.
 #[derive(Debug)]
 pub struct Restore<'a> {
     pub backup: &'a Path,
@@ -41,7 +41,8 @@ impl Restore<'_> {
         let restored = latest(restore.restored_entities()?);
         let last_good = self.last_good()?;
         let pending = last_good.as_ref().map_or(0, |file| file.pending.len());
-        // The file comes last and wins a tie, because its lines have checksums.
+        // The last-good file is listed last so that it wins a tie against the database, because its
+        // lines have checksums.
         let sources = [
             restore.replaced_entities(),
             last_good.map(|file| file.entities.into_values().collect()),
@@ -66,8 +67,8 @@ impl Restore<'_> {
         Ok(summary)
     }
 
-    /// Erases what was erased after the backup, and removes that from `undone`. Earlier releases have
-    /// recorded the erasures of end users only if there were sites.
+    /// Repeats the erasures that were made after the backup, and removes them from `undone`. Erasures of end
+    /// users may stay there, because earlier releases recorded them only if there were edge sites.
     fn repeat_erasures(
         &self,
         of_users: &[UserErasure],

@@ -22,35 +22,36 @@ use crate::error::StartError;
 use crate::status::NodeStatus;
 use crate::worker::Worker;
 
-/// The time between the starts of two passes, and so the longest pass.
+/// The interval at which retention passes start, which is also the time limit of a pass.
 const PASS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The time after which the nodes of a cluster have compared their clocks.
+/// In a cluster, the first pass waits this long, so that the nodes have compared their clocks.
 const CLUSTER_START_DELAY: Duration = Duration::from_secs(60);
 
-/// The pause after a long batch. Another process that waits for SQLite's lock retries this often.
+/// The pause after a long batch. It matches how often another process retries SQLite's write lock.
 const BATCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// How often a starting node checks whether its retention is set.
 const SETTINGS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far a clock may be ahead while rows are removed, and the time to correct one that has jumped.
+/// Retention pauses if a clock is more than this far ahead. After a jump it pauses this long, so
+/// that an operator can correct the clock.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// While the disk is short of room, this much is kept free inside the database of a site, and checked
-/// this often. That suffices for thousands of requests a second.
+/// While the disk is short of space, a site keeps this many bytes free inside its database, and
+/// checks that every `ROOM_INTERVAL`. That suffices for thousands of requests a second.
 const SPARE_BYTES: u64 = 8 << 20;
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pauses the retention while a clock may be far ahead, because removed rows do not come back.
 #[derive(Debug, Default)]
 struct RetentionGuard {
-    /// The node's time at the last check.
+    /// The monotonic time and the node's wall-clock time at the last check.
     last: Option<(Instant, Timestamp)>,
     jumped_at: Option<Instant>,
 }
 
-/// Why no rows are removed.
+/// Why retention is paused and removes no rows.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum RetentionPause {
     #[error("the clock of the store ({store}) is more than a day ahead of this node ({node})")]
@@ -60,7 +61,8 @@ enum RetentionPause {
 }
 
 impl RetentionGuard {
-    /// Compares the node's time with the monotonic clock, and with the store's if that has one.
+    /// Fails if the node's time has jumped ahead of the monotonic clock, or the store's clock is
+    /// far ahead of the node.
     fn check(
         &mut self,
         at: Instant,
@@ -83,7 +85,7 @@ impl RetentionGuard {
     }
 }
 
-/// Removes expired rows.
+/// Removes the rows that have outlived their retention from the store.
 #[derive(Debug)]
 pub(crate) struct Purger {
     store: Arc<dyn Store>,
@@ -92,7 +94,7 @@ pub(crate) struct Purger {
     guard: RetentionGuard,
 }
 
-/// The progress of a pass through one kind of rows.
+/// The progress of one retention pass for one kind of data.
 #[derive(Debug)]
 struct Sweep {
     data: RetainedData,
@@ -153,8 +155,8 @@ impl Purger {
         }
     }
 
-    /// Keeps the files of SQLite from growing on a disk that is short of room. A site removes the records
-    /// that its hub has for this, oldest first.
+    /// Keeps the SQLite files of a site from growing while the disk is short of space. To free
+    /// pages, it removes the oldest usage records that the hub has already received.
     async fn make_room(&self, retention: &Retention) -> Result<(), StoreError> {
         let mut records = 0;
         while self.status.disk() >= DiskSpace::Tight
@@ -226,7 +228,7 @@ impl Purger {
         Ok(())
     }
 
-    /// Moves a sweep to its oldest row, and publishes the lag.
+    /// Advances a sweep to the oldest expired row that is left, and publishes how far retention is behind.
     fn advance(&self, sql: &dyn SqlStore, sweep: &mut Sweep) -> Result<(), StoreError> {
         let expired = &mut sweep.expired;
         expired.start = expiry::oldest(sql, sweep.data, expired)?.unwrap_or(expired.end);
@@ -235,7 +237,8 @@ impl Purger {
         Ok(())
     }
 
-    /// Returns false if no expired row is left, or if another node is removing them.
+    /// Removes one batch of expired rows. Returns false if none are left, or if another node is
+    /// removing them.
     fn remove_batch(
         &self,
         sql: &dyn SqlStore,
@@ -312,7 +315,7 @@ mod tests {
     fn retention_pauses_while_a_clock_may_be_far_ahead() {
         let (start, mut guard) = (Instant::now(), RetentionGuard::default());
         let time = |hours| Timestamp(1_800_000_000_000).plus(HOUR * hours);
-        // Hours on the monotonic clock, on the node's and on the store's.
+        // Each row has the hours that passed on the monotonic clock, the node's clock and the store's clock.
         for (passed, node, store, removes) in [
             (0, 0, Some(23), true),
             (1, 1, Some(26), false),

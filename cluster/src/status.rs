@@ -19,12 +19,12 @@ pub struct NodeStatus {
     journal_ok: AtomicBool,
     taking_over: AtomicBool,
     is_database_in_use: AtomicBool,
-    /// Locked for one assignment or clone only.
+    /// The newest failure of the store or the journal. The lock is held only to assign or clone it.
     last_error: Mutex<Option<String>>,
     disk: Mutex<DiskSpace>,
     /// The counters whose strict budgets stop while usage cannot be recorded.
     counters: Arc<CounterTable>,
-    /// False if the store is on another machine, and so takes records without the disk.
+    /// True for SQLite. A store on another machine can still accept records while the local disk is full.
     is_store_local: bool,
     pub(crate) queue_depth: AtomicU64,
     pub(crate) written: AtomicU64,
@@ -52,7 +52,7 @@ pub struct StatusSnapshot {
     pub is_disk_low: bool,
     /// True while the previous process runs, or has usage that is not stored yet.
     pub taking_over: bool,
-    /// The newest failure, kept after recovery so that it can be read.
+    /// The message of the newest failure of the store or the journal. It stays after they have recovered.
     pub last_error: Option<String>,
     /// Records that are queued for the write-ahead log.
     pub queue_depth: u64,
@@ -68,10 +68,10 @@ pub struct StatusSnapshot {
     pub damaged_lines: u64,
     /// Records kept in memory because the disk rejected them.
     pub records_held: u64,
-    /// Segments of the write-ahead log with records that are not stored yet, and their bytes.
+    /// The number of segments of the write-ahead log that have records which are not stored yet.
     pub waiting_segments: u64,
     pub waiting_bytes: u64,
-    /// Cells removed after their window ended.
+    /// The number of cells that were removed from the store after their window had ended.
     pub expired_cells: u64,
     /// For each of [`RetainedData::ALL`]: how long its oldest row has outlived the retention.
     pub retention_lag_seconds: [u64; RetainedData::ALL.len()],
@@ -122,8 +122,8 @@ impl NodeStatus {
         self.taking_over.load(Ordering::Acquire)
     }
 
-    /// Must be set to `false` only after the store has all usage of the previous process: readers
-    /// that see `false` rely on it.
+    /// Sets whether a takeover is in progress. Pass `false` only after the store has all usage of
+    /// the previous process, because readers rely on that.
     pub(crate) fn set_taking_over(&self, taking_over: bool) {
         self.taking_over.store(taking_over, Ordering::Release);
     }
@@ -133,12 +133,13 @@ impl NodeStatus {
         self.is_database_in_use.load(Ordering::Acquire)
     }
 
-    /// Must be set to `false` only after the recovery has begun.
+    /// Sets whether another node serves from this database. Pass `false` only after the recovery of
+    /// the counters has begun, so that the node does not serve without the other node's usage.
     pub(crate) fn set_database_in_use(&self, is_in_use: bool) {
         self.is_database_in_use.store(is_in_use, Ordering::Release);
     }
 
-    /// Returns all values.
+    /// Returns a copy of the current health flags and counters.
     pub fn snapshot(&self) -> StatusSnapshot {
         let read = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
         StatusSnapshot {
@@ -176,7 +177,7 @@ impl NodeStatus {
         *self.disk.lock()
     }
 
-    /// Records the room on the disk, and logs a change that an operator should know of.
+    /// Records how much space the disk has, and logs when it becomes nearly full, full, or free again.
     pub(crate) fn note_disk(&self, space: DiskSpace) {
         let mut disk = self.disk.lock();
         let before = std::mem::replace(&mut *disk, space);
@@ -192,7 +193,7 @@ impl NodeStatus {
     }
 
     fn guard_strict_budgets(&self) {
-        // Held until the end, so that an earlier result cannot replace a later one.
+        // The lock is held until the flag is set, so that an older result cannot overwrite a newer one.
         let disk = self.disk.lock();
         let has_disk = self.journal_ok() && *disk != DiskSpace::Full;
         let has_other_place = !self.is_store_local && self.store_ok();

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-/// Reads a PEM file. A parser would skip the first block after a byte order mark, and all of UTF-16.
-/// Files that were joined may have a mark each.
+/// Reads a PEM file as UTF-8 without byte order marks. A PEM parser would skip the first block
+/// after a mark, and could not read UTF-16 at all. Concatenated files may have one mark each.
 ///
 /// # Errors
 /// The file cannot be read.

@@ -1,4 +1,5 @@
-//! How requests wait for their claims to eventual limits, and the other end in the event loop.
+//! Lets requests wait for the cluster to confirm their claims on eventual limits. `ClaimClient` is
+//! the end that requests use, and `ClaimDriver` the end in the event loop.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,25 +11,27 @@ use policy::{ClaimNeed, ClaimOutcome};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// The cluster thread ends each wait. A request goes on this much later if that thread hangs.
+/// How long past its timeout a request still waits. The cluster thread normally ends each wait, so
+/// this only matters if that thread hangs.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// A timer that is this late shows that the whole process did not run.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Most queued inputs from requests.
+/// The capacity of the queue from requests to the cluster thread.
 const QUEUE: usize = 32_768;
 
 type Waker = oneshot::Sender<ClaimOutcome>;
 
-/// A handle to the claims of this process. Clones refer to the same ones.
+/// The handle through which requests make claims. All clones use the same queue.
 #[derive(Clone, Debug)]
 pub struct ClaimClient {
     inputs: mpsc::Sender<(ClaimInput, Option<Waker>)>,
     last_id: Arc<AtomicU64>,
 }
 
-/// Keeps other requests from taking the claimed amounts. Drop it right after the next admission.
+/// A claim in progress, which keeps other requests from taking the claimed amounts. Drop it right
+/// after the request has tried its admission again.
 #[derive(Debug)]
 pub struct ClaimTicket<'a> {
     client: &'a ClaimClient,
@@ -51,7 +54,7 @@ impl ClaimClient {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed);
         let ticket = ClaimTicket { client: self, id };
         let (waker, mut woken) = oneshot::channel();
-        // A failure drops the waker, which ends the wait.
+        // If the queue is full or closed, the waker is dropped, which ends the wait below at once.
         let _ = self
             .inputs
             .try_send((ClaimInput::Wait { id, needs, timeout }, Some(waker)));
@@ -59,7 +62,8 @@ impl ClaimClient {
             let deadline = Instant::now() + timeout + GRACE;
             match tokio::time::timeout_at(deadline, &mut woken).await {
                 Ok(Ok(outcome)) => return (outcome, ticket),
-                // After a pause the known usage is outdated, and the cluster thread claims again.
+                // The process was paused, so its view of usage is outdated. Keep waiting while the
+                // cluster thread claims again.
                 Err(_) if deadline.elapsed() >= PAUSE => {}
                 _ => return (ClaimOutcome::Unanswered, ticket),
             }
@@ -69,7 +73,7 @@ impl ClaimClient {
 
 impl Drop for ClaimTicket<'_> {
     fn drop(&mut self) {
-        // With a full queue, the claim ends by time.
+        // If the queue is full, this message is lost and the claim expires by its timeout.
         let _ = self
             .client
             .inputs
@@ -100,7 +104,7 @@ impl ClaimDriver {
     }
 
     pub(super) fn wake(&mut self, id: u64, outcome: ClaimOutcome) {
-        // The client may have left.
+        // The send fails if the request no longer waits, for example because its client has disconnected.
         let _ = self.wakers.remove(&id).map(|waker| waker.send(outcome));
     }
 }

@@ -26,20 +26,20 @@ use crate::driver::{
     ClaimClient, ClusterClock, ClusterEventQueue, ClusterEventReceiver, LeaseClient,
 };
 
-/// Most queued requests. The driver takes them within milliseconds, so a full queue means that it
-/// hangs or has not started. Only revocations are kept then.
+/// The capacity of the queue to the driver. The driver empties it within milliseconds, so a full queue means
+/// that the driver hangs or has not started. All requests except revocations are then dropped.
 const MAX_QUEUED_REQUESTS: usize = 4_096;
 
-/// Most revocations that are kept while the queue is full.
+/// The maximum number of revocations that are kept while the request queue is full.
 const LATE: usize = 65_536;
 
-/// Most unread findings of one diagnosis. Further ones are dropped.
+/// The maximum number of unread findings of one diagnosis. Further findings are dropped.
 const FINDINGS: usize = 4_096;
 
-/// Time without a new view after which the thread counts as stalled. It publishes one every 100 ms.
+/// The cluster thread counts as stalled after this time without a new view. It publishes one every 100 ms.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handle to a running cluster. Clones refer to the same one.
+/// A handle to the cluster driver of this node. All clones use the same driver.
 #[derive(Clone)]
 pub struct ClusterHandle {
     shared: Arc<HandleInner>,
@@ -56,7 +56,7 @@ struct HandleInner {
     claims: ClaimClient,
 }
 
-/// A request to the driver.
+/// A message from a `ClusterHandle` to the thread `tyr-cluster`.
 #[derive(Debug)]
 pub(crate) enum DriverRequest {
     Command(Command),
@@ -133,14 +133,14 @@ impl ClusterHandle {
         self.send_command(Command::Announce(entities));
     }
 
-    /// Tells the other nodes of this region at once. Nodes that are unreachable miss it.
+    /// Sends a notice to the other nodes of this region, without retries: unreachable nodes miss it.
     pub fn notify(&self, notice: Notice) {
         if notice.about.len() + notice.body.len() <= NOTICE_BYTES {
             self.send_command(Command::Notify(notice));
         }
     }
 
-    /// Like `notify`, but for the nodes of all regions.
+    /// Sends a notice to the other nodes of all regions, without retries: unreachable nodes miss it.
     pub fn broadcast(&self, notice: Notice) {
         if notice.about.len() + notice.body.len() <= NOTICE_BYTES {
             self.send_command(Command::Broadcast(notice));
@@ -171,15 +171,15 @@ impl ClusterHandle {
         self.send_command(Command::Applied { revision });
     }
 
-    /// Waits until all live members have applied the entities up to `revision`, at most `at_most`.
-    /// Returns how many have. Blocks.
+    /// Blocks until all live members have applied the entities up to `revision`, or `at_most` has
+    /// passed. Returns how many nodes have applied them.
     #[must_use]
     pub fn wait_applied(&self, revision: u64, at_most: Duration) -> AppliedOn {
         self.wait(at_most, |view| applied_on(view, revision))
     }
 
-    /// Waits until all live members reject the virtual key with this hash, at most `at_most`.
-    /// Returns how many do. Blocks.
+    /// Blocks until all live members reject the virtual key with this hash, or `at_most` has
+    /// passed. Returns how many nodes reject it.
     #[must_use]
     pub fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn {
         self.wait(at_most, |view| view.revocations.get(hash).copied())
@@ -209,9 +209,9 @@ impl ClusterHandle {
         self.send_command(Command::Leave);
     }
 
-    /// Reports a change of the entity log, as if it came from a peer.
+    /// Queues the event that entities have changed, which makes this node poll the entity log.
     pub(crate) fn notify_entities_changed(&self) {
-        // A full queue drops the event, which is harmless: the receiver has enough to do.
+        // A full queue drops the event. That is harmless, because the receiver already has events to wake it.
         self.shared.event_queue.push(ClusterEvent::EntitiesChanged);
     }
 
@@ -224,7 +224,7 @@ impl ClusterHandle {
         findings
     }
 
-    /// Reports the outcome of a leader task.
+    /// Passes the result of a leader task to the cluster, which stores and distributes it.
     pub fn task_done(&self, outcome: Outcome) {
         self.send_command(Command::TaskDone(outcome));
     }
@@ -241,13 +241,13 @@ impl ClusterHandle {
         self.shared.event_queue.receiver()
     }
 
-    /// The claims to eventual limits.
+    /// Returns the client through which requests make claims on eventual limits.
     #[must_use]
     pub fn claims(&self) -> ClaimClient {
         self.shared.claims.clone()
     }
 
-    /// The leases of strict limits.
+    /// Returns the client through which requests wait for leases of strict limits.
     #[must_use]
     pub fn leases(&self) -> LeaseClient {
         self.shared.leases.clone()
@@ -276,7 +276,7 @@ impl ClusterHandle {
 
     fn send(&self, request: DriverRequest) {
         match self.shared.requests.try_send(request) {
-            // After the end there is nothing to do.
+            // A closed queue means that the driver has stopped, so the request is ignored.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(DriverRequest::Command(
                 command @ (Command::Revoke { .. } | Command::RevocationApplied { .. }),
@@ -288,7 +288,7 @@ impl ClusterHandle {
         }
     }
 
-    /// Waits until `enough` accepts a view. Returns false if none did within `at_most`. Blocks.
+    /// Blocks until `enough` returns true for a published view. Returns false if `at_most` passes first.
     #[cfg(test)]
     pub(crate) fn wait_view(
         &self,
@@ -303,8 +303,9 @@ impl ClusterHandle {
         seen
     }
 
-    /// Waits for a view in which `of_view` reports that all live members have applied a change.
-    /// Nodes behind a partition are not waited for, but count: they may serve without the change.
+    /// Waits for a view in which `of_view` reports that all live members have applied a change. It
+    /// does not wait for nodes behind a partition, but counts them in the total, because they may
+    /// serve without the change.
     fn wait(
         &self,
         at_most: Duration,
@@ -363,15 +364,15 @@ impl ViewPublisher {
         self.published.notify_all();
     }
 
-    /// Time since the last view. Zero before the first view and after the end.
+    /// Returns the time since the last view was published. Zero before the first view and after `close`.
     fn silent_for(&self) -> Duration {
         let posted = self.posted.lock();
         let since = posted.at.filter(|_| !posted.closed);
         since.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
-    /// Keeps a revocation until the driver takes it. `Revoke` takes precedence over
-    /// `RevocationApplied`, because it contains more.
+    /// Keeps a revocation that did not fit into the queue, until the driver takes it. For one key,
+    /// `Revoke` takes precedence over `RevocationApplied`, because it also carries the change.
     fn keep(&self, command: Command) {
         let hash = match &command {
             Command::Revoke { hash, .. } | Command::RevocationApplied { hash } => hash.clone(),
@@ -396,13 +397,13 @@ impl ViewPublisher {
         std::mem::take(&mut *late).into_values().collect()
     }
 
-    /// Marks the end: no more views will be published.
+    /// Records that no more views will be published, and wakes all waiting threads.
     pub(crate) fn close(&self) {
         self.posted.lock().closed = true;
         self.published.notify_all();
     }
 
-    /// Waits until `enough`, which is called for each view, accepts one. Waits at most `at_most`.
+    /// Calls `enough` with each new view, and blocks until it returns true or `at_most` has passed.
     fn wait(&self, at_most: Duration, mut enough: impl FnMut(&ClusterView) -> bool) {
         let until = Instant::now() + at_most;
         let mut posted = self.posted.lock();

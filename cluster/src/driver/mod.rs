@@ -69,11 +69,11 @@ const RECOVERY_EVERY: Duration = Duration::from_millis(500);
 /// and one store call that hangs.
 const STOPS_WITHIN: Duration = Duration::from_secs(15);
 
-/// The running thread. Dropping it stops the thread; [`Driver::stop`] also waits for its end.
+/// The running thread `tyr-cluster`. Dropping it stops the thread; [`Driver::stop`] also waits for its end.
 #[derive(Debug)]
 pub(crate) struct Driver {
     stop: oneshot::Sender<()>,
-    /// Closed when the thread ends.
+    /// A channel that carries no message, and disconnects when the thread ends.
     ended: Mutex<Receiver<()>>,
     thread: JoinHandle<()>,
 }
@@ -97,7 +97,7 @@ impl Driver {
             let _ends = ends;
             let fatal = mesh.as_ref().map(Mesh::fatal);
             let first = match mesh {
-                // By then the nodes have compared their clocks.
+                // In a cluster, the first pruning waits until the nodes have compared their clocks.
                 Some(_) => EVERY,
                 None => Duration::ZERO,
             };
@@ -109,7 +109,8 @@ impl Driver {
                 }
                 None
             });
-            // Aborts the remaining tasks, so that the store worker's replies have no receiver.
+            // Abort the remaining tasks first, so that the store worker cannot block on a reply
+            // that nobody reads.
             runtime.shutdown_background();
             if let Some(store_worker) = store_worker {
                 store_worker.stop();
@@ -128,7 +129,7 @@ impl Driver {
     }
 
     fn stop_within(self, at_most: Duration) {
-        // An error means that the thread has ended already.
+        // The send fails if the thread has already ended, which is fine.
         let _ = self.stop.send(());
         let ended = self.ended.into_inner();
         if ended.recv_timeout(at_most) == Err(RecvTimeoutError::Timeout) {
@@ -150,11 +151,11 @@ async fn work_until(
     let mesh = mesh.map(|mesh| tokio::spawn(take_part(mesh, left)));
     tokio::select! {
         () = work => {}
-        // An error means that the sender was dropped, which is a request to stop too.
+        // A dropped sender also means stop, so the result is ignored.
         _ = stopped => {}
     }
     drop(leave);
-    // An error means that the task panicked, in which case the process is about to end.
+    // Joining fails only if the task has panicked, and the process is then about to end.
     mesh?.await.ok().flatten()
 }
 
@@ -195,7 +196,8 @@ async fn run(
                 recorder.schedule(|tasks| tasks.prune = Some(now));
                 report(&recorder);
             }
-            // Other threads change these conditions, so each tick checks them again.
+            // Other threads change whether revocations, a recovery or a takeover are pending, so
+            // each tick checks again.
             _ = revocation_ticks.tick() => if entities.waiting_revocations() > 0 {
                 recorder.schedule(|tasks| tasks.sync_revocations = true);
             },

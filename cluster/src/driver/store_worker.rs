@@ -34,7 +34,7 @@ use crate::worker::spawn_thread;
 
 const THREAD: &str = "tyr-cluster-store";
 
-/// Most queued requests.
+/// The capacity of the queue of store requests.
 const QUEUE: usize = 64;
 
 /// How long a leader keeps its term without a renewal.
@@ -46,19 +46,19 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long requests are still written after the driver has ended.
 const LAST_WRITES: Duration = Duration::from_secs(5);
 
-/// Most windows that are sealed in one transaction.
+/// The maximum number of ended windows that are sealed in one transaction.
 const SEAL_AT_ONCE: u32 = 1_000;
 /// Time limit for the transactions of one request to seal windows or to fold.
 const SEAL_FOR: Duration = Duration::from_secs(2);
 
-/// The running thread. It ends when this is dropped and all requests are answered.
+/// The handle of the thread `tyr-cluster-store`. The thread ends once this is dropped and its queue is empty.
 #[derive(Debug)]
 pub(crate) struct StoreWorker {
     requests: SyncSender<StoreRequest>,
     thread: JoinHandle<()>,
 }
 
-/// Configuration of the thread.
+/// What the thread `tyr-cluster-store` needs to execute store requests.
 #[derive(Debug)]
 pub(crate) struct StoreWorkerConfig {
     pub(crate) store: Arc<dyn Store>,
@@ -78,21 +78,22 @@ pub(crate) struct StoreWorkerConfig {
     pub(crate) fatal: fn(&str),
 }
 
-/// The thread's own state.
+/// The state that only the thread `tyr-cluster-store` uses.
 struct StoreWorkerThread {
     parts: StoreWorkerConfig,
     requests: Receiver<StoreRequest>,
     replies: Sender<StoreReply>,
-    /// Taken out of `requests`, in order of arrival.
+    /// Requests that were received but not yet executed, in order of arrival.
     waiting: VecDeque<StoreRequest>,
     /// When the cells of the previous process were last read. `None` once it has exited.
     looked: Option<Instant>,
-    /// Since when the receiver of the replies is closed.
+    /// When the driver stopped receiving replies. From then on, only final writes are executed.
     alone: Option<Instant>,
     failures: FailureLog,
 }
 
-/// Logs failed requests. They are repeated every second, for example while the store's disk is full.
+/// Throttles the log of failed store requests. The core repeats them every second, for example
+/// while the store's disk is full.
 #[derive(Debug, Default)]
 pub(super) struct FailureLog(LogThrottle);
 
@@ -163,7 +164,8 @@ impl StoreWorkerThread {
         }
     }
 
-    /// Returns the next request, urgent ones first. `None` at the end.
+    /// Returns the next request, with heartbeats and leader terms first. `None` once the queue is
+    /// closed and empty.
     fn next(&mut self) -> Option<StoreRequest> {
         loop {
             let room = QUEUE.saturating_sub(self.waiting.len());
@@ -184,7 +186,8 @@ impl StoreWorkerThread {
         }
     }
 
-    /// Sends the cells that the previous process has settled. Runs once more after it has exited.
+    /// Loads the cells from the store, so that the core sees what the previous process has settled.
+    /// The last poll is the first successful one after that process has exited.
     fn poll_predecessor(&mut self) {
         let is_there = self.parts.status.taking_over();
         let reply = self
@@ -203,7 +206,7 @@ impl StoreWorkerThread {
     }
 }
 
-/// Returns true if the request matters even if nothing receives the reply.
+/// Returns true if the request writes something that must reach the store even after the driver has stopped.
 fn leaves_something(request: &StoreRequest) -> bool {
     use StoreRequest::{FinalHeartbeat, FlushCells, ReleaseTerm, SaveOutcome};
     matches!(
@@ -283,7 +286,8 @@ impl StoreWorkerConfig {
             .heartbeat(self.me, name, &self.region, self.address, &tag)
     }
 
-    /// Stops after [`SEAL_FOR`], because heartbeats wait meanwhile. Returns true if more is left.
+    /// Folds the usage of ended processes into totals. Stops after [`SEAL_FOR`], because heartbeats
+    /// wait meanwhile. Returns true if rows are left to fold.
     fn fold(&self, ended: &Folded) -> Result<bool, StoreError> {
         let begun = Instant::now();
         while self.store.fold(ended)? {
@@ -356,7 +360,7 @@ impl FailureLog {
     /// Logs the error and removes it from the result.
     pub(super) fn note<T>(&mut self, result: Result<T, StoreError>) -> Result<T, ()> {
         result.map_err(|error| match error {
-            // The store itself logs this once.
+            // The store logs an outage once by itself, so each failed request needs no warning.
             StoreError::Unavailable { .. } => {
                 tracing::debug!(%error, "store request of the cluster failed; it is retried");
             }

@@ -42,7 +42,8 @@ pub struct EntityLog {
     shared: Arc<EntityLogShared>,
 }
 
-/// Each change is one assignment, insertion or removal, so values are valid after a panic.
+/// The state that all clones of an `EntityLog` share. Each update is one assignment, insertion or
+/// removal, so a panic leaves it valid.
 #[derive(Debug)]
 struct EntityLogShared {
     store: Arc<dyn Store>,
@@ -51,19 +52,19 @@ struct EntityLogShared {
     loaded: Mutex<Vec<Entity>>,
     /// The kinds and names of the tombstones at the start.
     deleted: BTreeSet<(String, String)>,
-    /// Locked while the store is written or read by revision, so that a poll recognizes the writes
-    /// of this node.
+    /// How far this node has read. It stays locked during each write and poll of the store, so that
+    /// a poll recognizes the writes of this node.
     seen: Mutex<EntityReadProgress>,
     /// A copy of the revision in `seen`, for readers that must not block.
     revision: AtomicU64,
-    /// Changes from peers. Locked briefly, as are the fields below.
+    /// Changes that peers have sent. This lock is held only briefly, as is the lock of `revocations`.
     peer_changes: Mutex<PeerEntityChanges>,
     revocations: Mutex<Revocations>,
     /// Called for each revocation that the store has accepted.
     listener: OnceLock<RevocationListener>,
 }
 
-/// The position up to which this node has read.
+/// Which revisions of the entities this node has read or written.
 #[derive(Debug, Default)]
 struct EntityReadProgress {
     revision: u64,
@@ -71,9 +72,10 @@ struct EntityReadProgress {
     own: BTreeSet<u64>,
     /// True if the last-good file is incomplete, so that it must not claim to have all revisions.
     gap: bool,
-    /// True if the store was restored to an earlier state and has not been compared yet.
+    /// True if the store was restored to an earlier state, and its entities still have to be
+    /// compared with the last-good file.
     needs_resync: bool,
-    /// Changes found by that comparison, for the next polls.
+    /// Changes that the comparison after a restore has found in the store. The next poll returns them.
     news: Vec<Entity>,
 }
 
@@ -148,8 +150,8 @@ impl EntityLog {
         }
     }
 
-    /// Returns the entities at the start, except deleted ones. Pending revocations have revision 0.
-    /// Returns them once, because they may be many.
+    /// Takes the entities that existed when the node started. Pending revocations have revision 0.
+    /// Later calls return nothing, so that a large list is not kept in memory.
     pub fn loaded(&self) -> Vec<Entity> {
         std::mem::take(&mut *self.shared.loaded.lock())
     }
@@ -178,8 +180,8 @@ impl EntityLog {
             seen.pass_own();
             self.publish(&seen);
         }
-        // The file must claim no more than it has, because peers read it while the store is
-        // unreachable.
+        // The last-good file must not claim a revision that it lacks, because peers get changes
+        // from it while the store is unreachable.
         let up_to = (seen.revision != before).then_some(seen.revision);
         self.note(&mut seen, &written.entities, up_to);
         Ok(written.entities)
@@ -192,9 +194,9 @@ impl EntityLog {
         Ok(())
     }
 
-    /// Returns the changes of other nodes since the last call, or since the start, including
-    /// tombstones: each once, and never a part of one. Call it until it returns nothing. Changes
-    /// from peers come first and need no store; the store decides if there are more.
+    /// Returns the changes of other nodes since the last call or the start, including tombstones.
+    /// Each change is returned once and whole. Call it until it returns nothing. Changes that peers
+    /// have sent come first and need no store; the store is then checked for more.
     pub fn poll(&self) -> Result<Vec<Entity>, StoreError> {
         let mut seen = self.shared.seen.lock();
         loop {
@@ -228,7 +230,7 @@ impl EntityLog {
             seen.own = seen.own.split_off(&after);
             seen.pass_own();
             self.publish(&seen);
-            // The changes of this node are in the file already.
+            // The writes of this node were removed from `page`, and are already in the last-good file.
             let revision = seen.revision;
             self.note(&mut seen, &page, Some(revision));
             self.shared.revocations.lock().strip_own(&mut page);
@@ -254,9 +256,9 @@ impl EntityLog {
         }
     }
 
-    /// Accepts from a peer all changes after the revision `after` up to the last of `entities`:
-    /// complete revisions, in order. The next poll uses them if it has seen everything up to
-    /// `after`. Returns true if a poll is worthwhile. Does not block.
+    /// Accepts changes from a peer: all revisions after `after` up to the last of `entities`,
+    /// complete and in order. The next poll uses them if this node has everything up to `after`.
+    /// Returns true if a poll is worthwhile. Does not block.
     pub fn offer(&self, after: u64, entities: Vec<Entity>) -> bool {
         self.shared
             .peer_changes
@@ -289,7 +291,7 @@ impl EntityLog {
         self.shared.revision.load(Ordering::Acquire)
     }
 
-    /// Reads changes from the last-good file, up to the revision that it is complete for.
+    /// Reads the changes after a revision from the last-good file, as far as that file is complete.
     fn known_since(&self, after: u64) -> io::Result<Vec<Entity>> {
         let contents = self.shared.last_good.read()?;
         let seen = contents.seen;
@@ -307,13 +309,13 @@ impl EntityLog {
         self.shared.revision.store(seen.revision, Ordering::Release);
     }
 
-    /// Reads the next `limit` rows of the audit log after a number (0 for the first ones), in
-    /// order.
+    /// Reads up to `limit` rows of the audit log that follow row `after_seq`, in order. 0 starts at
+    /// the beginning.
     pub fn audit(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError> {
         self.shared.store.audit_rows(after_seq, limit)
     }
 
-    /// Returns the number of the newest row of the audit log; 0 without any.
+    /// Returns the sequence number of the newest row of the audit log, or 0 if the log is empty.
     pub fn last_audit_seq(&self) -> Result<u64, StoreError> {
         let head = self.shared.store.audit_head()?;
         Ok(head.map_or(0, |head| head.seq))
@@ -349,7 +351,8 @@ impl EntityLog {
         Ok(written)
     }
 
-    /// Adds changes of the store to the last-good file.
+    /// Appends stored changes to the last-good file. With `up_to`, also marks the file as complete
+    /// up to that revision.
     fn note(&self, seen: &mut EntityReadProgress, entities: &[Entity], up_to: Option<u64>) {
         let entities = entities.iter().cloned().map(LastGoodLine::Entity);
         let up_to = up_to
@@ -369,7 +372,7 @@ impl EntityLog {
 }
 
 impl EntityReadProgress {
-    /// Advances over revisions that this node wrote.
+    /// Advances `revision` past the directly following revisions that this node wrote itself.
     fn pass_own(&mut self) {
         while self.own.remove(&(self.revision + 1)) {
             self.revision += 1;

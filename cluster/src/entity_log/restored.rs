@@ -12,6 +12,10 @@
 //!
 //! A node that starts takes the store as it is, so that a backup can undo changes while no node runs.
 //! It only writes back the changes that have ended access, such as a rotation or a deletion of a key.
+//!
+//! For example, a node has seen revision 120, and the store is restored to revision 100. The node raises the
+//! store's revision to at least 120 + 1,048,576 (`REVISION_GAP`), and writes back the entities that changed
+//! in revisions 101 to 120. A node that had seen only revision 110 notices the jump and compares too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,18 +32,20 @@ use crate::entity_log::{
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
 
-/// How often a node compares again because other nodes write the same entities back. Each round that
-/// it loses leaves less to write.
+/// The maximum number of comparisons with the store. A node compares again when another node has
+/// written the same entities back first, and each such round leaves less to write.
 const COMPARISONS_MAX: usize = 16;
 
 /// Entities by kind and name.
 pub(crate) type Entities = BTreeMap<(String, String), Entity>;
 
-/// Takes the body of an entity in a backup, and its later state. Returns what to write over the backup.
+/// Decides whether a change survives a restore. It gets the body of an entity in the backup and the
+/// entity's later state, and returns what to write over the backup, if anything.
 pub type KeepAfterRestore = fn(Option<&str>, &Entity) -> Option<EntityWrite>;
 
-/// At a start: writes back what `keep` selects, if the store was restored since the last-good file was
-/// written. The raised revision makes the nodes that start later do the same.
+/// Runs at a start. If the store was restored since the last-good file was written, writes back the
+/// changes that `keep` selects. It also raises the store's revision, so that nodes which start
+/// later notice the restore.
 pub(crate) fn keep_ended_access(
     store: &dyn Store,
     key: &AuditKey,
@@ -66,15 +72,16 @@ pub(crate) fn keep_ended_access(
     Ok(())
 }
 
-/// Writes what `select` finds missing in the store. Returns the entities that it has compared, and its
-/// writes. Several nodes notice a restore at once, so one that is too late compares again.
+/// Writes what `select` finds missing in the store. Returns the stored entities and the writes. Several nodes
+/// notice a restore at once, so a node whose write conflicts reads the store and selects again.
 fn write_back(
     store: &dyn Store,
     key: &AuditKey,
     known: &Entities,
     select: impl Fn(&Entities) -> Vec<EntityWrite>,
 ) -> Result<(Entities, Vec<EntityWrite>), StoreError> {
-    // The time of the audit rows. Lost entities may be older than the log's retention.
+    // The audit rows get the time of the newest change, because lost entities may be older than the
+    // audit log's retention.
     let newest = known.values().map(|entity| entity.changed_at).max();
     for _ in 0..COMPARISONS_MAX {
         let stored = stored(store)?;
@@ -114,8 +121,8 @@ pub(crate) fn kept_writes(
 }
 
 impl EntityLog {
-    /// Compares all entities if the store has lost a change that this node has seen. Otherwise returns
-    /// the present revision, if the store reports one.
+    /// Compares all entities with the store and returns `None`, if the store has lost a change that this node
+    /// has seen. Otherwise returns the store's revision, or `None` for SQLite, which does not report one.
     pub(super) fn resync_if_rolled_back(
         &self,
         seen: &mut EntityReadProgress,
@@ -154,7 +161,8 @@ impl EntityLog {
                 "lost changes were written back to the store"
             );
         }
-        // The entities written back are read like those of other nodes.
+        // The entities that were written back have later revisions, so the next poll reads them
+        // like any other change.
         seen.revision = revision;
         seen.own.clear();
         seen.needs_resync = false;
@@ -164,8 +172,8 @@ impl EntityLog {
         Ok(None)
     }
 
-    /// Prepares changes from a peer. If they show that the store was restored, removes those that
-    /// would undo a later change, and schedules the comparison.
+    /// Checks the changes that a peer has sent. If their revisions show that the store was restored, drops
+    /// the ones that would undo a later local change, and schedules a full comparison.
     pub(super) fn check_offer(
         &self,
         seen: &mut EntityReadProgress,
@@ -208,8 +216,8 @@ fn restore_change(lost: &[EntityWrite], at: Timestamp) -> Change {
     }
 }
 
-/// Returns true if the revision was raised between two revisions. The node that raised it may have
-/// seen less than this one, so the distance can be less than the whole step.
+/// Returns true if a restore lies between two revisions, as shown by a jump of at least half `REVISION_GAP`.
+/// The jump can be less than the whole gap, because the node that raised the revision may have seen less.
 fn is_across_restore(before: u64, after: u64) -> bool {
     after.saturating_sub(before) >= REVISION_GAP / 2
 }

@@ -1,8 +1,13 @@
-//! Sends each site its bundle, and then the changes to it.
+//! Sends each edge site its bundle, the part of the configuration that it may have, and then the
+//! changes to it.
 //!
-//! A site names the revision that it has when it connects. If that is the current one or a recent one,
-//! it receives only the difference. Otherwise it receives the whole bundle. Large updates are
+//! A site names the revision that it has when it connects. If that is the current one or a recent
+//! one, it receives only the difference. Otherwise it receives the whole bundle. Large updates are
 //! compressed, which matters on slow links.
+//!
+//! The hub keeps up to 32 earlier revisions of a site, but only about 200,000 entities in them. For
+//! example, it keeps 4 revisions of a bundle with 50,000 keys. A site that has missed 3 revisions
+//! then gets the difference, and one that has missed 5 gets everything.
 
 use std::sync::Arc;
 
@@ -15,26 +20,28 @@ use super::Hub;
 use super::session::Session;
 use crate::site::{SiteEntities, compress_entities};
 
-/// The most earlier revisions that are kept for a site, and the most entities in them together.
+/// The maximum number of earlier revisions that are kept for a site. `MAX_EARLIER_ENTITIES` bounds
+/// their total size.
 const MAX_EARLIER_REVISIONS: usize = 32;
 const MAX_EARLIER_ENTITIES: usize = 200_000;
-/// Smaller updates, such as a revocation, do not wait for a turn to be compressed.
+/// Updates below this size, such as a revocation, are sent uncompressed, so they never wait for other sites.
 const MIN_COMPRESSED_BYTES: usize = 4 << 10;
 
-/// Hundreds of sites may connect at once, and must not take the cores that serve requests.
+/// Allows one compression at a time. Hundreds of sites may connect at once, and must not take the
+/// cores that serve requests.
 static COMPRESSION_TURN: Semaphore = Semaphore::const_new(1);
 
-/// The bundles of one site.
+/// The current bundle of one site, and the recent ones from which differences can be sent.
 #[derive(Clone, Debug, Default)]
 pub struct SiteExport {
     pub(super) current: Arc<SiteEntities>,
-    /// Newest first.
+    /// The previous revisions of the bundle, newest first.
     earlier: Vec<Arc<SiteEntities>>,
 }
 
-/// What the site of a session has received.
+/// The terms and entities that the hub has sent to a site, on which the next update builds.
 pub(super) struct SentBundle {
-    /// `None` before the first update.
+    /// The site's terms as last sent. `None` before the first update.
     terms: Option<wire::Terms>,
     entities: Arc<SiteEntities>,
 }

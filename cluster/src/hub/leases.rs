@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use super::{Hub, SiteScope};
 use crate::Origin;
 
-/// Requests wait for recalls.
+/// How often the hub polls the store for recalled leases. It is short because requests wait for
+/// these recalls.
 const RECALLS_EVERY: Duration = Duration::from_millis(100);
 
 impl Hub {
@@ -79,7 +80,7 @@ impl Hub {
         loop {
             sleep(RECALLS_EVERY).await;
             let hub = Arc::clone(&self);
-            // The node reports an unavailable store by itself.
+            // Errors are ignored here, because the node already logs when its store is unavailable.
             if self.recalls.receiver_count() > 0
                 && let Ok(Ok(recent)) = spawn_blocking(move || hub.postgres()?.site_recalls()).await
             {
@@ -88,7 +89,7 @@ impl Hub {
                     .map(|(holder, counter, _)| (*holder, counter.clone()))
                     .collect();
                 if !new.is_empty() {
-                    // The last site may have just left.
+                    // The send fails if the last site has just disconnected, which is harmless.
                     let _ = self.recalls.send(new);
                 }
                 known = recent;

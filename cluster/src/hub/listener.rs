@@ -23,15 +23,17 @@ use crate::site::REQUEST_BYTES;
 
 const BACKLOG: i32 = 4_096;
 const MAX_CONNECTIONS: usize = 10_000;
-/// Most connections that have not shown a token yet, and how long each may take for that.
+/// The maximum number of connections that have not sent a valid token yet. Each has
+/// `AUTHENTICATE_WITHIN` to do so.
 const MAX_ANONYMOUS_CONNECTIONS: usize = 2_048;
 const AUTHENTICATE_WITHIN: Duration = Duration::from_secs(10);
-/// A load balancer may carry many sites on one connection.
+/// The maximum number of calls on one connection. It is high because a load balancer may carry many
+/// sites on one.
 const MAX_STREAMS: u32 = 1_024;
 const PING_EVERY: Duration = Duration::from_secs(20);
 const SILENCE_LIMIT: SilenceLimit = SilenceLimit {
     timeout: Duration::from_secs(40),
-    // nginx lets the hub write a whole bundle into the socket buffers, and reads it at the site's pace.
+    // Behind nginx, a whole bundle can sit in socket buffers while a slow site reads it. That is not silence.
     buffered_bytes: 8 << 20,
 };
 
@@ -48,7 +50,7 @@ pub(super) async fn serve(hub: Arc<Hub>, port: HubPort) {
         HubServer::new(HubService(Arc::clone(&hub))).max_decoding_message_size(REQUEST_BYTES);
     let (_, health) = tonic_health::server::health_reporter();
     let (accepted, connections) = mpsc::channel(1);
-    // Before any body is read.
+    // An interceptor checks the token before any request body is read.
     let service = InterceptedService::new(service, move |request| hub.authenticate(request));
     let serving = Server::builder()
         .http2_keepalive_interval(Some(PING_EVERY))
@@ -119,7 +121,7 @@ async fn await_token(
             Some(tls) => Box::new(tls.accept(stream).await?),
             None => Box::new(stream),
         };
-        // Fails only if the server has stopped.
+        // The send fails only if the gRPC server has stopped.
         let _ = accepted
             .send(Ok(ServedConnection {
                 stream: Box::new(MonitoredStream::new(stream, SILENCE_LIMIT, ())),

@@ -48,41 +48,43 @@ pub use self::bundles::SiteExport;
 use self::overview::FleetCopy;
 use crate::{ClusterHandle, Command, Node, Origin, StartError, Worker};
 
-/// How soon a change of the configuration is noticed.
+/// How often the hub checks the node's configuration for changes.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STORE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Calls of sites that use the store at a time. The other connections stay free for the node itself.
+/// The maximum number of concurrent store calls for sites. The other database connections stay free
+/// for the node.
 const MAX_STORE_CALLS: usize = 2;
 
 /// The bundles of every site, by its name.
 pub type SiteExports = HashMap<String, SiteExport>;
 
-/// A token that a rotation has replaced.
+/// A site's token that a rotation has replaced. It stays valid for a grace period.
 #[derive(Debug)]
 pub struct FormerToken {
     pub site: Arc<SiteScope>,
-    /// The end of its grace period.
+    /// When the grace period of the replaced token ends.
     pub until: Timestamp,
 }
 
 /// The former tokens of all sites, by their hashes.
 pub type FormerTokens = HashMap<KeyHash, FormerToken>;
 
-/// The running configuration of the node.
+/// Gives the hub access to the running configuration of its node.
 pub trait HubSource: Send + Sync + Debug {
     fn policy(&self) -> Snapshot;
     fn sites(&self) -> Arc<Sites>;
     fn former_tokens(&self) -> Arc<FormerTokens>;
-    /// Returns `None` if nothing has changed since the last call. May block.
+    /// Builds the bundles of all sites. Returns `None` if nothing has changed since the last call. May block.
     fn export(&self) -> Option<SiteExports>;
 }
 
 /// The port that sites connect to.
 pub struct HubPort {
     pub listener: TcpListener,
-    /// `None` if a load balancer terminates TLS.
+    /// The TLS settings of the port. `None` if a load balancer terminates TLS.
     pub tls: Option<Arc<rustls::ServerConfig>>,
-    /// Without `tls`: returns true for the addresses that may get credentials unencrypted.
+    /// Returns true for the client addresses that may receive credentials unencrypted. Only used
+    /// without `tls`.
     pub is_private: Box<dyn Fn(std::net::IpAddr) -> bool + Send + Sync>,
 }
 
@@ -103,7 +105,8 @@ pub struct Hub {
     /// The revision of the policy that `exports` includes.
     exported_revision: AtomicU64,
     recalls: broadcast::Sender<Arc<[(Origin, String)]>>,
-    /// A hash of the store's identity and of all sites.
+    /// A hash of the store's identity and of all site definitions. Sites claim their leases again
+    /// when it changes.
     lease_generation: AtomicU64,
     callers: Mutex<Callers>,
     fleet: FleetCopy,
@@ -113,17 +116,17 @@ pub struct Hub {
 #[derive(Debug, Default)]
 struct Callers {
     calls: HashMap<KeyHash, TokenCalls>,
-    /// The installations that the store has accepted.
+    /// The installations of sites that are known to be registered in the store.
     registered: HashSet<Origin>,
     /// The installations that have reported a version before 0.5.
     outdated: HashSet<Origin>,
-    /// The latest reports, which the store has yet to get.
+    /// The latest report of each installation that is not yet written to the store.
     reports: BTreeMap<Origin, Report>,
 }
 
 #[derive(Debug)]
 struct TokenCalls {
-    /// Bounds the concurrent calls.
+    /// Bounds the number of concurrent calls with this token.
     slots: Arc<Semaphore>,
     last_began: Instant,
 }
@@ -161,7 +164,7 @@ impl Hub {
             tokio::spawn(Arc::clone(&running).follow_installations());
             tokio::spawn(Arc::clone(&running).follow_lease_sums());
             tokio::spawn(running.follow_store());
-            // The sender is only ever dropped.
+            // Nothing is ever sent on this channel: dropping its sender is the signal to stop.
             let _ = stopped.await;
         })?;
         Ok((hub, worker))
@@ -191,7 +194,8 @@ impl Hub {
         self.cluster.clock().now()
     }
 
-    /// Separate from the entities, so that a slow export cannot prolong the access of a deleted site.
+    /// Publishes changes of sites and their tokens to the sessions. It runs apart from the export
+    /// of bundles, so that a slow export cannot prolong the access of a deleted site.
     async fn follow_sites(self: Arc<Self>) {
         let mut checked_at = self.now();
         loop {
@@ -241,7 +245,7 @@ impl Hub {
                 (Arc::clone(&self), Arc::clone(&sites), sites != known);
             match spawn_blocking(move || hub.poll_store(since, &current, has_changed)).await {
                 Ok(Ok(until)) => (since, known) = (until, sites),
-                // The node reports an unavailable store by itself.
+                // Only a debug line, because the node already logs when its store is unavailable.
                 Ok(Err(error)) => tracing::debug!(%error, "cannot read the usage of sites"),
                 Err(error) => tracing::error!(%error, "cannot read the usage of sites"),
             }

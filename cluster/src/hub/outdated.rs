@@ -12,7 +12,8 @@ use crate::Origin;
 /// The major and minor version of the oldest sites that are served.
 const OLDEST_VERSION: [u64; 2] = [0, 5];
 
-/// The most installations that are remembered. The reports of further ones are still refused.
+/// The maximum number of outdated installations that are remembered. The reports of further ones
+/// are still refused.
 const MAX_OUTDATED: usize = 10_000;
 
 impl Hub {

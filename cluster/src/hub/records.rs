@@ -12,7 +12,7 @@ use proto::site::RefusalTotal;
 use super::SiteScope;
 use crate::site::mark_record_id;
 
-/// Bounds that no real request reaches, so that the sums of reports cannot overflow.
+/// Caps the cost of a site's record far above any real request, so that sums in reports cannot overflow.
 const COST_MAX: NanoUsd = NanoUsd(100_000_000_000_000);
 const COUNT_MAX: u64 = 100_000_000_000;
 const CAUSE_BYTES: usize = 32;
@@ -37,7 +37,8 @@ pub(super) fn confine(
     if !mark_record_id(&mut record.request_id, &site.terms.name) {
         return Err(InvalidRecord::Id);
     }
-    // A deleted key keeps its name, unless it is outside the scope by its team.
+    // A key that the hub does not know may have been deleted. Its name stays, unless its team is
+    // outside the site's scope.
     let is_foreign_key = policy
         .seen_key(&record.key)
         .is_some_and(|key| !site.has_team(key.team.as_deref()));
@@ -61,7 +62,8 @@ pub(super) fn confine(
     record
         .tags
         .insert("site".to_owned(), site.terms.name.clone());
-    // They would give a key access to any file or response of the provider's account.
+    // Stored objects are dropped, because a site could use them to give a key access to any file or
+    // response of the provider's account.
     record.objects.clear();
     record.started_at = record.started_at.min(now);
     record.cost = record.cost.min(COST_MAX);
@@ -73,8 +75,8 @@ pub(super) fn confine(
     let allowed = |charge: &Charge| {
         let id: CounterId = charge.counter.parse().ok()?;
         let limit = policy.limit(&id, now)?;
-        // What a site has spent with a clock that was ahead counts now. A strict budget has counted it in
-        // the period of its lease.
+        // If the site's clock was ahead, a charge to an eventual budget moves to the current
+        // period. A strict budget has already counted the charge in the period of its lease.
         let is_eventual_budget = id.unit == Unit::Usd && limit.enforcement == Enforcement::Eventual;
         let epoch = if is_eventual_budget && is_ahead(&id, charge.epoch, now) {
             id.epoch(now)
@@ -141,9 +143,9 @@ fn charges_of_unknown_budgets(
         .collect()
 }
 
-/// Ignores the generation, the team and the customer, so that the hub does not charge a request again
-/// after a reset or a move of its key. Compares providers and models by name, because a failover
-/// charges more than one.
+/// Returns true if two counters belong to the same budget. Ignores the generation and the names of
+/// the team and customer, so that a request is not charged again after a reset or a move of its
+/// key. Compares providers and models by name, because a failover charges more than one.
 fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
     let is_of_choice = matches!(
         one.scope,
@@ -154,7 +156,7 @@ fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
         && (!is_of_choice || one.entity == other.entity)
 }
 
-/// Returns the distinct counts that are about keys of the site, or about no key.
+/// Keeps the refusal counts that are plausible and concern a key of the site, or no key. Drops duplicates.
 pub(super) fn confine_refusals(
     mut totals: Vec<RefusalTotal>,
     site: &SiteScope,

@@ -17,13 +17,14 @@ use super::{Hub, Report, SiteScope, TokenCalls, records, session};
 use crate::Origin;
 use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
 
-/// Concurrent calls of one token. A site makes three, and those of a broken connection linger.
+/// The maximum number of concurrent calls with one token. A site makes three, but the calls of a
+/// broken connection linger.
 const CALLS_MAX: usize = 16;
 const VERSION_BYTES: usize = 32;
 
 pub(super) struct HubService(pub(super) Arc<Hub>);
 
-/// An authenticated call.
+/// The identity of the site behind an authenticated call. It holds one of the token's call slots.
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
     pub(super) token: KeyHash,
@@ -41,7 +42,8 @@ fn split<T>(request: Request<T>) -> Result<(Caller, T), Status> {
     ))
 }
 
-/// The cause stays in the log, because it may name the database.
+/// Converts a store error to the status for a site. The cause is only logged, because it may name
+/// the database.
 pub(super) fn unavailable(error: StoreError) -> Status {
     if !matches!(error, StoreError::Unavailable { .. }) {
         tracing::warn!(%error, "cannot serve a site");
@@ -50,9 +52,11 @@ pub(super) fn unavailable(error: StoreError) -> Status {
 }
 
 impl Hub {
-    /// Returns the site of a present token, or of a former one within its grace period.
+    /// Returns the site that a token belongs to. Accepts current tokens, and replaced ones within
+    /// their grace period.
     pub(super) fn site(&self, token: &KeyHash) -> Result<Arc<SiteScope>, Status> {
-        // In this order, so that a rotation between the two reads cannot hide the token.
+        // Current tokens are checked before replaced ones, so that a rotation between the two reads
+        // cannot hide the token.
         if let Some(site) = self.source.sites().0.get(token) {
             return Ok(Arc::clone(site));
         }
@@ -101,7 +105,8 @@ impl Hub {
         Ok(request)
     }
 
-    /// Runs blocking work for a site when it has its turn, unless the site was deleted meanwhile.
+    /// Waits for a free store slot, then runs `work` on a blocking thread. Fails if the caller's
+    /// site was deleted meanwhile.
     pub(super) async fn with_store<T: Send + 'static>(
         self: &Arc<Self>,
         caller: Caller,
@@ -136,7 +141,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Keeps a report for `store_reports`, so that many share one write.
+    /// Queues a site's report for `store_reports`, which writes the reports of many sites in one statement.
     fn queue_report(&self, mut report: Report) {
         let reports = &mut self.callers().reports;
         let spent_before = reports
@@ -152,7 +157,8 @@ impl Hub {
             return Ok(());
         }
         if self.postgres()?.note_site_reports(&reports)? < reports.len() as u64 {
-            // Another node, or a restore of the database, has removed a registration.
+            // Some installation is no longer registered: another node or a restore has removed it.
+            // All must register again.
             self.callers().registered.clear();
         }
         Ok(())

@@ -47,7 +47,8 @@ pub(super) fn start(
             ended = session.run() => ended,
         };
         if let Err(status) = ended {
-            // The site may be gone, or may not read.
+            // The final status is sent with a timeout, because the site may have disconnected or
+            // stopped reading.
             let _ = session
                 .updates
                 .send_timeout(Err(status), HEARTBEAT_INTERVAL)
@@ -68,7 +69,7 @@ impl Session {
 
     async fn run(&self) -> Result<(), Status> {
         let mut exports = self.hub.exports.subscribe();
-        // A new site is exported within moments.
+        // A site that was just created has no bundle yet, so wait for the next export.
         drop(
             exports
                 .wait_for(|all| all.contains_key(&self.caller.site_name))

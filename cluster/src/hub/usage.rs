@@ -14,10 +14,11 @@ use super::service::unavailable;
 use super::session::Session;
 use crate::site::SiteEntities;
 
-/// How often a site learns what the fleet has spent of the budgets that the site itself is not using.
+/// The longest interval between two updates of the fleet's spend to a site. They matter for budgets
+/// that the site itself is not using.
 const USAGE_EVERY: Duration = Duration::from_secs(30);
 
-/// The period and the usage of the whole fleet, by counter.
+/// The period and the total usage that were last sent to a site, by counter name.
 type SentTotals = HashMap<String, (i64, u64)>;
 
 impl Session {
@@ -34,7 +35,8 @@ impl Session {
                     .and_then(|store| store.usage_of_others(origin, &budgets, hub.now()))
                     .map_err(unavailable)
             });
-            // Revocations must reach the site even without the store.
+            // A failed read does not end the stream, because revocations must reach the site even
+            // while the store is down.
             if let Ok(mut usage) = read.await {
                 let sent = Arc::make_mut(&mut sent);
                 usage.retain(|usage| {
@@ -73,7 +75,7 @@ fn changed_budgets(
     let limits = scopes
         .filter(|scope| site.covers(policy, scope.kind, &scope.entity))
         .flat_map(|scope| &scope.limits);
-    // The keys of a person share limits.
+    // All keys of one person share the same limits, so duplicates are skipped.
     let mut seen = std::collections::BTreeSet::new();
     limits
         .filter(|limit| limit.id.unit == Unit::Usd && seen.insert(&limit.id))

@@ -4,6 +4,10 @@
 //! crash would leave of it, and replaces earlier lines with that id. A line without records follows once
 //! the final record is durable. The next process turns what is left into a usage file of the crashed one,
 //! so these records reach the store and the counters like all others.
+//!
+//! For example, a stream writes checkpoints with 100 and later 400 output tokens, and the process
+//! crashes. The next start records 400 tokens, as an estimate. If the final record with 450 tokens
+//! had reached a usage file, only that record counts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -18,25 +22,27 @@ use super::line;
 use super::segment::{SegmentDir, SegmentId};
 use crate::frame;
 
-/// The file is written anew once it is this much larger than twice its current lines.
+/// The checkpoint file is rewritten once it exceeds twice the size of its current lines by this many bytes.
 const SLACK_BYTES: usize = 1024 * 1024;
 
-/// The number of the usage file with a process's checkpoints. Its own files begin at 1.
+/// The number of the usage file into which the checkpoints of a crashed process are recovered.
+/// Regular usage files are numbered from 1.
 const RECOVERED: u64 = 0;
 
-/// One line of the file.
+/// One line of the checkpoint file: the estimated usage of a running request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) id: String,
-    /// Empty once the request is settled.
+    /// The records to store if the process crashes. Empty once the request is settled.
     pub(super) records: Vec<UsageRecord>,
 }
 
-/// The file of this process. Only the thread `tyr-journal` uses it.
+/// The checkpoint file of this process. Only the thread `tyr-journal` uses it.
 #[derive(Debug)]
 pub(super) struct CheckpointFile {
     path: PathBuf,
-    /// `None` before the first line and after a failed write.
+    /// The open file. `None` before the first line and after a failed write, so that the next write
+    /// replaces it.
     file: Option<File>,
     len: usize,
     /// The latest line of each running request.
@@ -72,7 +78,8 @@ impl CheckpointFile {
         let file = match self.file.take() {
             Some(mut file) if self.len <= 2 * current + SLACK_BYTES => {
                 file.write_all(&added)?;
-                // A lost end does no harm, because the store takes each record once.
+                // Lines that only end a checkpoint need no sync. If one is lost, the request still
+                // counts only once.
                 if has_records {
                     file.sync_data()?;
                 }
@@ -90,10 +97,10 @@ impl CheckpointFile {
         Ok(())
     }
 
-    /// Removes the file, unless a request has not been settled.
+    /// Removes the checkpoint file, unless a request is still unsettled.
     pub(super) fn close(&mut self) {
         if self.lines.is_empty() {
-            // The next start removes a file that stays.
+            // If the removal fails, the next start removes the file.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -127,7 +134,8 @@ pub(super) fn recover(segment_dir: &SegmentDir, has_ended: impl Fn(u64) -> bool)
     }
 }
 
-/// Returns the number of requests that were running.
+/// Turns the checkpoint file of one ended process into a usage file. Returns the number of
+/// unsettled requests.
 fn recover_process(segment_dir: &SegmentDir, boot: u64) -> io::Result<usize> {
     let path = path_of(segment_dir.path(), boot);
     let mut running = BTreeMap::new();
@@ -135,11 +143,12 @@ fn recover_process(segment_dir: &SegmentDir, boot: u64) -> io::Result<usize> {
         match frame::decode::<Checkpoint>(&text?) {
             Some(Checkpoint { id, records }) if records.is_empty() => running.remove(&id),
             Some(Checkpoint { id, records }) => running.insert(id, records),
-            // The crash has cut the line off.
+            // An unreadable line was torn by the crash, and is skipped.
             None => None,
         };
     }
-    // The process may have ended between a final record and the line that ends its checkpoint.
+    // Skip requests that have a final record: the process may have ended before it wrote the line
+    // that ends their checkpoint.
     for (id, len) in segment_dir.segments()? {
         let mut from = 0;
         while id.boot == boot && id.number != RECOVERED && from < len && !running.is_empty() {

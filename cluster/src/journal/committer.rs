@@ -1,8 +1,11 @@
-//! The thread `tyr-journal`: collects records and makes them durable in batches.
+//! The thread `tyr-journal`: collects usage records and makes them durable in batches (group commit).
 //!
 //! It accesses only usage files, so the time until a record is durable depends on the disk alone.
 //! It wakes once per commit interval while there are records. Only a flush, a stop or an almost
-//! full queue wakes it earlier. It also watches the room on the disk.
+//! full queue wakes it earlier. It also watches the free space on the disk.
+//!
+//! For example, after an idle time a record at 0 ms is synced at once. Records at 10 ms and 60 ms
+//! then share one sync at 100 ms.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,10 +25,10 @@ use crate::log_throttle::LogThrottle;
 /// flush or an almost full queue syncs at once.
 pub const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often the room on the disk is checked.
+/// How often the free space on the disk is checked.
 const DISK_CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// The journal thread before and while it runs.
+/// The state of the thread `tyr-journal`, which writes queued usage records to disk.
 #[derive(Debug)]
 pub(super) struct Committer {
     queue: Receiver<Box<UsageRecord>>,
@@ -63,9 +66,11 @@ impl Committer {
     pub(super) fn run(mut self) {
         loop {
             self.pause();
-            // Read before the queue, so that a flush includes the records before it.
+            // Flush requests are taken before the queue is read, so that a flush covers all records
+            // that were queued before it.
             let requests = self.shared.take_requests();
-            // Also read before the queue, so that a checkpoint ends only after its final record.
+            // Checkpoints are taken before the queue is read, so that a checkpoint ends only after
+            // its final record is written.
             let checkpoints = self.shared.take_checkpoints();
             let (mut batch, open) = self.gather();
             let stop = requests.stop || !open;
@@ -104,7 +109,8 @@ impl Committer {
         }
     }
 
-    /// Saves what a full disk has refused, and keeps the reserve as large as the disk permits.
+    /// Writes the records that a full disk has rejected into the reserved space, and periodically
+    /// refills that reserve.
     fn use_reserve(&mut self) {
         let reserve = &self.shared.data_dir.reserve;
         if self.writer.is_out_of_space {
@@ -140,7 +146,7 @@ impl Committer {
         }
     }
 
-    /// Returns the queued records, and true if more can follow.
+    /// Takes a batch of records from the queue. The flag is false if all recorders have been dropped.
     fn gather(&self) -> (Vec<UsageRecord>, bool) {
         let waiting = usize::try_from(self.depth()).unwrap_or(usize::MAX);
         let mut batch = Vec::with_capacity(waiting.min(self.batch_limit));
@@ -155,7 +161,7 @@ impl Committer {
             }
         }
         if batch.is_empty() && waiting > 0 {
-            // A recorder has counted its record but not queued it yet.
+            // A recorder has raised the queue depth but not pushed its record yet, so let it run.
             thread::yield_now();
         }
         let depth = &self.shared.status.queue_depth;
@@ -163,8 +169,8 @@ impl Committer {
         (batch, open)
     }
 
-    /// Reads the rest of the queue. A recorder that has counted its record and has not seen
-    /// `stopped` is about to queue it.
+    /// Takes all remaining records at the stop. It waits until the depth is zero, because a
+    /// recorder that has raised the depth without seeing `stopped` is about to push its record.
     fn drain(&self, batch: &mut Vec<UsageRecord>) {
         while self.depth() > 0 {
             match self.queue.try_recv() {

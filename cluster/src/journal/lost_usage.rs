@@ -4,6 +4,10 @@
 //! some moment, so if any usage of this node is lost, one of these records is missing. The records
 //! themselves cannot be written again, so reports are marked as incomplete. But the local copy of the
 //! counters has their amounts, so spent budgets stay spent.
+//!
+//! For example, the node has stored records 7, 12 and 20 as the ends of three batches, and Postgres
+//! is restored to a state after record 12. The next check misses record 20. If the local copy has
+//! $90 for a budget and Postgres $60, the node raises the stored total to $90.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,10 +21,11 @@ use policy::Timestamp;
 use crate::cell_log::wire;
 use crate::counter_log::CounterLog;
 
-/// Has the last of these records for the next process.
+/// The file in which the id of the last stored record is saved for the next process.
 const FILE: &str = "last-stored.json";
 
-/// Most records that are remembered between two checks. Beyond it, each replaces the newest one.
+/// The maximum number of stored records that are remembered between two checks. A further one
+/// replaces the newest.
 const MAX_WITNESSES: usize = 1_024;
 
 #[derive(Debug)]
@@ -52,7 +57,8 @@ impl LossDetector {
         self.is_saved = false;
     }
 
-    /// Fails if the store is unreachable.
+    /// Checks that the store still has the remembered records, and writes the counters back if it
+    /// does not. Fails if the store is unreachable.
     pub(super) fn check(
         &mut self,
         store: &PostgresStore,
@@ -80,7 +86,7 @@ impl LossDetector {
             return;
         }
         let last = self.witnesses.last().map(|(id, at)| (id, at.0));
-        // It is not synced: after a power cut, an older record or none serves too.
+        // The file is not synced. After a power cut, the check also works with an older record, or with none.
         if let Err(error) = std::fs::write(&self.file, serde_json::json!(last).to_string()) {
             tracing::debug!(%error, file = FILE, "cannot remember the last stored record");
         }
@@ -112,8 +118,8 @@ fn write_back(store: &PostgresStore, log: &CounterLog, in_cluster: bool) -> Resu
     Ok(())
 }
 
-/// Without a cluster the local copy has only sums. Returns the totals with which the stored cells add up
-/// to these sums.
+/// Returns the totals that make the stored cells add up to the sums in `known`. A node without a
+/// cluster needs this, because its local copy has only sums.
 fn totals_for(
     known: &[(Origin, WireCell)],
     stored: &[(Origin, WireCell)],

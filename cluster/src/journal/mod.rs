@@ -73,7 +73,7 @@ use crate::worker::spawn_thread;
 const JOURNAL_THREAD: &str = "tyr-journal";
 const STORE_THREAD: &str = "tyr-store";
 
-/// Limits of queues and files; tests use smaller ones.
+/// The size limits of the journal's queues and files. Tests use smaller ones.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JournalLimits {
     /// Maximum number of records that wait for the journal thread, and of one batch.
@@ -95,16 +95,17 @@ pub(crate) struct Journal {
     threads: [JoinHandle<()>; 2],
 }
 
-/// Further tasks of the thread `tyr-store`.
+/// What the thread `tyr-store` needs for its tasks other than storing usage records.
 #[derive(Debug, Default)]
 pub(crate) struct StoreMaintenance {
-    /// The entity log whose pending revocations it writes to the store.
+    /// The entity log, whose pending revocations the thread writes to the store.
     pub(crate) entities: Option<EntityLog>,
     /// The local copy of the settled cells.
     pub(crate) counter_log: Option<Arc<CounterLog>>,
-    /// `None` for a store that needs no local copy.
+    /// Detects that a restore has lost usage records. `None` for SQLite.
     pub(crate) loss_detector: Option<LossDetector>,
-    /// Pending if the store was unreachable or accepted no records at the start.
+    /// The recovery of the counters. It is pending if the store was unreachable or accepted no
+    /// records at the start.
     pub(crate) recovery: Arc<StoreRecovery>,
     /// True if the node is part of a cluster, whose leader seals windows that have ended.
     pub(crate) in_cluster: bool,
@@ -131,9 +132,9 @@ impl Default for JournalLimits {
 }
 
 impl Journal {
-    /// Writes the usage files of earlier runs to the store, except those of a process that is still
-    /// alive, and starts both threads. If the store does not take them, the files stay, and the sum
-    /// of them and of the local copy of the cells is returned instead.
+    /// Writes the usage files of earlier runs to the store, except the files of a process that is still
+    /// alive, and starts both threads. If the store does not accept the records, the files stay. The second
+    /// result then has the counters to start with: the local copy plus the usage in these files.
     pub(crate) fn start(
         data_dir: DataDir,
         store: Arc<dyn Store>,
@@ -171,7 +172,8 @@ impl Journal {
                 tracing::error!("a thread of the usage journal panicked");
             }
         }
-        // Only now, because the store thread has had these records in its hands.
+        // Records that are still in memory go into the disk reserve only now, because the store
+        // thread may have held them.
         let shared = &self.recorder.shared;
         let mut writer = BatchWriter::new(
             Arc::clone(&shared.segment_dir),
@@ -184,7 +186,7 @@ impl Journal {
 }
 
 impl JournalParts {
-    /// Handles the files of earlier runs and creates the parts for this one.
+    /// Replays the usage files of earlier runs, and creates the parts of the journal for this run.
     fn assemble(
         data_dir: DataDir,
         store: Arc<dyn Store>,
@@ -209,7 +211,8 @@ impl JournalParts {
             maintenance,
         );
         backlog.set_pacer(Some(Pacer::new(is_local, in_cluster, Instant::now())));
-        // The reserve has released only enough for the start itself.
+        // If the disk was full at the start, the reserve has released only enough space to start,
+        // so it is not refilled yet.
         let is_full = data_dir.reserve.is_disk_full();
         status.note_disk(if is_full {
             DiskSpace::Full
@@ -218,11 +221,12 @@ impl JournalParts {
         });
         let mut own = None;
         if !recovery.is_pending() {
-            // Before the replay, which would add to the local copy what it may have already.
+            // Check for lost usage before the replay, which may add charges that the local copy already has.
             uploader.check();
             // A store may be reachable and still accept no records, as with a full disk.
             let has_copy = counter_log.as_ref().is_some_and(|log| log.exists());
-            // A cluster reads the counters per origin, so it needs no copy to count each record once.
+            // A cluster counts usage per origin, so it can start without a local copy and still
+            // count each record once.
             let can_wait = (has_copy || in_cluster) && data_dir.predecessor().is_none();
             match replay(&data_dir, &segment_dir, &backlog, &mut uploader) {
                 Err(StartError::Replay(reason)) if can_wait => {
@@ -272,8 +276,8 @@ impl JournalParts {
     }
 }
 
-/// Leaves the files of earlier runs to the store thread. Returns the sum of these files and of the
-/// local copy of the cells.
+/// Queues the usage files of earlier runs for the store thread, for a start without the store.
+/// Returns the local copy of the counters plus the usage in these files.
 fn resume(
     data_dir: &DataDir,
     segment_dir: &SegmentDir,

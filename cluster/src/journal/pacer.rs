@@ -3,18 +3,21 @@
 //! However few records a transaction has, it writes about 90 KiB to the flash storage of SQLite, or takes
 //! two round trips to Postgres. The records are safe in the journal, so at a low rate they can wait there
 //! for others. After an idle time, the first ones do not wait.
+//!
+//! A token bucket enforces this. With SQLite it holds 2 transactions and gains one every 20 s. At one record
+//! per second, the writes happen at 0, 1, 20, 40 and 60 s. A backlog of `ENOUGH_RECORDS` is written at once.
 
 use std::time::{Duration, Instant};
 
-/// So many records are worth a transaction at any time.
+/// With this many waiting records, a transaction starts at once, whatever the pacer says.
 pub(super) const ENOUGH_RECORDS: usize = 32;
 
-/// A token bucket of transactions.
+/// A token bucket that limits how often usage records are written to the store.
 #[derive(Debug)]
 pub(super) struct Pacer {
-    /// The longest wait of a record.
+    /// The time in which the bucket gains one transaction, and so the longest that a record waits.
     interval: Duration,
-    /// The transactions that may follow each other at once.
+    /// The size of the bucket: how many transactions may run in a row without waiting.
     burst: u32,
     full_at: Instant,
 }
@@ -23,9 +26,11 @@ impl Pacer {
     pub(super) fn new(is_local: bool, in_cluster: bool, now: Instant) -> Self {
         let (seconds, burst) = match (is_local, in_cluster) {
             (true, _) => (20, 2),
-            // If the node is lost with its disk, its peers and its cells in the store still have its usage.
+            // A cluster can wait longer: if the node and its disk are lost, its peers and its
+            // stored cells still have its usage.
             (false, true) => (8, 5),
-            // Here the records are all that a successor on another disk can count.
+            // A single node on Postgres writes soon, because a successor on another disk can count
+            // only stored records.
             (false, false) => (1, 5),
         };
         Self {
@@ -41,7 +46,8 @@ impl Pacer {
         missing.saturating_sub(self.interval * (self.burst - 1))
     }
 
-    /// Counts a transaction. One that was forced ahead of its time leaves no debt.
+    /// Takes a transaction from the bucket. A write that was forced while the bucket was empty does
+    /// not lengthen the wait.
     pub(super) fn on_write(&mut self, now: Instant) {
         let latest = now + self.interval * self.burst;
         self.full_at = (self.full_at.max(now) + self.interval).min(latest);

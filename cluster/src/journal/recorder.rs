@@ -30,7 +30,7 @@ pub struct Recorder {
     pub(super) shared: Arc<JournalShared>,
 }
 
-/// How far a reader has come in each usage file.
+/// The byte offset up to which a reader has read each usage file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadPositions(BTreeMap<SegmentId, u64>);
 
@@ -54,34 +54,35 @@ pub(super) struct JournalShared {
     pub(super) status: Arc<NodeStatus>,
     /// Wakes the journal thread.
     pub(super) waker: ThreadWaker,
-    /// Number of queued records that wakes the journal thread early.
+    /// The number of queued records at which the journal thread is woken before its commit is due.
     crowd: u64,
-    /// Each change is one assignment or push.
+    /// Pending requests to flush or stop. Each update is one assignment or push, so a panic leaves
+    /// them valid.
     requests: Mutex<JournalRequests>,
-    /// The latest checkpoint of each request that has a new one, so its size is bounded by that of
-    /// the requests in flight and of those that ended while the disk was busy.
+    /// The checkpoints that are not written yet, by request id. Only the latest one of a request is kept, so
+    /// the map has at most the requests in flight and those that ended while the disk was busy.
     checkpoints: Mutex<HashMap<String, Vec<UsageRecord>>>,
-    /// Segments written by callers that found the queue full. Locked for one write of one line.
-    /// Only the last one grows; there are more after a failed write.
-    /// After a panic the length of the segment still counts complete lines only.
+    /// The segments that callers write themselves when the queue is full. The lock is held for the
+    /// write of one line. Only the last segment grows; a failed write can start a new one. The
+    /// length of a segment counts only complete lines, even after a panic.
     overflow: Mutex<Vec<Overflow>>,
     /// True once the journal thread has begun its last pass over the queue.
     pub(super) stopped: AtomicBool,
-    /// Keeps the folder locked as long as a usage file can be written.
+    /// Keeps the data directory locked as long as a usage file can be written.
     pub(super) data_dir: Arc<DataDir>,
 }
 
-/// A segment that no thread has synced yet.
+/// A segment that recorders wrote because the queue was full. The journal thread has yet to sync it.
 #[derive(Debug)]
 pub(super) struct Overflow {
     pub(super) writer: SegmentWriter,
     pub(super) records: u64,
 }
 
-/// Requests to the journal thread.
+/// Requests to the journal thread to flush or to stop.
 #[derive(Debug, Default)]
 pub(super) struct JournalRequests {
-    /// One for each waiting thread.
+    /// One reply channel for each thread that waits for a flush.
     pub(super) flushes: Vec<FlushReply>,
     pub(super) stop: bool,
     /// True if the journal thread accepts no more requests.
@@ -104,8 +105,8 @@ impl Recorder {
         let record = Box::new(record.bounded());
         let shared = &*self.shared;
         let depth = &shared.status.queue_depth;
-        // Counted before `stopped` is read: the last pass waits for every record that was counted
-        // before.
+        // The depth is raised before `stopped` is read. The journal thread's last pass waits until
+        // the depth is zero, so it cannot miss this record.
         let waiting = depth.fetch_add(1, Ordering::SeqCst) + 1;
         if shared.stopped.load(Ordering::SeqCst) {
             depth.fetch_sub(1, Ordering::SeqCst);
@@ -113,7 +114,8 @@ impl Recorder {
             return;
         }
         match self.inlet.queue.try_send(record) {
-            // Only the record that reaches the threshold wakes the thread.
+            // Only the record that reaches the threshold forces an early commit. Others wake the
+            // thread only if it is idle.
             Ok(()) if waiting == shared.crowd => shared.waker.wake(),
             Ok(()) => shared.waker.wake_if_asleep(),
             Err(TrySendError::Full(record)) => {
@@ -128,8 +130,8 @@ impl Recorder {
         }
     }
 
-    /// Saves the records that a crash would leave of a running request, in place of earlier ones. Call it
-    /// without any after the request's final record. Never waits for the disk.
+    /// Saves the estimated records of a running request for the case of a crash, replacing its earlier
+    /// checkpoint. Call it with no records after the request's final record. Never waits for the disk.
     pub fn checkpoint(&self, request_id: &str, records: Vec<UsageRecord>) {
         let records = records.into_iter().map(UsageRecord::bounded).collect();
         let shared = &self.shared;
@@ -155,8 +157,8 @@ impl Recorder {
         answer.recv().unwrap_or(Err(FlushError::Stopped))
     }
 
-    /// Like [`Self::flush`], but only if the store lacks records because its writes are paced. Call it
-    /// before a read of usage records. A store that fails is left to that read.
+    /// Flushes if pacing is holding records back from the store. Call it before reading usage
+    /// records. Errors are ignored, because that read reports a failing store.
     pub fn flush_paced(&self) {
         let status = &self.shared.status;
         if self.shared.backlog.is_paced()
@@ -167,7 +169,8 @@ impl Recorder {
         }
     }
 
-    /// Stores each record at once from now on, for a successor that counts by the store.
+    /// Turns pacing off, so that a process which takes over sees this node's usage in the store
+    /// without delay.
     pub fn stop_pacing(&self) {
         self.shared.backlog.set_pacer(None);
     }
@@ -213,7 +216,7 @@ impl Recorder {
         self.shared.waker.wake();
     }
 
-    /// Adds to the tasks of the store thread; returns at once.
+    /// Lets `add` mark tasks for the thread `tyr-store`, and returns without waiting for them.
     pub(crate) fn schedule(&self, add: impl FnOnce(&mut StoreTasks)) {
         self.shared.backlog.schedule(add);
     }
@@ -266,7 +269,7 @@ impl JournalShared {
             .collect()
     }
 
-    /// Removes and returns all requests.
+    /// Takes the pending requests to flush or stop.
     pub(super) fn take_requests(&self) -> JournalRequests {
         std::mem::take(&mut *self.requests.lock())
     }
@@ -283,8 +286,8 @@ impl JournalShared {
         std::mem::take(&mut *self.overflow.lock())
     }
 
-    /// Appends the record's line on the caller's thread. `last` syncs at once, for when the journal
-    /// thread has ended; the next start reads the line.
+    /// Appends the record to a usage file on the caller's thread. `last` means that the journal
+    /// thread has ended: the file is then synced at once, and the next start stores the record.
     fn write_overflow(&self, record: Box<UsageRecord>, last: bool) {
         let mut lines = Vec::with_capacity(1_024);
         line::encode(&record, &mut lines);

@@ -18,10 +18,11 @@ use super::line;
 /// Maximum number of records read for one transaction.
 pub(super) const CHUNK_RECORDS: usize = 4_096;
 
-/// Longest valid line. A record has a few KiB at most.
+/// The maximum length of a valid line, in bytes. A record has a few KiB at most.
 const LINE_BYTES: u64 = 1024 * 1024;
 
-/// Larger than most batches, so that a nearly full disk does not count as writable.
+/// The size of the test write. It exceeds most batches, so that a nearly full disk does not count
+/// as writable.
 const PROBE_BYTES: usize = 64 * 1024;
 
 /// The name of a segment. Names sort in the order of writing.
@@ -50,7 +51,7 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// The folder of the segments. It numbers new ones.
+/// The directory that holds the segments. It assigns the numbers of new segments.
 #[derive(Debug)]
 pub(super) struct SegmentDir {
     path: PathBuf,
@@ -76,7 +77,7 @@ impl SegmentDir {
         &self.path
     }
 
-    /// The boot that names new segments.
+    /// Returns the boot number of this process, which is part of the name of each new segment.
     pub(super) fn boot(&self) -> u64 {
         self.boot
     }
@@ -170,7 +171,7 @@ impl SegmentDir {
         Ok(chunk)
     }
 
-    /// Returns true if the file exists.
+    /// Returns true if the file of this segment is still on disk.
     pub(super) fn has(&self, id: SegmentId) -> bool {
         self.file(id).exists()
     }
@@ -200,17 +201,17 @@ impl SegmentDir {
     }
 }
 
-/// The result of one read.
+/// The records that one read of a segment has returned.
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) records: Vec<UsageRecord>,
     /// Lines that could not be parsed.
     pub(super) damaged: u64,
-    /// Offset of the next read.
+    /// The byte offset in the segment at which the next read begins.
     pub(super) next: u64,
 }
 
-/// The writer of a segment.
+/// Appends whole lines to one segment file.
 #[derive(Debug)]
 pub(super) struct SegmentWriter {
     id: SegmentId,

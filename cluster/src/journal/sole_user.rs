@@ -12,11 +12,11 @@ use cluster_store::{CLUSTER_SCOPE, Store, StoreError};
 
 const TASK: &str = "standalone";
 
-/// A node that has been silent for this long does not count.
+/// The duration of the lease on the database. A node that has been silent for this long counts as gone.
 const LEASE: Duration = Duration::from_secs(15);
 
-/// How many checks, two seconds apart, a serving node goes on after a cluster has appeared. A rollout
-/// that enables the cluster then has time to move the traffic.
+/// For how many checks, two seconds apart, a serving node continues after a cluster has appeared in
+/// its database. A rollout that enables the cluster then has time to move the traffic.
 const CHECKS_BESIDE_CLUSTER: u32 = 15;
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl SoleUser {
         Ok(self.term.is_some())
     }
 
-    /// Lets the next node serve at once.
+    /// Releases the lease on the database, so that the next node can serve without waiting for it to expire.
     pub(super) fn release(&mut self, store: &dyn Store, me: Origin) -> Result<(), StoreError> {
         self.term.take().map_or(Ok(()), |term| {
             store.release_lease(CLUSTER_SCOPE, TASK, me, term)

@@ -1,8 +1,8 @@
-//! Takes over the folder of a process that is still alive, on the thread `tyr-store`.
+//! Takes over the data directory of a process that is still alive, on the thread `tyr-store`.
 //!
-//! The usage files of the old process are neither read nor removed before it has exited. Then the
-//! rest of them is stored as its usage, and only after that can a third process take over. Each
-//! step is repeated several times a second until it succeeds.
+//! The usage files of the old process are neither read nor removed before it has exited. Their
+//! remaining records are then stored as its usage, and only after that can a third process take
+//! over. Each step is repeated several times a second until it succeeds.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::segment::SegmentDir;
 use crate::data_dir::DataDir;
 use crate::error::{StartError, file_error};
 
-/// A takeover that is not complete.
+/// The progress of taking over a data directory from the previous process.
 #[derive(Debug)]
 pub(super) struct DataDirTakeover {
     data_dir: Arc<DataDir>,
@@ -29,7 +29,7 @@ impl DataDirTakeover {
         })
     }
 
-    /// The boot of the old process.
+    /// Returns the boot number of the process that is being replaced.
     pub(super) fn predecessor(&self) -> u64 {
         self.predecessor
     }

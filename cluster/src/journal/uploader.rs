@@ -28,14 +28,15 @@ use crate::status::NodeStatus;
 
 const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 
-/// Longest time of one merge of cells, because usage records wait meanwhile.
+/// The time limit for merging the cells of ended processes in one round, because usage records wait
+/// meanwhile.
 const MERGE_FOR: Duration = Duration::from_secs(1);
 
-/// The least time between two checks of a cluster's store that shows no sign of trouble. Heartbeats and
-/// the other periodic work of a cluster notice an outage sooner.
+/// The minimum time between two health checks of a cluster's store while it looks healthy.
+/// Heartbeats and the other periodic work of a cluster notice an outage sooner.
 const CLUSTER_CHECK_PAUSE: Duration = Duration::from_secs(5);
 
-/// Maximum number of upload passes before the recovery is postponed.
+/// The maximum number of passes in which a recovery tries to store all waiting records. It is then postponed.
 const CATCH_UP_PASSES: u32 = 16;
 
 /// Uploads segments and removes them afterwards.
@@ -50,14 +51,15 @@ pub(super) struct SegmentUploader {
     maintenance: StoreMaintenance,
     /// Position of the merge of cells of ended processes; `None` once it is complete.
     merging: Option<CellCursor>,
-    /// `None` in a cluster, and on SQLite.
+    /// The lease that keeps other nodes from using this Postgres database. `None` in a cluster, and
+    /// on SQLite.
     sole_user: Option<SoleUser>,
-    /// The time of the last check, and how often the store had been connected again by then.
+    /// The time of the last health check, and the store's number of reconnects at that time.
     last_check: Option<(Instant, u64)>,
     complaints: LogThrottle,
 }
 
-/// The reason why a round did not complete.
+/// Why a round of the thread `tyr-store` did not complete.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
     #[error("{0}")]
@@ -116,7 +118,8 @@ impl SegmentUploader {
                 backoff = BACKOFF.next(backoff);
             }
             for waiter in waiters {
-                // The channel has room for one result; a caller that has given up does not matter.
+                // The channel has room for the result, so the send fails only if the caller has
+                // stopped waiting.
                 let _ = waiter.try_send(outcome.clone());
             }
             if pending_work.closing {
@@ -131,7 +134,8 @@ impl SegmentUploader {
         }
     }
 
-    /// Does one round of work. Failed work stays in the backlog.
+    /// Stores the waiting records, and runs the maintenance tasks that are due. Records that fail
+    /// stay in the backlog.
     pub(super) fn run_once(&mut self, pending_work: &PendingWork) -> Result<(), FlushError> {
         let outcome = self
             .segments(&pending_work.segments)
@@ -166,7 +170,7 @@ impl SegmentUploader {
             match self.segment(*id, range.clone()) {
                 Ok(()) => {}
                 Err(sync_error @ SyncError::Store(_)) => return Err(sync_error),
-                // The other segments are not affected.
+                // An unreadable file does not keep the other segments from being stored.
                 Err(sync_error) => unreadable = Err(sync_error),
             }
         }
@@ -176,7 +180,8 @@ impl SegmentUploader {
     fn segment(&mut self, id: SegmentId, mut rest: Range<u64>) -> Result<(), SyncError> {
         while rest.start < rest.end {
             rest.start = match self.backlog.source(id, &rest) {
-                // If the store fails, the next attempt reads the file.
+                // The batch has left memory, so if the store fails, the next attempt reads these
+                // records from the file.
                 RecordSource::Memory(batch) => {
                     let rejected = self.store(id.boot, &batch.records)?;
                     self.append_to_counter_log(id, batch.bytes.end, &batch.records);
@@ -263,8 +268,8 @@ impl SegmentUploader {
         Ok(rejected)
     }
 
-    /// Returns the number of new records and of rejected ones. A batch with a rejected record is
-    /// halved until the record is alone.
+    /// Stores records, and returns how many were new and how many were rejected. A rejected batch
+    /// is split in halves until each bad record is alone, so that all others are stored.
     fn insert(&self, origin: Origin, records: &[UsageRecord]) -> Result<(u64, u64), StoreError> {
         match (self.store.record_usage(origin, records), records) {
             (Ok(fresh), _) => Ok((fresh, 0)),
@@ -292,8 +297,8 @@ impl SegmentUploader {
         Origin { node, boot }
     }
 
-    /// Adds stored records to the local copy of the cells, except those of the old process during a
-    /// takeover: [`crate::Predecessor`] adds these.
+    /// Adds the charges of stored records to the local copy of the counters. Skips the records of
+    /// the old process during a takeover, because [`crate::Predecessor`] adds them.
     fn append_to_counter_log(&self, id: SegmentId, to: u64, records: &[UsageRecord]) {
         let is_followed = |takeover: &DataDirTakeover| takeover.predecessor() == id.boot;
         if self.takeover.as_ref().is_some_and(is_followed) {
@@ -343,7 +348,7 @@ impl SegmentUploader {
         };
         match expired.and_then(|removed| self.merge().map(|()| removed)) {
             Ok(removed) => self.status.add(&self.status.expired_cells, removed),
-            // Requested again later. Cells that stay longer change no total.
+            // The driver schedules pruning again later. Expired cells that stay until then change no total.
             Err(error) => {
                 self.status.note_store(Some(&error));
                 self.log_sync_error(&SyncError::Store(error));
@@ -367,12 +372,13 @@ impl SegmentUploader {
         Ok(())
     }
 
-    /// Reads all cells in the form of the local copy.
+    /// Reads all cells from the store for the local copy: per origin in a cluster, otherwise as sums.
     fn load(&self, now: Timestamp) -> Result<LoadedCells, StoreError> {
         self.store.load(CellLoadOptions {
             now,
             per_origin: self.maintenance.in_cluster,
-            // Its records are added to the copy when they are stored.
+            // The records of this process are added to the local copy as they are stored, so the
+            // load must not count ahead of them.
             tailed_origin: Some(self.origin(self.segment_dir.boot())),
         })
     }
@@ -382,8 +388,9 @@ impl SegmentUploader {
         let Some(counter_log) = &self.maintenance.counter_log else {
             return;
         };
-        // During a takeover the cells of the store would include usage that `Predecessor`
-        // adds later. A recovery first stores the records of earlier runs.
+        // The rewrite waits for the end of a takeover, because the stored cells would include usage
+        // that `Predecessor` adds later. It also waits for a recovery, which first stores the
+        // records of earlier runs.
         let waits = self.takeover.is_some() || self.maintenance.recovery.is_pending();
         if counter_log.is_broken() && !waits {
             if let Ok(loaded) = self.load(now) {
@@ -418,7 +425,7 @@ impl SegmentUploader {
                 self.status.note_store(None::<&StoreError>);
                 self.maintenance.recovery.fulfil(cells);
             }
-            // Requested again soon.
+            // The recovery stays pending, so the driver schedules it again soon.
             Err(error) => {
                 self.status.note_store(Some(&error));
                 self.log_sync_error(&SyncError::Store(error));
@@ -450,7 +457,8 @@ impl SegmentUploader {
         }
     }
 
-    /// Must succeed before the local copy of the cells is replaced by those of the store.
+    /// Checks whether the store has lost usage, and writes it back. This must succeed before the
+    /// store's cells replace the local copy.
     fn check_for_loss(&mut self) -> Result<(), StoreError> {
         let StoreMaintenance {
             loss_detector,
@@ -471,7 +479,8 @@ impl SegmentUploader {
         };
         let is_sole_user = sole_user.check(&*self.store, me)?;
         if is_sole_user && self.status.is_database_in_use() {
-            // The other node's usage must count before this one serves.
+            // Reload the counters first, because the usage of the node that has left must count
+            // before this node serves.
             self.maintenance.recovery.begin();
             tracing::info!("the other node has left the database");
         } else if !is_sole_user && !self.status.is_database_in_use() {
@@ -497,7 +506,7 @@ impl SegmentUploader {
         let Some(entities) = &self.maintenance.entities else {
             return;
         };
-        // Requested again each second while any are pending.
+        // After a failure, the driver schedules this again each second while revocations are pending.
         if let Err(error) = entities.sync_revocations() {
             self.log_sync_error(&SyncError::Revocation(error));
         }
@@ -512,7 +521,8 @@ impl SegmentUploader {
             Ok(true) => {
                 tracing::info!("the old process has exited and its usage is in the store");
                 self.takeover = None;
-                // In a cluster no `Predecessor` has added the usage of the old process.
+                // In a cluster nothing has added the old process's usage to the local copy, so the
+                // copy is rewritten from the store.
                 if let Some(counter_log) = &self.maintenance.counter_log
                     && self.maintenance.in_cluster
                 {
@@ -520,7 +530,7 @@ impl SegmentUploader {
                 }
                 self.status.set_taking_over(false);
             }
-            // Requested again soon.
+            // The driver schedules the next check of the takeover soon.
             Err(error) => self.log_sync_error(&SyncError::DataDirTakeover(error)),
         }
     }

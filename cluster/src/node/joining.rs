@@ -41,7 +41,7 @@ pub(super) struct ClusterJoinContext {
     pub(super) store: Arc<dyn Store>,
     pub(super) entities: EntityLog,
     pub(super) data_dir: PathBuf,
-    /// The process that used `data_dir` at the start.
+    /// The previous process, if it was still using `data_dir` when this one started.
     pub(super) predecessor: Option<Origin>,
     pub(super) status: Arc<NodeStatus>,
     /// The local copy of the cells, if the store is unreachable.
@@ -121,7 +121,8 @@ impl ClusterJoin {
     }
 }
 
-/// Tells the cluster about changes of entities and about revocations.
+/// Registers callbacks that pass changed entities and stored revocations to the cluster, and sends
+/// it the pending revocations.
 fn connect(handle: &ClusterHandle, store: &dyn Store, entities: &EntityLog) {
     let told = handle.clone();
     store.listen(EntityChangeNotifier::new(move || {
@@ -129,14 +130,15 @@ fn connect(handle: &ClusterHandle, store: &dyn Store, entities: &EntityLog) {
     }));
     let told = handle.clone();
     entities.on_revocation_stored(move |hash| told.revocation_persisted(hash));
-    // Revocations of an earlier run. They are in force once the entities are loaded.
+    // Peers must learn the revocations that an earlier run left pending. This node enforces them
+    // once its entities are loaded.
     for (hash, change) in entities.pending_revocations() {
         handle.revoke(&hash, &change);
     }
 }
 
-/// Returns how far the clock is ahead of both times of the store, and what has to be added to it to
-/// reach the earlier one.
+/// Compares the machine's clock with the store's clock and the time of the newest usage record. Returns how
+/// far it is ahead of the later of these, and the offset in milliseconds that moves it to the earlier one.
 fn compare_clocks(clock: &dyn Clock, store: &dyn Store) -> (Duration, Option<i64>) {
     let own = clock.now().0;
     let Ok(Some(theirs)) = store.server_time() else {

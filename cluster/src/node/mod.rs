@@ -1,4 +1,4 @@
-//! One node: its folder, store and threads, started and stopped in the right order.
+//! One node: its data directory, store and threads, started and stopped in the right order.
 
 mod joining;
 mod last_cells;
@@ -34,7 +34,7 @@ use crate::worker::Worker;
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The folder of this node. Created if needed; each running node needs its own.
+    /// The data directory of this node. It is created if needed, and each running node needs its own.
     pub data_dir: PathBuf,
     /// Takes over from a process that still uses `data_dir` and is about to exit. If false, such a
     /// process makes the start fail.
@@ -54,13 +54,13 @@ pub struct NodeConfig {
 /// The database for settled usage.
 #[derive(Clone, Debug)]
 pub enum StoreConfig {
-    /// One SQLite file; its folder is created if needed.
+    /// One SQLite file. Its directory is created if needed.
     Sqlite { path: PathBuf },
     /// One Postgres database, for any number of nodes.
     Postgres(Box<PostgresConfig>),
 }
 
-/// A started node.
+/// A running node, which owns its store and its background threads. End it with [`Node::stop`].
 #[derive(Debug)]
 pub struct Node {
     node_key: NodeKey,
@@ -77,7 +77,7 @@ pub struct Node {
     journal: Journal,
     driver: Driver,
     cluster: Option<ClusterHandle>,
-    /// The counters of this process, in a cluster.
+    /// The counters of this process, which are saved to the store at the stop. `None` without a cluster.
     counters: Option<Arc<CounterTable>>,
 }
 
@@ -146,7 +146,8 @@ fn start_with(
     let folder = data_dir.path().to_owned();
     let (journal, own) = Journal::start(data_dir, stored, tasks, shared, JournalLimits::default())?;
     let empty = empty || (own.is_some() && counter_log.as_ref().is_some_and(|log| !log.exists()));
-    // In a cluster the cluster time decides which windows have ended. It is not known yet.
+    // A cluster loads expired cells too, because the cluster's time decides what has ended, and is
+    // not known yet.
     let now = joining
         .as_ref()
         .map_or_else(|| clock.now(), |_| Timestamp(0));
@@ -168,7 +169,7 @@ fn start_with(
         })
     });
     let (mesh, cluster) = joined.transpose()?.unzip();
-    // In a cluster the old process is an origin like others.
+    // A cluster needs no `Predecessor`: it counts the old process's usage like the usage of any other node.
     let predecessor = predecessor.filter(|_| cluster.is_none()).map(|boot| {
         let (store, status) = (Arc::clone(&store), Arc::clone(&status));
         let origin = Origin { boot, ..me };
@@ -204,11 +205,12 @@ fn start_with(
     })
 }
 
-/// Raises the boot number above that of every run that the store knows. Other nodes refuse a
-/// process that seems older than the previous one at its address.
+/// Raises the boot number above every boot that the store knows. Other nodes refuse a process that
+/// seems older than the previous one at its address.
 fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), StartError> {
     let Ok(rows) = store.heartbeats() else {
-        // The store is unreachable. Gossip replaces the earlier run once it sees this one.
+        // The store is unreachable, so the boot number stays. Gossip replaces the earlier run once
+        // it sees this process.
         return Ok(());
     };
     let newest = rows.iter().map(|row| row.origin.boot).max();
@@ -216,16 +218,16 @@ fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), St
 }
 
 impl Node {
-    /// Returns the settled cells at the start, without expired ones: those of the store or, if it
-    /// was unreachable, those of the local copy and the usage files. Empty in a cluster, where they
-    /// count as usage of other origins.
+    /// Returns the unexpired settled cells as of the start. They come from the store or, if it was
+    /// unreachable, from the local copy and the usage files. Empty in a cluster, which counts them
+    /// as usage of other origins.
     pub fn cells(&self) -> Vec<Cell> {
         self.cells.clone()
     }
 
-    /// Sets the retention. Nothing is removed from the store before this call.
+    /// Sets how long stored data is kept. Nothing is removed from the store before this call.
     pub fn set_retention(&self, retention: Retention) {
-        // Only the first call has an effect.
+        // The retention can be set only once, so later calls are ignored.
         let _ = self.retention.set(retention);
     }
 
@@ -234,17 +236,16 @@ impl Node {
         self.recovery.is_pending()
     }
 
-    /// Returns the cells of the store after a start without it, once the store has everything that
-    /// this node settled. Returns them once, about a second after that; usage that is settled at
-    /// that moment may be missing. The node's own counters are to be raised to them. Always `None`
-    /// in a cluster.
+    /// After a start without the store, returns the store's cells once all usage of this node is
+    /// stored. The caller raises the node's counters to them. They are returned once, and may lack
+    /// usage that is settled at that moment. Always `None` in a cluster.
     pub fn take_recovered(&self) -> Option<Vec<Cell>> {
         let recovered = self.recovery.take();
         recovered.filter(|_| self.cluster.is_none())
     }
 
-    /// Returns the old process, if it was still alive at the start. Returns it once, and never in a
-    /// cluster, which receives its usage by itself.
+    /// Takes the reader of the old process's usage, if that process was still alive at the start.
+    /// Always `None` in a cluster, which receives that usage by itself.
     pub fn predecessor(&mut self) -> Option<Predecessor> {
         self.predecessor.take()
     }
@@ -254,7 +255,7 @@ impl Node {
         self.journal.recorder()
     }
 
-    /// Returns the live status figures.
+    /// Returns the node's health flags and journal counters, which keep being updated.
     pub fn status(&self) -> Arc<NodeStatus> {
         Arc::clone(&self.status)
     }
@@ -284,8 +285,8 @@ impl Node {
         self.node_key
     }
 
-    /// Returns the boot number: Unix milliseconds of this start, larger than that of every earlier
-    /// start.
+    /// Returns the boot number: the time of this start in Unix milliseconds, raised if needed above
+    /// every earlier boot.
     pub fn boot(&self) -> u64 {
         self.boot
     }
@@ -295,7 +296,8 @@ impl Node {
     /// last [`Recorder`] is dropped.
     pub fn stop(self) {
         self.driver.stop();
-        // Before the journal releases the folder: a successor then loads the cells for the last time.
+        // Save the cells before the journal releases the data directory, because a successor then
+        // loads them for the last time.
         if let Some((cluster, counters)) = self.cluster.zip(self.counters)
             && self.status.store_ok()
         {

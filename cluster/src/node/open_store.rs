@@ -34,7 +34,7 @@ pub fn copy_store(from: &Path, to: &PostgresConfig) -> Result<StoreCopySummary, 
     let to = PostgresStore::open(to)?;
     let summary = to.import(SqliteSnapshot::take(from)?)?;
     let marker = super::startup::moved_marker(from);
-    // The copy is complete, so a directory that is only readable is no reason to fail.
+    // The copy is complete, so a failure to write the marker, as in a read-only directory, is only a warning.
     if let Err(error) = std::fs::write(&marker, "Tyr has moved this database to Postgres.\n") {
         tracing::warn!(%error, path = %marker.display(), "cannot mark the SQLite database as moved");
     }
@@ -68,8 +68,8 @@ impl StandaloneStore {
         Ok(())
     }
 
-    /// Reads the next `limit` rows of the audit log after a number (0 for the first ones), in
-    /// order.
+    /// Reads up to `limit` rows of the audit log that follow row `after_seq`, in order. 0 starts at
+    /// the beginning.
     pub fn audit(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError> {
         self.store.audit_rows(after_seq, limit)
     }

@@ -24,8 +24,8 @@ pub(super) struct OpenedStore {
     pub(super) store: Arc<dyn Store>,
     /// The copy of the settled cells; `None` for a SQLite store, which is always reachable.
     pub(super) counter_log: Option<Arc<CounterLog>>,
-    /// The reason why the store is unreachable. Set only if there are local copies, or other nodes
-    /// may have the data.
+    /// Why the store is unreachable, if the node starts without it. That needs local copies, or a
+    /// cluster whose other nodes may have the data.
     pub(super) outage: Option<String>,
     /// True if the store is unreachable and there is no local copy.
     pub(super) empty: bool,
@@ -53,8 +53,8 @@ impl OpenedStore {
     ) -> Result<Self, StartError> {
         let counter_log = CounterLog::new(data_dir.path());
         if outage.is_none() && data_dir.predecessor().is_none() {
-            // The log must record the usage files that the replay removes, in case the start is
-            // interrupted.
+            // Open the counter log before the replay removes usage files, so that an interrupted
+            // start loses none of their charges.
             counter_log.reopen();
         }
         let mut empty = false;
@@ -79,7 +79,7 @@ impl OpenedStore {
         })
     }
 
-    /// Returns the tasks of the store thread.
+    /// Returns what the thread `tyr-store` needs for its maintenance tasks.
     pub(super) fn maintenance(
         &self,
         entities: &EntityLog,
@@ -127,18 +127,19 @@ impl OpenedStore {
 /// The cells that a node starts with.
 #[derive(Debug)]
 pub(super) struct InitialCells {
-    /// Sums over all origins.
+    /// The settled cells, summed over all origins.
     pub(super) cells: Vec<Cell>,
-    /// The position up to which they include the records of the store.
+    /// The position in the store's usage records up to which `cells` includes them.
     pub(super) position: RecordPosition,
-    /// Cells per origin if they are from the local copy, and true if some of them have no origin.
+    /// The cells per origin, if they come from the local copy. The flag is true if some of them
+    /// have no origin.
     local_cells: Option<(Vec<(Origin, Cell)>, bool)>,
 }
 
 impl InitialCells {
-    /// Loads the local copy and its usage files, or else reads the cells of the store and writes them
-    /// to the local copy. The store is read after the replay, so that the usage of the last run is
-    /// included.
+    /// Returns the cells from `own`, the local copy, if there is one. Otherwise reads them from the
+    /// store, and rewrites the counter log with them. Call it after the replay, so that the usage
+    /// of the last run is included.
     pub(super) fn load(
         own: Option<CounterLogContents>,
         store: &dyn Store,
@@ -170,9 +171,9 @@ impl InitialCells {
         }
     }
 
-    /// Returns the cells without those of short windows that begin in the future. A clock that was
-    /// ahead wrote them, and they would block their limits until it has caught up. Long windows
-    /// stay, because the clock may as well be behind now.
+    /// Returns the cells, except those of short windows that begin in the future. A clock that was
+    /// ahead wrote such cells, and they would block their limits until that time. Cells of long
+    /// windows stay, because the clock may instead be behind now.
     pub(super) fn into_cells(self, now: Timestamp) -> Vec<Cell> {
         let mut cells = self.cells;
         cells.retain(|cell| match cell.counter.parse::<CounterId>() {
@@ -182,9 +183,8 @@ impl InitialCells {
         cells
     }
 
-    /// Removes the cells, because a cluster counts them itself. Returns the local copy if the store
-    /// is unreachable. Cells without origins are dropped: they would count twice once the store is
-    /// reachable.
+    /// Clears the summed cells, because a cluster counts usage itself, and returns the local copy for it. A
+    /// copy with cells that have no origin is dropped: they would count twice once the store is reachable.
     pub(super) fn take_local_cells(&mut self) -> LocalCells {
         self.cells = Vec::new();
         match self.local_cells.take() {
@@ -198,7 +198,7 @@ impl InitialCells {
 /// The local copy of the cells, for the cluster.
 #[derive(Debug)]
 pub(super) enum LocalCells {
-    /// The store is reachable.
+    /// The store is reachable, so the cluster loads the cells from it.
     NotNeeded,
     Nothing,
     Cells(Vec<(Origin, Cell)>),

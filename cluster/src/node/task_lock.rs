@@ -8,10 +8,10 @@ use cluster_store::{CLUSTER_SCOPE, Store, StoreError};
 
 use super::Node;
 
-/// How long the others wait for a node that has failed during the task.
+/// The duration of the lock, and so how long other nodes wait if its holder fails during the task.
 const LEASE: Duration = Duration::from_secs(120);
 
-/// The lock of one task. It does not keep the threads of one node apart.
+/// A lock that lets one node at a time do a task. It does not exclude other threads of the same node.
 #[derive(Clone, Debug)]
 pub struct TaskLock {
     store: Arc<dyn Store>,
@@ -20,7 +20,7 @@ pub struct TaskLock {
 }
 
 impl Node {
-    /// Returns the lock that all nodes of the database have under this name.
+    /// Returns the lock for the named task, which all nodes of the database share.
     pub fn task_lock(&self, task: &'static str) -> TaskLock {
         let (node, boot) = (self.node_key, self.boot);
         TaskLock {

@@ -14,26 +14,26 @@ use tokio::time::sleep;
 
 use super::{BearerToken, Context, SiteLimits, wire};
 
-/// The value of `WatchRequest::protocol` from which sites acknowledge bundles.
+/// The lowest `WatchRequest::protocol` at which sites acknowledge bundles.
 pub const BUNDLE_PROTOCOL: u32 = 1;
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
-/// The running configuration of the site.
+/// Gives the link to the hub access to the site's running configuration.
 pub trait SiteConfig: Send + Sync + Debug {
-    /// Validates, stores and activates an update. `bundle_status` has the result. Blocks.
+    /// Validates, stores and activates an update of the bundle. Call `bundle_status` for the result. Blocks.
     fn apply(&self, update: BundleUpdate) -> Result<(), RevisionMismatch>;
-    /// Tries a rejected bundle again. Blocks.
+    /// Tries again to apply the bundle that was last rejected. Blocks.
     fn retry_bundle(&self);
-    /// Calls `report` while no update can change the status. Blocks.
+    /// Calls `report` with the bundle's status, and keeps updates from changing the status meanwhile. Blocks.
     fn bundle_status(&self, report: &dyn Fn(&BundleStatus));
     /// The revision that the next update may build on; 0 if the site needs the whole bundle.
     fn received_revision(&self) -> u64;
     /// The erasures of end users in the bundle.
     fn erasures(&self) -> Vec<wire::Entity>;
-    /// Changes whenever `limits` does.
+    /// Returns a number that changes whenever the result of `limits` changes.
     fn revision(&self) -> u64;
     fn limits(&self) -> SiteLimits;
-    /// The token as of the last reload; `None` before the first one.
+    /// Returns the site's token as of the last reload of the configuration; `None` before the first reload.
     fn reloaded_token(&self) -> Option<BearerToken>;
 }
 
@@ -46,19 +46,19 @@ pub struct BundleUpdate {
     pub entities: Vec<wire::Entity>,
 }
 
-/// The site must connect again, and name the revision that it has.
+/// An update builds on a revision that the site does not have. The site must reconnect and name its revision.
 #[derive(Debug, thiserror::Error)]
 #[error("the hub has sent changes to a revision that this site does not have")]
 pub struct RevisionMismatch;
 
-/// What the site has made of its bundle.
+/// Which bundle the site has applied, and which it has rejected.
 #[derive(Debug)]
 pub struct BundleStatus {
     /// The last revision that was applied and stored in full.
     pub applied_revision: u64,
-    /// A later revision, and why it was rejected.
+    /// The revision of a newer bundle that the site has rejected, and the reason.
     pub rejection: Option<(u64, String)>,
-    /// Where the site differs from its hub, although the bundle is valid.
+    /// Messages about settings in which the site differs from its hub, although the bundle is valid.
     pub warnings: Vec<String>,
 }
 

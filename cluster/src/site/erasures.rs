@@ -11,10 +11,10 @@ use policy::{KeyHash, Timestamp};
 use proto::site as wire;
 use serde::{Deserialize, Serialize};
 
-/// Identifies an erased user to those who know the name.
+/// A recorded erasure. It has only a salted hash of the user's name, so it reveals no name by itself.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct UserErasure {
-    /// Also the salt of the hash.
+    /// The time of the erasure in Unix milliseconds, which is also the salt of the hash.
     at_ms: u64,
     sha256: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -22,7 +22,7 @@ pub struct UserErasure {
 }
 
 impl UserErasure {
-    /// The kind of its entity.
+    /// The entity kind under which erasures are stored and sent to sites.
     pub const KIND: &str = "user_erasure";
 
     #[must_use]
@@ -49,7 +49,7 @@ impl UserErasure {
         Ok(())
     }
 
-    /// Returns the user to erase, if it has this name.
+    /// Returns the user to erase if `name` matches the hash of this erasure.
     fn user_named<'a>(&'a self, name: &'a str) -> Option<ErasedUser<'a>> {
         let user = ErasedUser {
             name,
@@ -71,13 +71,14 @@ impl ReceivedErasures {
         self.0.extend(erasures.into_iter().filter_map(parse));
     }
 
-    /// Keeps erasures that have failed for another attempt, unless their slots have newer ones.
+    /// Queues failed erasures for another attempt. A newer erasure in the same slot takes precedence.
     pub(super) fn put_back(&mut self, mut failed: Self) {
         failed.0.append(&mut self.0);
         *self = failed;
     }
 
-    /// Runs each erasure only once, because the user may have returned since. Blocks.
+    /// Runs the erasures that this site has not run yet. None runs twice, because the user may have
+    /// returned since. Blocks.
     pub(super) fn apply(
         mut self,
         state: &SiteStore,

@@ -19,12 +19,12 @@ use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
 
-/// After a start, requests wait this long for the time of the hub before they go by that of the machine.
+/// After a start, requests wait up to this long for the hub's time. The site then uses the machine's clock.
 const HUB_TIME_WAIT: Duration = Duration::from_secs(2);
 pub(super) const REQUEST_QUEUE: usize = 16_384;
 const TICK: Duration = Duration::from_millis(100);
 
-/// What the link reports to the leases.
+/// An event from the connection to the hub that concerns the site's leases.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
     /// The hub is reachable after a gap, and the site has its current configuration.
@@ -40,11 +40,11 @@ pub(super) struct LeaseDriver {
     fleet_usage: FleetUsage,
     writer: StateWriter,
     started: Instant,
-    /// The revision of the configuration that the leases have.
+    /// The revision of the configuration whose limits `leases` currently uses.
     revision: u64,
     generation: u64,
     wakers: HashMap<u64, Waker>,
-    /// At most one.
+    /// The lease request to the hub that is in flight. There is at most one.
     call: JoinSet<Option<wire::LeaseResponse>>,
     called_at: Instant,
     has_hub_time: bool,
@@ -105,12 +105,13 @@ impl LeaseDriver {
             let deadline = self.leases.next_deadline();
             let wake_at = self.started + deadline.unwrap_or_default();
             tokio::select! {
-                // In a batch, so that requests share a write to the disk.
+                // Requests are received in batches, so that they share one write to the disk.
                 _ = requests.recv_many(&mut batch, REQUEST_QUEUE), if has_time => {}
                 Some(event) = events.recv() => self.on_event(event),
                 Some(response) = self.call.join_next() => self.on_response(response.ok().flatten()),
                 _ = ticks.tick() => self.publish_state(),
-                // By the next tick, the request may have given up without learning the cause.
+                // Wake at the exact deadline: by the next tick, a waiting request may have timed
+                // out without learning why.
                 () = sleep_until(wake_at.into()), if deadline.is_some() => {}
             }
         }
@@ -127,7 +128,7 @@ impl LeaseDriver {
     fn on_event(&mut self, event: LinkEvent) {
         let now = self.now();
         match event {
-            // An operator may have released them meanwhile.
+            // Claim all leases again, because an operator may have released them while the site was offline.
             LinkEvent::Connected => self.leases.claim_all_again(),
             LinkEvent::Usage(usage) => {
                 self.fleet_usage
@@ -209,7 +210,7 @@ impl LeaseDriver {
             self.called_at = Instant::now();
         }
         for (id, result) in step.wakes {
-            // The client may have left.
+            // The send fails if the request no longer waits, for example because its client has disconnected.
             let _ = self.wakers.remove(&id).map(|waker| waker.send(result));
         }
         if let Some(claims) = step.claims {

@@ -27,12 +27,13 @@ use super::reporter::Reporter;
 use super::{BearerToken, Contact, Context, UNKNOWN_TOKEN, wire};
 
 const COUNT_UNSENT_EVERY: Duration = Duration::from_secs(1);
-/// A stream moves no more often, because the hub begins each one with the usage of all limits.
+/// The minimum age of a stream before it moves to another connection, because the hub resends the
+/// usage of all limits on each new stream.
 const STREAM_AGE_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Link {
     pub(super) context: Arc<Context>,
-    /// Makes a report due at once.
+    /// Notifying this makes the site send its next report at once.
     pub(super) report_now: Notify,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) erasures: RefCell<ReceivedErasures>,
@@ -64,14 +65,15 @@ impl Link {
         }
     }
 
-    /// Runs one stream until it fails, or should move to another connection.
+    /// Receives updates on one stream, until it fails or should move to another connection.
     async fn watch(&self) -> Result<(), Status> {
         let connection = self.context.site.hub.connection().await?;
         let mut receiving = std::pin::pin!(self.receive_all(&connection));
         let result = tokio::select! {
             result = &mut receiving => result,
             () = connection.closing() => {
-                // The report opens the next connection before a request needs it.
+                // The connection is closing. A report opens the next one now, before a lease
+                // request has to wait for it.
                 self.report_now.notify_one();
                 receiving.await
             }
@@ -141,7 +143,8 @@ impl Link {
     async fn count_unsent(&self) {
         loop {
             let began = Instant::now();
-            // First, so that a record which reaches the outbox meanwhile is not missed.
+            // Memory is counted before the outbox, so that a record which moves to the outbox
+            // meanwhile is not missed.
             let in_memory = self.context.recorder.unstored_count();
             if let Ok(in_outbox) = self.blocking(|context| context.store.count_unsent()).await {
                 let sent = self.sent_early.borrow().len() as u64;
@@ -151,13 +154,14 @@ impl Link {
                     .unsent_records
                     .store(count, Ordering::Relaxed);
             }
-            // Counting the records of a week offline takes a while.
+            // Counting the records of a week offline is slow, so the pause is at least 50 times as
+            // long as the count took.
             sleep(COUNT_UNSENT_EVERY.max(began.elapsed() * 50)).await;
         }
     }
 
     pub(super) async fn notify(&self, event: LinkEvent) {
-        // Both tasks end together.
+        // The send fails only at shutdown, because the link and the lease driver end together.
         let _ = self.events.send(event).await;
     }
 

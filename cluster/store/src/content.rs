@@ -8,7 +8,7 @@ use policy::Timestamp;
 use super::statement::{SqlStore, Statement};
 use crate::{StoreError, UsageLog};
 
-/// The rows of one statement. Usage records wait for SQLite meanwhile.
+/// The maximum number of rows in one statement. With SQLite, usage records wait while a statement runs.
 const ROWS: usize = 200;
 
 /// Reads and writes the content log. Calls block.
@@ -17,10 +17,10 @@ pub struct ContentStore(pub(super) UsageLog);
 
 #[derive(Debug)]
 pub struct ContentBlob {
-    /// Has no space.
+    /// The id of the blob. It must not contain a space, because `bodies` splits rows at the first one.
     pub id: String,
     pub key: String,
-    /// Empty for none.
+    /// The end user of the request, or an empty string if it has none.
     pub user: String,
     /// The retention counts from this time.
     pub kept_from: Timestamp,
@@ -32,7 +32,7 @@ impl ContentStore {
         Self(usage)
     }
 
-    /// Returns those of the ids that are stored.
+    /// Returns the subset of `ids` that the content log already has.
     pub fn existing(&self, ids: &[&str]) -> Result<Vec<String>, StoreError> {
         self.select("SELECT id", ids)
     }
@@ -50,7 +50,7 @@ impl ContentStore {
     /// Adds blobs in their order, and skips those that exist.
     pub fn insert(&self, blobs: &[ContentBlob]) -> Result<(), StoreError> {
         for chunk in blobs.chunks(ROWS) {
-            // Two nodes that store the same messages must lock them in the same order.
+            // Rows are sorted by id, so that two nodes that store the same messages cannot deadlock.
             let mut sorted = Vec::from_iter(chunk);
             sorted.sort_unstable_by_key(|it| &it.id);
             let mut insert = Statement::new(

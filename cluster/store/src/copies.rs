@@ -53,7 +53,8 @@ pub fn purge(store: &dyn SqlStore, retention: &Retention) -> Result<(), StoreErr
             remove(&path)?;
         } else if let Some(kept) = retention.of(RetainedData::Content) {
             match damage::in_copy(|| purge_content(&path, kept)) {
-                // A restore leaves the damaged database for salvage, until its age removes it.
+                // A restore keeps a damaged database for salvage. It is skipped here, and removed
+                // once it is old enough.
                 Ok(()) | Err(StoreError::Damaged { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -70,7 +71,7 @@ fn purge_content(path: &Path, kept: Duration) -> Result<(), StoreError> {
 
 fn remove(path: &Path) -> Result<(), StoreError> {
     let side_files = ["-wal", "-shm"].map(|suffix| format!("{}{suffix}", path.display()));
-    // Most copies have none.
+    // Errors are ignored, because most copies have no `-wal` or `-shm` file.
     let _ = side_files.map(std::fs::remove_file);
     std::fs::remove_file(path)
         .map_err(|error| StoreError::failed("remove a copy of the database", error))?;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::statement::{SqlStore, Statement};
 use crate::error::StoreError;
 
-/// The most counters in one statement.
+/// The maximum number of counters that one statement reads.
 const BATCH: usize = 250;
 
 /// Returns the totals by counter and epoch.

@@ -15,15 +15,16 @@ use crate::error::StoreError;
 pub struct UsageCoverage {
     /// The store has every usage record from this time on; `None` if none was removed.
     pub records_from: Option<Timestamp>,
-    /// The same for daily sums.
+    /// The store has every daily sum from this time on; `None` if none was removed.
     pub sums_from: Option<Timestamp>,
-    /// Rollups stand in for the records from this time on.
+    /// From this time on, the rollups are complete, and reports can read them instead of the records.
     pub rollups_from: Timestamp,
-    /// True if the report divides a UTC day with usage whose records were removed.
+    /// True if the report covers only part of a UTC day whose usage records were removed, so its
+    /// daily sum cannot be used.
     pub lacks_records: bool,
     /// True if the report begins before `sums_from`.
     pub lacks_sums: bool,
-    /// The start of the first time in the report for which a restore has lost records.
+    /// The start of the first gap in the report's range in which a restore has lost usage records.
     pub lost_from: Option<Timestamp>,
 }
 
@@ -79,13 +80,14 @@ pub(super) fn kept_from(
     Ok(millis.filter(|millis| *millis > 0).map(Timestamp))
 }
 
-/// The sums of a day show whether it had any records that the report selects.
+/// Returns true if the report needs usage records that retention has removed. The daily sums show
+/// whether such a day had any records that the report selects.
 fn lacks_records(
     store: &dyn SqlStore,
     query: &SummaryQuery,
     records_from: Timestamp,
 ) -> Result<bool, StoreError> {
-    // Rollups do not outlive their records, so they change nothing here.
+    // Rollups are ignored (`Timestamp::NEVER`), because they are removed together with their records.
     let periods = query.periods.iter();
     let mut days: Vec<u64> = periods
         .flat_map(|period| query.segments(period, Timestamp::NEVER))
@@ -104,7 +106,8 @@ fn lacks_records(
             .push(if index == 0 { "(" } else { ", " })
             .push_number(day * DAY_MS);
     }
-    // Sums have no requested names, so any of them may include the one that is sought.
+    // Daily sums do not have the requested model, so that filter is dropped: any of them may
+    // include the model.
     let mut query = query.clone();
     query
         .only

@@ -23,7 +23,8 @@ pub(super) fn in_copy<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Sets the flag, and returns the error for the caller.
+/// Marks the store as damaged and logs that once, unless the finding is in a copy. Returns the
+/// error for the caller.
 pub(super) fn report(finding: impl Display) -> StoreError {
     let finding = finding.to_string();
     if !IS_IN_COPY.get() && !IS_DAMAGED.swap(true, Ordering::Relaxed) {

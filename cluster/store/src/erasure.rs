@@ -11,7 +11,8 @@ use super::statement::Statement;
 use super::summary::SUMMARY_TABLES;
 use crate::StoreError;
 
-/// Confines an erasure, because applications may use one name for different people.
+/// Limits an erasure to one team or customer, because applications may use one user name for
+/// different people.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErasureScope {
@@ -23,14 +24,14 @@ pub enum ErasureScope {
 #[derive(Clone, Copy, Debug)]
 pub struct ErasedUser<'a> {
     pub name: &'a str,
-    /// `None` covers all requests with that name.
+    /// The team or customer within which the user is erased. `None` covers all requests with that name.
     pub scope: Option<&'a ErasureScope>,
 }
 
 impl ErasedUser<'_> {
-    /// Adds the condition for the user's rows.
+    /// Appends a `WHERE` clause that selects the rows of this user.
     fn filter(self, statement: &mut Statement) -> &mut Statement {
-        // The index of the rollups has only rows that meet the first condition.
+        // `user_name <> ''` lets the database use the partial index of the rollups, which has that condition.
         statement
             .push(" WHERE user_name <> '' AND user_name = ")
             .push_text(self.name);
@@ -51,10 +52,10 @@ pub fn new_pseudonym() -> String {
 }
 
 impl ContentStore {
-    /// Returns the stored names of end users that pass a test.
+    /// Returns the names of all end users in the database for which `is_wanted` returns true.
     pub fn users(&self, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, StoreError> {
         let mut found = BTreeSet::new();
-        // Each has a retention of its own.
+        // All tables are searched, because each has its own retention, and a name may be left in only one.
         for table in self.existing_tables(&[
             "cache_summary",
             "content_blob",
@@ -81,14 +82,15 @@ impl ContentStore {
         Ok(found)
     }
 
-    /// Returns the number of usage records that were changed. It takes many short transactions; after
-    /// a failure, another call does the rest. The pseudonym must be new.
+    /// Deletes the user's content and refusals, and replaces the name with `pseudonym`, which must
+    /// be new. Returns the number of changed usage records. It runs many short transactions; after
+    /// a failure, another call does the rest.
     pub fn erase_user(&self, user: ErasedUser<'_>, pseudonym: &str) -> Result<u64, StoreError> {
         self.erase_in_copies(|copy| copy.rename_user(user, pseudonym).map(drop))?;
         self.rename_user(user, pseudonym)
     }
 
-    /// Returns those of these tables that the database has.
+    /// Returns the subset of `tables` that exists. A copy with an older schema may lack some.
     fn existing_tables(&self, tables: &[&'static str]) -> Result<Vec<&'static str>, StoreError> {
         let mut found = Vec::new();
         for table in tables {
@@ -138,7 +140,8 @@ impl ContentStore {
             update.push(store.dialect().regroup);
             store.execute(user.filter(&mut update))?;
         }
-        // Everybody with this name shares its counters, and the others must keep their usage.
+        // Counters are shared by all users with this name. If one outside the scope is left, the
+        // counters keep the name.
         if user.scope.is_some()
             && !self
                 .keys_of(ErasedUser {
@@ -168,7 +171,8 @@ impl ContentStore {
         Ok(records)
     }
 
-    /// Content has no team or customer, so the user's usage shows which keys are in the scope.
+    /// Deletes the logged content of a user. Content rows have no team or customer, so a scoped
+    /// erasure finds the keys in its scope from the user's usage.
     fn erase_content(&self, user: ErasedUser<'_>) -> Result<(), StoreError> {
         if user.scope.is_none() {
             return self.erase(|select| select.push("user_name = ").push_text(user.name));
@@ -198,7 +202,8 @@ fn rename(table: &'static str, user: &str, pseudonym: &str) -> Statement {
         .push(table)
         .push(" SET user_name = ")
         .push_text(pseudonym);
-    // A name such as a comma could match the JSON between two strings.
+    // Tags are edited as JSON text. A name without a letter or digit, such as a comma, could match
+    // the JSON syntax.
     if user.contains(char::is_alphanumeric) {
         let [old, new] = [user, pseudonym].map(|name| format!(":{}", Value::from(name)));
         update

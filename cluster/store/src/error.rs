@@ -31,7 +31,7 @@ pub enum StoreError {
     )]
     NotUtf8 {
         found: String,
-        /// The statement that creates a suitable database.
+        /// The SQL statement that creates a database with the right encoding.
         create: String,
     },
     /// A connection pooler in transaction mode loses the session. The pooler needs other
@@ -83,13 +83,13 @@ pub enum StoreError {
     },
 }
 
-/// Entities were not written. After a [`WriteError::Store`] they may have been written.
+/// Why a write of entities failed. After a [`WriteError::Store`], the write may still have been committed.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// An entity has another revision than the writer expected.
     #[error("the entity has changed since it was read")]
     Stale {
-        /// Its present revision; `None` if it does not exist.
+        /// The entity's current revision; `None` if the entity does not exist.
         found: Option<u64>,
     },
     /// The store failed. Either all entities were written or none.
@@ -97,7 +97,7 @@ pub enum WriteError {
     Store(#[from] StoreError),
 }
 
-/// A backup cannot replace a SQLite database, which keeps its content.
+/// Why a backup could not be restored. The SQLite database keeps its content.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("the file is not an intact backup: {0}")]

@@ -21,10 +21,10 @@ pub enum RetainedData {
 }
 
 impl RetainedData {
-    /// In the order of the discriminants.
+    /// All kinds, in the order of their discriminants, so that `kind as usize` is an index into this array.
     pub const ALL: [Self; 4] = [Self::Usage, Self::DailySums, Self::Audit, Self::Content];
 
-    /// The name of its field in `retention`.
+    /// Returns the name of the field in the `retention` settings for this kind of data.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Usage => "usage",
@@ -62,7 +62,7 @@ pub fn oldest(
             UNION ALL SELECT min(began_ms) + 86400000 FROM cache_summary WHERE length_ms = 86400000
             UNION ALL SELECT min(began_ms) + 86400000 FROM estimate_summary WHERE length_ms = 86400000",
         ),
-        // The log is removed in its order, and keeps its last row.
+        // Audit rows are removed in the order of their numbers, and the last row always stays.
         RetainedData::Audit => select.push(
             "SELECT at_ms FROM audit_log WHERE seq < (SELECT max(seq) FROM audit_log) ORDER BY seq LIMIT 1",
         ),
@@ -78,7 +78,8 @@ pub fn oldest(
 
 /// Removes a batch of the daily sums before `end`.
 pub fn purge_sums(store: &dyn SqlStore, end: Timestamp) -> Result<(), StoreError> {
-    // The coverage shrinks first, so that no report takes a part of a day for all of it.
+    // The coverage is updated before rows are deleted, so that no report mistakes a partly deleted
+    // day for a whole one.
     let mut update = Statement::new("UPDATE usage_coverage SET sums_from_ms = ");
     store.execute(
         update
@@ -105,7 +106,7 @@ pub fn purge_sums(store: &dyn SqlStore, end: Timestamp) -> Result<(), StoreError
 pub fn purge_intervals(store: &dyn SqlStore) -> Result<bool, StoreError> {
     let expired = cutoff(store, Duration::from_millis(INTERVALS_KEPT_MS))?;
     let end = expired.max(coverage::records_from(store)?.unwrap_or_default());
-    // With a condition for each resolution, the database searches only the start of its rows.
+    // One subquery per resolution lets the database read only the oldest rows of each from the index.
     let push_expired = |statement: &mut Statement, columns: &'static str, limit: u64| {
         let rollups = Resolution::ALL.into_iter().filter(|sums| sums.is_rollup);
         for (index, sums) in rollups.enumerate() {

@@ -34,8 +34,8 @@ pub const SEAL_AFTER_MS: u64 = 5 * 60 * 1_000;
 
 /// Retention of sealed windows after their end, in milliseconds: a year and a month.
 pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
-/// Time from the end of a window until it is removed, in milliseconds. Clocks differ by less than
-/// that.
+/// How long the cells of an ended window are kept, in milliseconds. It exceeds the clock
+/// differences between nodes.
 pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 /// The part of a store that clusters use. Calls block; none is made on a request's path.
@@ -44,13 +44,13 @@ pub trait ClusterStore {
     /// the total that its origin reported and the sum of its records.
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError>;
 
-    /// Raises the reported totals of these cells to their `used`, if that is larger. Records are
-    /// not needed for it and do not count twice when they arrive.
+    /// Raises the reported total of each cell to its `used`, if that is larger. The usage records
+    /// behind a total may arrive later, and do not count twice.
     fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError>;
 
-    /// Adds these processes to the folded ones, and moves a part of their cells and leases into the
-    /// totals. Returns true if more are left. [`Self::cells_by_origin`] returns the set as markers, and
-    /// [`Self::flush_cells`] takes it in that form.
+    /// Marks these processes as folded, and moves some of their cells and leases into the totals.
+    /// Returns true if more are left. [`Self::cells_by_origin`] returns the set of folded processes
+    /// as marker cells, and [`Self::flush_cells`] accepts it in that form.
     fn fold(&self, _ended: &Folded) -> Result<bool, StoreError> {
         Err(StoreError::failed(
             "fold ended processes",
@@ -58,9 +58,9 @@ pub trait ClusterStore {
         ))
     }
 
-    /// Removes cells of windows that ended ten minutes ago, both by `now` and by the clock of the
-    /// database, except those that are still to be sealed. The cells belong to all nodes and would
-    /// be lost.
+    /// Removes the cells of windows that ended at least ten minutes ago, both by `now` and by the
+    /// database's clock. Cells that still have to be sealed stay. Both clocks must agree, because
+    /// the cells belong to all nodes.
     fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError>;
 
     /// Renews the heartbeat of a node, unless a later boot has replaced this one. `tag`
@@ -101,8 +101,8 @@ pub trait ClusterStore {
         Ok(None)
     }
 
-    /// Returns how often the connection of [`ClusterStore::listen`] was lost and made again. The
-    /// database may be another one afterwards, although no call has failed.
+    /// Returns how often the connection of [`ClusterStore::listen`] has reconnected. After a reconnect, the
+    /// database may be another one, as after a failover, although no call has failed.
     fn reconnects(&self) -> u64 {
         0
     }
@@ -120,7 +120,7 @@ pub trait ClusterStore {
         lease: Duration,
     ) -> Result<Option<u64>, StoreError>;
 
-    /// Ends the lease of this term, if it is held.
+    /// Releases the lease of a task, if `me` still holds it with this term.
     fn release_lease(
         &self,
         scope: &str,
@@ -154,7 +154,7 @@ pub trait ClusterStore {
     }
 }
 
-/// Two witnesses of the present time. Each can be wrong.
+/// Two independent indications of the current time from the database. Either can be wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerTime {
     pub clock: Timestamp,
@@ -168,10 +168,10 @@ pub struct WindowSealRequest {
     /// The process that holds the lease of [`SEAL_TASK`] for the whole cluster.
     pub me: Origin,
     pub term: u64,
-    /// Windows that ended up to this time, and at least [`SEAL_AFTER_MS`] ago by the clock of the
-    /// database.
+    /// Only windows that ended up to this time are affected. They must also have ended at least
+    /// [`SEAL_AFTER_MS`] ago by the database's clock.
     pub before: Timestamp,
-    /// Maximum number of windows of one call.
+    /// The maximum number of windows that one call seals or removes.
     pub limit: u32,
 }
 
@@ -180,7 +180,8 @@ pub struct WindowSealRequest {
 pub struct WindowSealResult {
     /// Number of windows sealed or removed.
     pub windows: u64,
-    /// Number of earlier sealed windows that received late usage, or of removed late entries.
+    /// When sealing, the number of already sealed windows that received late usage. When purging,
+    /// the number of removed entries of late usage.
     pub late: u64,
     /// True if the lease is not held any more. Nothing was done.
     pub stale: bool,
@@ -192,7 +193,7 @@ pub struct WindowSealResult {
 #[derive(Clone)]
 pub struct EntityChangeNotifier(Arc<dyn Fn() + Send + Sync>);
 
-/// Returns true if the cells of a counter are sealed, which are those of calendar windows.
+/// Returns true if the counter has a calendar window. Only the cells of such counters are sealed.
 pub(super) fn is_calendar_counter(counter: &str) -> bool {
     let id = counter.parse::<CounterId>();
     id.is_ok_and(|id| id.window == WindowKind::Calendar)

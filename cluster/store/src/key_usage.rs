@@ -12,13 +12,14 @@ use super::resolution::DAY_MS;
 use super::statement::{SqlStore, Statement};
 use crate::error::StoreError;
 
-/// The most names in one lookup of the last use.
+/// The maximum number of keys whose last use one statement reads.
 const BATCH_KEYS: usize = 250;
 
-/// The most names by which the sums are filtered. It covers the machines of a full page of people.
+/// The maximum number of key names by which the daily sums are filtered. It is enough for all
+/// machine keys of a full page of people.
 const FILTER_KEYS: usize = 5_000;
 
-/// A number that the store has for each key.
+/// Which number to read for each virtual key.
 #[derive(Clone, Copy, Debug)]
 pub enum KeyMeasure {
     /// The cost in nano-dollars, on the UTC days that begin at this time or later.
@@ -32,7 +33,7 @@ pub enum KeyMeasure {
 pub struct KeyUsageQuery<'a> {
     pub measure: KeyMeasure,
     pub keys: &'a [String],
-    /// Only usage with at least one of these values.
+    /// If set, only usage that matches at least one of these pairs of group and value counts.
     pub any_of: Option<&'a [(UsageGroup, String)]>,
 }
 
@@ -68,7 +69,8 @@ fn spend(keys: &[String], since: Timestamp) -> Statement {
         .push_number(DAY_MS)
         .push(" AND began_ms >= ")
         .push_number(since.0);
-    // The sums have no index by key, so each further batch would read them all again.
+    // With more keys, the sums of all keys are read once. They have no index by key, so each batch
+    // of keys would scan them again.
     if keys.len() <= FILTER_KEYS {
         select
             .push(" AND virtual_key IN ")

@@ -107,8 +107,8 @@ pub use self::traffic::{Traffic, TrafficResult, TrafficRow};
 pub use self::usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
 pub use self::yielding::yielding;
 
-/// A position in the order in which a store accepted the records of one origin. Positions of
-/// different origins compare only with those of [`LoadedCells`].
+/// A position in the order in which a store accepted the usage records of one origin. Positions of
+/// different origins are not comparable with each other, only with the position in [`LoadedCells`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordPosition(pub i64);
 
@@ -130,12 +130,12 @@ pub struct LoadedCells {
 /// Maximum number of old records or rows removed in one transaction.
 pub(crate) const PURGE_BATCH: u32 = 1_000;
 
-/// The same for usage records. A batch rewrites an index page for each virtual key in it, so larger
-/// batches cost less per record.
+/// The maximum number of old usage records that one transaction removes. A batch rewrites an index
+/// page for each virtual key in it, so larger batches cost less per record.
 const USAGE_PURGE_BATCH: u32 = 10_000;
 
-/// How far the revision is raised at least above the one that a node has seen, if the store has a
-/// smaller one. The step is so large that every node notices it and no revision is used twice.
+/// The minimum jump of the store's revision after a restore, above the revision that a node has
+/// seen. It is so large that every node notices it, and no revision is used twice.
 pub const REVISION_GAP: u64 = 1 << 20;
 
 /// Options for reading settled cells.
@@ -146,9 +146,9 @@ pub struct CellLoadOptions {
     /// Returns cells per origin. Otherwise the database sums them up, so that a start reads one row
     /// per counter regardless of the number of earlier processes.
     pub per_origin: bool,
-    /// The process whose later records are read from [`LoadedCells::position`] on. Other processes
-    /// may write at the same time, so the position is exact for this one only. Per origin, Postgres
-    /// leaves out the totals that this process has reported ahead of its records.
+    /// The process whose later records the caller will read from [`LoadedCells::position`] on. Other
+    /// processes may write at the same time, so the position is exact only for this process. With
+    /// `per_origin`, Postgres leaves out the totals that this process has reported ahead of its records.
     pub tailed_origin: Option<Origin>,
 }
 
@@ -160,7 +160,7 @@ pub type CellCursor = (String, i64, i64);
 pub struct AddedCells {
     /// Sums of the charges, sorted by counter and epoch.
     pub cells: Vec<Cell>,
-    /// Position of the next read.
+    /// The position at which the next call of `added_cells` continues.
     pub position: RecordPosition,
     /// True if there are no more records.
     pub complete: bool,
@@ -171,15 +171,15 @@ pub struct AddedCells {
 pub struct UsageQuery<'a> {
     /// Maximum number of records of the page.
     pub limit: u32,
-    /// Only records with a smaller request id: the `next` of the previous page.
+    /// If set, only records with a smaller request id are read. Pass the `next` of the previous page.
     pub older_than: Option<&'a str>,
 }
 
 /// One page of records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UsagePage {
-    /// Newest first. May be fewer than requested, or none, while `next` says that there may be
-    /// more.
+    /// The records of the page, newest first. There may be fewer than requested, or none, even if
+    /// `next` is set.
     pub records: Vec<UsageRecord>,
     /// The request id before which the next page begins; `None` if there are no more.
     pub next: Option<String>,
@@ -205,8 +205,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         })
     }
 
-    /// Merges cells of processes before `me`, because each start adds a row per counter. Looks at
-    /// some thousand cells after a position and returns the next position; `None` at the end. Does
+    /// Merges the cells of processes that started before `me`, because each start adds a row per counter.
+    /// Handles some thousand cells after the cursor, and returns the next cursor, or `None` at the end. Does
     /// nothing while a cluster uses the store, because its nodes count per origin.
     fn merge_cells(&self, me: Origin, after: &CellCursor)
     -> Result<Option<CellCursor>, StoreError>;
@@ -230,12 +230,12 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// page exactly once.
     fn recent_usage(&self, query: UsageQuery<'_>) -> Result<UsagePage, StoreError>;
 
-    /// Returns the database; `None` for a store in memory.
+    /// Returns the interface that runs SQL statements; `None` for the in-memory store of tests.
     fn sql(&self) -> Option<&dyn SqlStore> {
         None
     }
 
-    /// Returns the store of a cluster; `None` for any other.
+    /// Returns this store as a `PostgresStore`; `None` if it uses another database.
     fn postgres(&self) -> Option<&PostgresStore> {
         None
     }
@@ -258,8 +258,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         sink: RowSink<'_>,
     ) -> Result<UsageSummary, StoreError>;
 
-    /// Adds some records that a version without reports has written to the sums. Returns true if there
-    /// are more of these.
+    /// Adds a batch of old usage records, from a version of Tyr without reports, to the sums.
+    /// Returns true if more are left.
     fn maintain_summary(&self) -> Result<bool, StoreError> {
         Ok(false)
     }
@@ -269,14 +269,15 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         false
     }
 
-    /// Reads at most one object for each id: the owner's, or else any other virtual key's.
+    /// Reads at most one stored object for each id. It prefers the object of `owner` to one of
+    /// another virtual key.
     fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError>;
 
     /// Reads one page of the listed objects of a virtual key.
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError>;
 
-    /// Makes the node watch the pending jobs that no other node watches, for the time of `lease`.
-    /// Returns them together with those that it watches already.
+    /// Assigns pending jobs that no other node watches to `node`, for the duration `lease`. Returns
+    /// these jobs together with the ones that the node already watches.
     fn claim_jobs(
         &self,
         node: NodeKey,
@@ -287,7 +288,7 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// Removes some of the objects that have expired. Returns their number.
     fn expire_objects(&self) -> Result<u64, StoreError>;
 
-    /// Returns the number of records.
+    /// Returns the number of usage records in the store.
     fn usage_count(&self) -> Result<u64, StoreError>;
 
     /// Writes the entities in order, and the audit row of the change, in one transaction. All get
@@ -305,21 +306,21 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// A revision is never split, so the next call continues after the last one.
     fn entities_since(&self, after: u64, limit: u32) -> Result<Vec<Entity>, StoreError>;
 
-    /// Returns the present revision, and true if it had to be raised to at least [`REVISION_GAP`]
-    /// above `seen`. The latter means that the store was restored to an earlier state.
+    /// Returns the store's revision, and true if it was below `seen`. That means that the store was restored
+    /// to an earlier state, and the revision is then raised to at least [`REVISION_GAP`] above `seen`.
     fn ensure_revision(&self, seen: u64) -> Result<(u64, bool), StoreError> {
         Ok((seen, false))
     }
 
-    /// Reads the next `limit` rows of the audit log after a number, in order.
+    /// Reads up to `limit` rows of the audit log that follow row `after_seq`, in order.
     fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError>;
 
     /// Reads the head of the audit log; `None` if the log is empty.
     fn audit_head(&self) -> Result<Option<AuditHead>, StoreError>;
 
-    /// Removes some of the usage records that began in a range, the oldest first.
-    /// Returns their number: 0 if there are no more, or while another process removes some.
-    /// Counters and sums stay. The archive gets what is removed, before that.
+    /// Removes a batch of the usage records that began in a range, oldest first, after writing them
+    /// to `archive`. Counters and sums stay. Returns how many were removed: 0 if none are left, or
+    /// while another process is removing some.
     fn purge_usage(
         &self,
         began: Range<Timestamp>,
@@ -329,8 +330,9 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         Ok(0)
     }
 
-    /// Removes old rows of the audit log in the same way, except the last one. The log stays
-    /// verifiable from [`Store::audit_start`] on. Fails if a row was altered.
+    /// Removes a batch of the audit rows that are older than `kept`, after writing them to
+    /// `archive`. The last row stays, and the log remains verifiable from [`Store::audit_start`]
+    /// on. Fails if a row was altered.
     fn purge_audit(
         &self,
         kept: Duration,
@@ -351,7 +353,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         Ok(())
     }
 
-    /// Lets SQLite reuse its WAL, and returns the size of its free pages. `None` for other stores.
+    /// Checkpoints SQLite's WAL so that it can be reused, and returns the bytes in free pages.
+    /// `None` for other stores.
     fn reusable_bytes(&self) -> Result<Option<u64>, StoreError> {
         Ok(None)
     }
@@ -383,15 +386,16 @@ pub struct StoreCopySummary {
     pub audit_rows: u64,
 }
 
-/// The result of one write.
+/// The entities and the audit row that one call of `write_entities` has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenEntities {
-    /// In the order of the writes.
+    /// The stored entities, in the order of the writes.
     pub entities: Vec<Entity>,
     pub row: AuditRow,
 }
 
-/// Returns an error unless the write expects the revision `found`, or `None` if there is no entity.
+/// Fails with `Stale` unless the write expects the entity's stored state. `found` is its revision,
+/// or `None` if it does not exist.
 fn check_expectation(write: &EntityWrite, found: Option<u64>) -> Result<(), WriteError> {
     let as_expected = match write.expect {
         Expect::Any => write.body.is_some() || found.is_some(),
@@ -432,7 +436,7 @@ impl LoadedCells {
 }
 
 impl UsageQuery<'_> {
-    /// Sorts after every request id, because Unicode ends here.
+    /// The highest Unicode character, which sorts after every request id.
     const END: &'static str = "\u{10ffff}";
 
     /// Returns the request id that all records of the page sort before.
@@ -452,7 +456,8 @@ impl UsageQuery<'_> {
 }
 
 impl UsagePage {
-    /// `searched_to` is where the search has stopped, if that is before its end.
+    /// Builds a page of at most `limit` records. `searched_to` is the request id at which a search
+    /// stopped early, if it did.
     fn new(mut records: Vec<UsageRecord>, limit: u32, searched_to: Option<String>) -> Self {
         let has_more = records.len() > limit as usize;
         records.truncate(limit as usize);
@@ -464,8 +469,8 @@ impl UsagePage {
     }
 }
 
-/// Sums by counter and epoch, in that order. Sums saturate at the largest value that a store can
-/// hold.
+/// Adds up amounts by counter and epoch, and keeps them sorted. Sums saturate at `i64::MAX`, the
+/// largest value that a store can hold.
 #[derive(Debug, Default)]
 pub struct CellSums(BTreeMap<(String, i64), (u64, Timestamp)>);
 

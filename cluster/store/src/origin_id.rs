@@ -1,22 +1,21 @@
 //! The number that identifies an origin in the tables.
 //!
-//! Rows of cells have one number for their origin, in the column that held the boot before rows had
-//! a node. So earlier versions of Tyr, which do not know nodes, still add to their own rows and sum
-//! up all of them. The table `origin` maps a number to its node and boot. A number that is not in
-//! that table is the boot of an unknown node.
+//! Rows of cells have one number for their origin, in the column `boot`. Versions of Tyr that do
+//! not know nodes write their boot there, and can still sum up all rows. The table `origin` maps a
+//! number to its node and boot. A number that is not in that table is the boot of an unknown node.
 
 use cluster_core::origin::{NodeKey, Origin};
 use sha2::{Digest, Sha256};
 
-/// The node of rows from earlier versions, which did not write it.
+/// The node key that stands in for rows of earlier versions of Tyr, which did not store their node.
 pub(crate) const UNKNOWN_NODE: NodeKey = NodeKey(0);
 
-/// The number of rows that sum up the cells of ended processes, as `cluster_core::fold::TOTALS`.
-/// No process has it as its boot.
+/// The origin number of the rows that sum up the cells of ended processes
+/// (`cluster_core::fold::TOTALS`). No process has it as its boot.
 pub(super) const MERGED: i64 = 1;
 
-/// Bit that marks numbers of origins. Unix milliseconds do not reach it for a hundred million
-/// years.
+/// The bit that distinguishes hashed origin numbers from boots. Unix milliseconds do not reach it
+/// for a hundred million years.
 const MARK: u64 = 1 << 62;
 
 /// Returns the number of an origin. It is the same on every node.
@@ -31,7 +30,7 @@ pub(super) fn derive(origin: Origin) -> i64 {
     let first = digest
         .first_chunk()
         .map_or(0, |first| u64::from_be_bytes(*first));
-    // 62 bits of the hash and the mark: always positive.
+    // The number has 62 bits of the hash and the `MARK` bit, so it is always a positive `i64`.
     i64::try_from(first & (MARK - 1) | MARK).unwrap_or(i64::MAX)
 }
 

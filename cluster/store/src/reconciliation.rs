@@ -14,44 +14,45 @@ use policy::{CounterId, ScopeKind, Timestamp, Unit, WindowKind};
 
 use crate::record::{Basis, charges_from_json};
 
-/// Most counters of one reconciliation.
+/// The maximum number of counters that one reconciliation compares.
 const MOST_COUNTERS: usize = 50_000;
 
 /// Maximum time for reading usage records. Callers of the admin API wait 30 s.
 const READ_FOR: Duration = Duration::from_secs(18);
 
-/// Number of usage records between two checks of the time.
+/// The number of usage records that are read between two checks of the time limit.
 pub(super) const RECORD_PAGE: i32 = 10_000;
 
-/// How long a request may have run before it counts in a calendar or fixed period: the time until
-/// the last provider was tried.
+/// The longest time from the start of a request until its last attempt is admitted. A request that
+/// began this long before a calendar or fixed period may still count in it.
 const LONGEST_ADMISSION_MS: u64 = 3_600_000;
 
-/// How long a request may have run before it counts in a sliding window, which tokens and money
-/// enter at the end of the request.
+/// The longest duration of a request. Tokens and money enter a sliding window when the request
+/// ends, so a request that began this long before the window may still count in it.
 const LONGEST_REQUEST_MS: u64 = 24 * 3_600_000;
 
-/// What leaves a sliding window in this time may have left it when it is compared.
+/// Usage that leaves a sliding window within this time is reported as `leaving`, because it may be
+/// gone by the time of the comparison.
 const LEAVES_SOON: Duration = Duration::from_secs(15);
 
 /// Which counters to reconcile, and for which time.
 #[derive(Clone, Debug)]
 pub struct ReconciliationQuery {
-    /// The periods and windows at this time are compared.
+    /// The time that selects which period or window of each counter is compared.
     pub at: Timestamp,
     pub filter: CounterFilter,
-    /// Counters that are included even if the store has nothing of them.
+    /// Counters that the result includes even if the store has no usage for them.
     pub known: BTreeSet<CounterId>,
 }
 
-/// Selects counters.
+/// Selects which counters a reconciliation compares.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CounterFilter {
     #[default]
     All,
-    /// The counter of one limit, also after a reset.
+    /// The counters of one limit, from before and after its resets.
     Limit(CounterId),
-    /// The limits of one virtual key, also those at single providers.
+    /// The limits of one virtual key, including its limits per provider.
     Key(String),
     /// The limits of one team.
     Team(String),
@@ -60,14 +61,14 @@ pub enum CounterFilter {
 /// What is stored about counters, as of one moment.
 #[derive(Clone, Debug)]
 pub struct StoredUsage {
-    /// By the counter's name.
+    /// The stored usage of each selected counter, by the counter's name.
     pub counters: BTreeMap<String, CounterUsage>,
     /// Number of usage records that were read.
     pub records: u64,
-    /// Usage records that began before this time were not read, because there are too many. `None`:
-    /// all were read.
+    /// Usage records that began before this time were not read, because reading took too long.
+    /// `None` if all were read.
     pub unread_before: Option<Timestamp>,
-    /// True if there are more counters than a reconciliation has.
+    /// True if counters were left out, because more are selected than one reconciliation can compare.
     pub has_more_counters: bool,
     /// Start of the oldest usage record in the store.
     pub oldest_record: Option<Timestamp>,
@@ -84,19 +85,19 @@ pub struct CounterUsage {
     pub recorded: BTreeMap<NodeKey, u64>,
     /// Number of usage records with a charge.
     pub requests: u64,
-    /// Requests whose usage is partly an estimate, and their charges.
+    /// The number of requests whose usage is partly an estimate, and the sum of their charges.
     pub estimated: (u64, u64),
     /// Stored totals by node. Totals of earlier processes may be merged under the key 0.
     pub stored: BTreeMap<NodeKey, u64>,
-    /// By how much the totals that nodes reported exceed the stored ones.
+    /// For each node, the usage that it has reported in its totals, but whose records are not stored yet.
     pub unstored: BTreeMap<NodeKey, u64>,
-    /// The total of a period that was closed, with what was added later.
+    /// If the period is closed, its final total plus the usage that arrived after that.
     pub sealed: Option<u64>,
     /// The part of the stored totals that leaves a sliding window within seconds.
     pub leaving: u64,
 }
 
-/// The time in which usage counts.
+/// The period or window of a counter that a reconciliation compares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterPeriod {
     pub from: Timestamp,
@@ -114,12 +115,12 @@ pub(super) struct CellRow<'a> {
     pub(super) live: u64,
 }
 
-/// The part of a usage record that matters here.
+/// The columns of a usage record that a reconciliation reads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordRow<'a> {
     pub(super) node: NodeKey,
     pub(super) basis: &'a str,
-    /// JSON; `None` if the store has found no selected counter in it.
+    /// The record's charges as JSON. `None` if the database has found no selected counter in them.
     pub(super) charges: Option<&'a str>,
 }
 
@@ -129,7 +130,7 @@ pub(crate) fn first_request_id(at: Timestamp) -> String {
     format!("{:08x}-{:04x}", at.0 >> 16, at.0 & 0xffff)
 }
 
-/// Returns when the request began to which Tyr has given this id.
+/// Returns the start time that is encoded in a request id. `None` if the id is not a UUID of version 7.
 pub fn time_of_request_id(id: &str) -> Option<Timestamp> {
     let is_version_7 = id.len() == 36 && id.get(13..15)? == "-7";
     let digits = [id.get(..8)?, id.get(9..13)?].concat();
@@ -156,7 +157,7 @@ impl CounterFilter {
         }
     }
 
-    /// Returns a text that the names of all selected counters contain.
+    /// Returns a substring of the names of all selected counters, by which the database can filter rows.
     fn needle(&self) -> String {
         let entity = |scope, name: &str| {
             let id = CounterId {
@@ -181,7 +182,8 @@ impl CounterFilter {
 }
 
 impl CounterPeriod {
-    /// Returns the period or window of a counter at a time. `None` for requests in flight.
+    /// Returns the period or window of a counter that contains `at`. `None` for a concurrency
+    /// limit, which has no period.
     #[must_use]
     pub fn at(id: &CounterId, at: Timestamp) -> Option<Self> {
         let last = id.epoch(at);
@@ -191,7 +193,8 @@ impl CounterPeriod {
             first -= 1;
         }
         let from = if is_sliding {
-            // All sub-windows count for the same time.
+            // Every sub-window expires the same time after its start, so subtracting the expiry of
+            // epoch 0 gives its start.
             Timestamp(id.expires_at(first)?.0 - id.expires_at(0)?.0)
         } else {
             id.expires_at(first.checked_sub(1)?)?
@@ -207,7 +210,7 @@ impl CounterPeriod {
         self.epochs.start() != self.epochs.end()
     }
 
-    /// Returns when the first request can have begun that counts in this period.
+    /// Returns the earliest start time of a request that can count in this period.
     fn first_request(&self) -> Timestamp {
         let before = if self.is_sliding() {
             LONGEST_REQUEST_MS
@@ -219,7 +222,7 @@ impl CounterPeriod {
 }
 
 impl StoredUsage {
-    /// Nothing but the counters that are known.
+    /// Creates a result without usage, which has an entry for each of the query's `known` counters.
     #[must_use]
     pub fn new(query: &ReconciliationQuery) -> Self {
         let mut usage = Self {
@@ -244,7 +247,8 @@ impl StoredUsage {
         self.unread_before.is_none_or(|unread| unread <= first)
     }
 
-    /// Returns texts that all rows of selected counters contain: their names, and JSON with these.
+    /// Returns the substrings by which the database filters rows: one for counter names, and the
+    /// same escaped for JSON.
     pub(super) fn needles(&self) -> (String, String) {
         let needle = self.query.filter.needle();
         let json = serde_json::Value::from(needle.as_str()).to_string();
@@ -252,7 +256,8 @@ impl StoredUsage {
         (needle, json)
     }
 
-    /// Returns the request ids between which the records of all counters are.
+    /// Returns the range of request ids that contains every usage record which can count in a
+    /// selected counter.
     pub(super) fn request_ids(&self) -> (String, String) {
         let periods = || self.counters.values().map(|counter| &counter.period);
         let first = periods().map(CounterPeriod::first_request).min();
@@ -266,7 +271,7 @@ impl StoredUsage {
         )
     }
 
-    /// Adds the total of one process.
+    /// Adds a cell, the stored total of one process, if its counter and epoch are selected.
     pub(super) fn add_cell(&mut self, row: CellRow<'_>) {
         let soon = self.query.at.plus(LEAVES_SOON);
         let Some(usage) = self.counted_in(row.counter, row.epoch) else {
@@ -284,7 +289,7 @@ impl StoredUsage {
         }
     }
 
-    /// Adds the total of a closed period, or an amount that came after that.
+    /// Adds the total of a closed period, or usage that arrived after the period was closed.
     pub(super) fn add_sealed(&mut self, counter: &str, epoch: i64, amount: u64) {
         if let Some(usage) = self.counted_in(counter, epoch) {
             usage.sealed = Some(usage.sealed.unwrap_or_default().saturating_add(amount));
@@ -311,7 +316,8 @@ impl StoredUsage {
         Ok(())
     }
 
-    /// Returns false, and notes that older records are missing, if reading takes too long.
+    /// Returns true while there is time to read more records. Otherwise notes that records before
+    /// `last` were not read.
     pub(super) fn may_read_on(&mut self, last: Timestamp) -> bool {
         let is_late = self.begun.elapsed() > READ_FOR;
         if is_late {
@@ -325,7 +331,8 @@ impl StoredUsage {
         usage.period.epochs.contains(&epoch).then_some(usage)
     }
 
-    /// Returns a counter if it is selected.
+    /// Returns the entry of a counter, and creates it if needed. `None` if the counter is not
+    /// selected or there are too many.
     fn counter(&mut self, name: &str) -> Option<&mut CounterUsage> {
         if !self.counters.contains_key(name) {
             let id: CounterId = name.parse().ok()?;
@@ -361,7 +368,7 @@ fn add(sums: &mut BTreeMap<NodeKey, u64>, node: NodeKey, amount: u64) {
 }
 
 impl CounterUsage {
-    /// A counter without any usage.
+    /// Creates the entry of a counter with all amounts at zero.
     #[must_use]
     pub fn new(id: CounterId, period: CounterPeriod) -> Self {
         Self {

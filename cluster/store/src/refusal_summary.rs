@@ -9,6 +9,9 @@
 //!
 //! The column `by_key` is 0 for these sums and 1 for the rows of keys. Rows with 2 count the same
 //! refusals by the second, for `traffic`, and expire much sooner.
+//!
+//! For example, a process adds 3 refusals in its batch 7, and the response is lost. It writes batch
+//! 7 again, which the row ignores. Batch 8 with 2 refusals then makes the count 5.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -24,13 +27,14 @@ use super::{coverage, expiry};
 use crate::error::StoreError;
 
 pub(crate) const INTERVAL_MS: u64 = 5 * 60_000;
-/// How long the counts of single seconds are kept: the longest watch and the time before it.
+/// How long the refusal counts of single seconds are kept. It covers the longest watch of an apply,
+/// and the period that it is compared with.
 const SECONDS_KEPT_MS: u64 = 80 * 60_000;
 /// Keeps a statement within the number of parameters that both databases accept.
 const ROWS_PER_INSERT: usize = 1_000;
 const GROUPS_MAX: usize = 100;
 
-/// The key of a refused request with its owners. A request without a valid key has none.
+/// The virtual key, team and customer of a refused request. All are `None` if the request had no valid key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RefusedCaller {
     pub key: Option<Arc<str>>,
@@ -38,14 +42,14 @@ pub struct RefusedCaller {
     pub customer: Option<Arc<str>>,
 }
 
-/// Identifies a row of this process.
+/// Identifies one of this process's rows in `refusal_summary`: an interval, a cause and a caller.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RefusalSeries {
     pub(crate) began_ms: u64,
-    /// The row covers one second instead of five minutes.
+    /// True if the row covers one second instead of five minutes.
     pub(crate) is_second: bool,
     pub(crate) cause: &'static str,
-    /// `None` for the sum of all callers.
+    /// Whose refusals the row counts. `None` for the sum of all callers.
     pub(crate) caller: Option<RefusedCaller>,
 }
 
@@ -53,24 +57,24 @@ pub(crate) struct RefusalSeries {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RefusalCount {
     pub requests: u64,
-    /// Those that were refused after their admission, and so also count as usage.
+    /// How many of `requests` were refused after their admission, and so also have a usage record.
     pub admitted: u64,
 }
 
-/// Counts that are added once, however often they are written.
+/// A numbered batch of refusal counts. The store adds it only once, however often it is written.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalBatch {
     pub(crate) writer: u64,
-    /// Grows with each batch of the writer.
+    /// The sequence number of the batch, which grows with each batch of the same writer.
     pub(crate) number: u64,
     pub(crate) counts: HashMap<RefusalSeries, RefusalCount>,
 }
 
-/// The refusals with one cause.
+/// The number of refusals with one cause, in one period and group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalRow {
     pub period: Range<Timestamp>,
-    /// The values of the groups; empty texts for none.
+    /// The values of the groups that the query asks for. A missing value is an empty string.
     pub group: Vec<String>,
     pub cause: String,
     pub count: RefusalCount,
@@ -81,9 +85,10 @@ pub struct RefusalRow {
 pub struct RefusalSummary {
     /// The store has no counts from before this time.
     pub counted_from: Timestamp,
-    /// By period and cause.
+    /// The counts of refusals by period and cause.
     pub periods: Vec<RefusalRow>,
-    /// The largest counts of the whole range, by cause and by the query's groups that are owners.
+    /// The largest counts over the whole range, by cause and by key, team or customer, as far as
+    /// the query groups by these.
     pub groups: Vec<RefusalRow>,
     pub has_more_groups: bool,
 }
@@ -122,7 +127,8 @@ pub(crate) fn add(store: &dyn SqlStore, batch: &RefusalBatch) -> Result<(), Stor
     Ok(())
 }
 
-/// Removes expired counts. Those of five minutes last as long as the other sums of that length.
+/// Removes expired refusal counts. The counts per five minutes are kept as long as the usage sums
+/// of that length.
 pub(crate) fn prune(store: &dyn SqlStore) -> Result<(), StoreError> {
     let mut delete =
         Statement::new("DELETE FROM refusal_summary WHERE by_key IN (0, 1) AND began_ms < ");
@@ -133,7 +139,8 @@ pub(crate) fn prune(store: &dyn SqlStore) -> Result<(), StoreError> {
     store.execute(delete.push_number(SECONDS_KEPT_MS))
 }
 
-/// Returns `None` if the query has a filter by which refusals are not counted.
+/// Reads the refusal counts for a report. Returns `None` if the query filters by something other
+/// than key, team or customer, because refusals are not counted by that.
 pub(crate) fn read(
     store: &dyn SqlStore,
     query: &SummaryQuery,

@@ -50,7 +50,7 @@ pub(crate) fn name_node(store: &dyn SqlStore, node: NodeKey, name: &str) -> Resu
     store.execute(insert.push(" ON CONFLICT (node) DO UPDATE SET name = excluded.name"))
 }
 
-/// Returns the newest first.
+/// Returns up to `limit` refused requests that match the filter, newest first.
 pub(super) fn find(
     store: &dyn SqlStore,
     filter: &RequestFilter,
@@ -83,7 +83,8 @@ pub(super) fn find(
     json_rows(store, &select, "read a refusal")
 }
 
-/// Returns the latest refusal of each budget, for the `limit` budgets that have refused last.
+/// Returns the latest refusal by each budget, for the `limit` budgets that have refused a request
+/// most recently.
 pub(crate) fn by_budget(
     store: &dyn SqlStore,
     since: Timestamp,

@@ -3,6 +3,11 @@
 //! Daily sums have every group and outlive their records. Rollups serve the periods that divide a
 //! UTC day, as those of most time zones do. The more groups a rollup has, the more rows it needs,
 //! so those with much detail have longer intervals.
+//!
+//! A report takes the whole intervals of the first resolution that has its groups, and divides the rest among
+//! the next ones. What no sum covers is read from the records, so each record counts exactly once. For
+//! example, a report by model from Monday 23:52 to Wednesday 00:00 UTC reads Tuesday from a daily sum, 23:55
+//! to 24:00 from a five-minute sum, and only three minutes of records.
 
 use std::ops::Range;
 
@@ -17,10 +22,11 @@ pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// How long all sums except the daily ones are kept, in milliseconds.
 pub(crate) const INTERVALS_KEPT_MS: u64 = 35 * DAY_MS;
 
-/// About how many records a row of the rollups by key stands for, where that matters.
+/// An estimate of how many usage records one row of a rollup by key replaces. `effort` uses it to
+/// compare costs.
 const RECORDS_PER_ROW: u64 = 10;
 
-/// The groups that sums have. Each level includes the earlier ones.
+/// How finely a kind of sums is grouped. Each level also has the groups of the lower levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Detail {
     Models = 0,
@@ -29,20 +35,20 @@ pub(crate) enum Detail {
     Everything = 3,
 }
 
-/// One kind of sums.
+/// One kind of precomputed usage sums: the length of their intervals, and how finely they are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Resolution {
     pub(crate) length_ms: u64,
     pub(crate) detail: Detail,
-    /// True for the table `usage_rollup`. The tables of the others have neither credentials nor
-    /// requested models.
+    /// True if the sums are in `usage_rollup`. The other tables of sums have neither credentials
+    /// nor requested models.
     pub(crate) is_rollup: bool,
 }
 
-/// A part of a period, and where its usage is read.
+/// A part of a report's period, and the source from which its usage is read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
-    /// `None`: in the records.
+    /// The sums that cover this segment. `None` if its usage is read from the records.
     pub(crate) sums: Option<Resolution>,
     pub(crate) millis: Range<u64>,
 }
@@ -51,7 +57,8 @@ impl Resolution {
     pub(crate) const DAYS: Self = Self::summary(DAY_MS, Detail::Everything);
     pub(crate) const FIVE_MINUTES: Self = Self::summary(5 * MINUTE_MS, Detail::Models);
 
-    /// A report prefers the earlier ones. The triggers of both stores list the same.
+    /// All resolutions, in the order in which a report prefers them. The triggers of both databases
+    /// must list the same ones.
     pub(crate) const ALL: [Self; 8] = [
         Self::rollup(DAY_MS, Detail::Teams),
         Self::DAYS,
@@ -59,7 +66,7 @@ impl Resolution {
         Self::rollup(HOUR_MS, Detail::Teams),
         Self::rollup(5 * MINUTE_MS, Detail::Teams),
         Self::rollup(2 * HOUR_MS, Detail::Keys),
-        // The offset of every time zone is a multiple of this.
+        // The UTC offset of every time zone is a multiple of 15 minutes.
         Self::rollup(15 * MINUTE_MS, Detail::Keys),
         Self::rollup(HOUR_MS, Detail::Everything),
     ];
@@ -101,8 +108,8 @@ impl SummaryQuery {
         !self.can_read(Resolution::DAYS)
     }
 
-    /// Returns a measure of the rows that the report reads because its periods divide UTC days. It
-    /// serves to compare two divisions of one range. Rollups without keys count as free.
+    /// Estimates the work of reading this report beyond its daily sums, in arbitrary units. Callers use it to
+    /// compare two ways to divide one range into periods. Rollups without keys count as free.
     #[must_use]
     pub fn effort(&self, rollups_from: Timestamp) -> u64 {
         let effort = |segment: Segment| {
@@ -126,7 +133,7 @@ impl SummaryQuery {
         period: &Range<Timestamp>,
         rollups_from: Timestamp,
     ) -> Vec<Segment> {
-        // Sums expire by the store's clock, which may be ahead.
+        // Avoid the oldest day of the short sums: they expire by the store's clock, which may be ahead.
         let kept_from = self.now.0.saturating_sub(INTERVALS_KEPT_MS - DAY_MS);
         let usable = Resolution::ALL.into_iter().filter(|it| self.can_read(*it));
         let usable = usable.map(|sums| match sums {
@@ -144,8 +151,8 @@ impl SummaryQuery {
     }
 }
 
-/// Divides a range into the whole intervals of the first resolution, and the segments of the rest.
-/// Each resolution comes with the time from which it exists.
+/// Covers a range with whole intervals of the first resolution, and divides the rest among the
+/// remaining resolutions. Each resolution comes with the time from which its sums exist.
 fn divide(millis: Range<u64>, resolutions: &[(Resolution, u64)]) -> Vec<Segment> {
     let Some((&(resolution, from_ms), others)) = resolutions.split_first() else {
         return vec![Segment { sums: None, millis }];

@@ -1,7 +1,10 @@
-//! Searches usage records.
+//! Searches usage records, with a bounded amount of work for each page.
 //!
-//! One condition of a search follows an index. The others are tested on one window of its rows after
-//! the other, until the page is full or the time is over. So no search takes long, whatever it asks.
+//! One condition of a search uses an index. The other conditions are tested on one window of that
+//! index's rows after the other, newest first, until the page is full or the time is over.
+//!
+//! For example, a search for one key and a slow duration tests the key's newest 10,000 records, then the next
+//! 10,000. If 400 ms have passed with only 3 matches, the page has these 3 and a cursor to continue.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -14,48 +17,49 @@ use super::{UsageGroup, UsagePage, first_request_id, refusals};
 use crate::error::StoreError;
 use crate::record::{RequestOutcome, UsageRecord};
 
-/// The requests of a period are sampled from the first records of each of its parts.
+/// A period is sampled by dividing it into at most this many parts, and reading the first records of each.
 const SAMPLE_PARTS_MAX: u64 = 10;
-/// The most records in the sample of one period, and in those of all periods together.
+/// The maximum number of records in the sample of one period. `SAMPLES_SIZE_MAX` bounds all periods together.
 const SAMPLE_SIZE_MAX: u64 = 1_000;
 const SAMPLES_SIZE_MAX: u64 = 12_000;
-/// The most parts in one statement, which is SQLite's limit for a union.
+/// The maximum number of `SELECT`s in one statement, which is SQLite's limit for a union.
 const UNION_PARTS_MAX: u64 = 500;
 
-/// What a request must have to be found.
+/// The conditions of a search for requests. A request must meet all that are set.
 #[derive(Clone, Debug, Default)]
 pub struct RequestFilter {
-    /// The id that Tyr, the client or the provider has given it.
+    /// An id that Tyr, the client or the provider has given the request.
     pub id: Option<String>,
     pub from: Option<Timestamp>,
-    /// Exclusive.
+    /// Only requests that began before this time match.
     pub to: Option<Timestamp>,
     pub outcome: Option<RequestOutcome>,
     pub key: Option<String>,
     pub team: Option<String>,
     pub user: Option<String>,
     pub customer: Option<String>,
-    /// The provider of any attempt.
+    /// Matches a request if any of its attempts went to this provider.
     pub provider: Option<String>,
-    /// The names and values of tags. Only admitted requests are found by them.
+    /// The names and values of tags that a request must have. Requests that were refused before
+    /// admission never match.
     pub tags: Vec<(String, String)>,
-    /// The `reason` of the record, or the outcome or an error code of one of its attempts.
+    /// Matches the `reason` of the record, or the outcome or an error code of one of its attempts.
     pub cause: Option<String>,
     /// The model that was requested or served.
     pub model: Option<String>,
     pub min_duration_ms: Option<u64>,
     pub min_attempts: Option<u64>,
-    /// At least one of these keys, teams and customers.
+    /// If set, a request must belong to at least one of these keys, teams and customers.
     pub any_of: Option<Vec<(UsageGroup, String)>>,
-    /// Requests that were not admitted are found too.
+    /// True if the search also finds requests that were refused before their admission.
     pub has_refusals: bool,
-    /// The page has the slowest of the admitted requests that were searched, not the newest.
+    /// True if the page has the slowest of the admitted requests that were searched, instead of the newest.
     pub is_slowest_first: bool,
-    /// The `next` of the previous page.
+    /// The cursor for paging: the `next` of the previous page.
     pub older_than: Option<String>,
 }
 
-/// Who has chosen an id.
+/// The party that gave a request the id which is searched for.
 #[derive(Clone, Copy, PartialEq)]
 enum IdSource {
     Tyr,
@@ -63,14 +67,14 @@ enum IdSource {
     Provider,
 }
 
-/// The search for one page.
+/// One run of a search for requests, which produces one page of results.
 pub(crate) struct Search<'a> {
     pub(crate) store: &'a dyn SqlStore,
     pub(crate) filter: &'a RequestFilter,
     pub(crate) limit: u32,
-    /// The rows that one statement looks at.
+    /// The number of usage records that one statement examines.
     pub(crate) window: u64,
-    /// No further window is searched after this.
+    /// After this time, the search starts no further window and returns what it has found.
     pub(crate) deadline: Instant,
 }
 
@@ -135,7 +139,8 @@ impl Search<'_> {
         Instant::now() < self.deadline
     }
 
-    /// Searches the newest window of `ids`. The page's `next` is where that window begins.
+    /// Searches the newest `self.window` records in the range `ids`. The page's `next` is the
+    /// oldest id of that window.
     fn window(
         &self,
         source: IdSource,
@@ -149,7 +154,8 @@ impl Search<'_> {
         let next = self.store.texts(&last)?.pop();
 
         let window = next.as_ref().unwrap_or(&ids.start).clone()..ids.end.clone();
-        // The limit keeps the database from choosing another index for the outer conditions.
+        // The `LIMIT` in the subquery keeps the database from choosing another index for the outer
+        // conditions.
         let mut found = self.select("SELECT * FROM (SELECT *", source, &window);
         found
             .push(" ORDER BY request_id DESC LIMIT ")
@@ -162,7 +168,8 @@ impl Search<'_> {
         Ok(UsagePage { records, next })
     }
 
-    /// Selects by the condition with an index that is likely to have the fewest rows.
+    /// Builds a `SELECT` with only one condition of the filter: the indexed one that is likely to
+    /// match the fewest rows.
     fn select(&self, columns: &'static str, source: IdSource, ids: &Range<String>) -> Statement {
         let (filter, dialect) = (self.filter, self.store.dialect());
         let mut select = Statement::new(columns);
@@ -240,7 +247,8 @@ impl Search<'_> {
 }
 
 impl RequestFilter {
-    /// Ids begin with their time, and a tilde sorts after all of them.
+    /// Returns the range of request ids for the filter's times and cursor. Ids begin with their
+    /// time, and `~` sorts after all of them.
     pub(super) fn ids(&self) -> Range<String> {
         let ends = self
             .to
@@ -271,7 +279,8 @@ impl RequestFilter {
         }
     }
 
-    /// Matches the text of a JSON column, because Postgres cannot parse one with an escaped NUL.
+    /// Appends the condition for `cause`. It matches the JSON column as text, because Postgres
+    /// cannot parse JSON with an escaped NUL.
     pub(super) fn push_cause(&self, select: &mut Statement, column: &'static str) {
         if let Some(cause) = &self.cause {
             select.push(" AND (false");
@@ -312,7 +321,7 @@ fn node_of(store: &dyn SqlStore, request_id: &str) -> Result<Option<String>, Sto
     Ok(store.texts(&select)?.pop())
 }
 
-/// Returns the oldest records whose ids are between these two.
+/// Returns up to `limit` records whose ids lie strictly between `after` and `before`, oldest first.
 pub(crate) fn oldest(
     store: &dyn SqlStore,
     after: &str,
@@ -329,7 +338,7 @@ pub(crate) fn oldest(
     store.records(&select)
 }
 
-/// Returns some requests of each period, spread over it.
+/// Returns a sample of the requests of each period, taken evenly from across the period.
 pub(crate) fn sample(
     store: &dyn SqlStore,
     periods: &[Range<Timestamp>],

@@ -18,7 +18,7 @@ pub const CONNECTED_FOR: Duration = Duration::from_secs(25);
 const MESSAGE_BYTES: usize = 500;
 const WORD_BYTES: usize = 32;
 const NAME_BYTES: usize = 128;
-/// The most warnings, conditions and degraded parts that are kept of one report.
+/// The maximum number of warnings, conditions or degraded parts that are kept from one report of a site.
 const LIST_MAX: usize = 10;
 
 /// What a site reported at its last contact.
@@ -27,7 +27,7 @@ pub struct SiteStatus {
     pub name: String,
     pub last_contact: Timestamp,
     pub is_connected: bool,
-    /// In nano-dollars.
+    /// The unspent part of the site's offline allowance, in nano-dollars.
     pub allowance_left: u64,
     pub version: String,
 }
@@ -40,7 +40,7 @@ pub struct Report {
     pub token: TokenId,
     pub version: String,
     pub allowance_left: u64,
-    /// The cost of the new usage records.
+    /// The cost of the new usage records in the report, in nano-dollars.
     pub spent: u64,
     pub health: Option<ReportedHealth>,
 }
@@ -61,7 +61,7 @@ impl Report {
     }
 }
 
-/// Tells the tokens of one site apart.
+/// The first 8 bytes of a token's hash, which distinguish the tokens of one site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TokenId(pub i64);
 
@@ -73,13 +73,13 @@ impl TokenId {
     }
 }
 
-/// What an installation says about itself.
+/// The health of an installation of a site, as it has reported it to the hub.
 #[derive(Clone, Debug, Default)]
 pub struct ReportedHealth {
-    /// The bundle that it serves; 0 if it has none.
+    /// The revision of the bundle that the installation serves; 0 if it has none.
     pub applied_revision: u64,
     pub unsent_records: u64,
-    /// How far its clock is ahead of the hub's.
+    /// How far the installation's clock is ahead of the hub's clock.
     pub clock_offset_ms: i64,
     pub findings: Arc<Findings>,
 }
@@ -90,16 +90,16 @@ pub struct ReportedHealth {
 pub struct Findings {
     pub rejection: Option<Rejection>,
     pub warnings: Vec<String>,
-    /// The reasons of `conditions`.
+    /// The names of the degraded parts, which are the reasons of `conditions`.
     pub degraded: Vec<String>,
     pub missing_leases: u64,
     pub conditions: Vec<SiteCondition>,
 }
 
-/// Something that needs attention, and that only the installation can know.
+/// A problem that needs an operator's attention, and that only the installation itself can detect.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct SiteCondition {
-    /// Its name in the runbook: lowercase letters and underscores.
+    /// The condition's name in the runbook. It has only lowercase letters and underscores.
     pub reason: String,
     pub subject: String,
     pub text: String,
@@ -173,9 +173,9 @@ fn plain_texts(texts: &[String], max_bytes: usize) -> Vec<String> {
 
 #[derive(Debug)]
 pub struct SiteChanges {
-    /// The time of the database.
+    /// The database's time when these changes were read. The next poll continues from it.
     pub until: Timestamp,
-    /// Changes whenever the store may have lost data.
+    /// An id of the database that changes whenever it may have lost data, as in a restore or failover.
     pub store_id: u64,
     pub cells: Vec<(Origin, WireCell)>,
 }
@@ -193,7 +193,7 @@ pub struct InstallationRow {
     pub(crate) findings_hash: Option<i64>,
 }
 
-/// Reverses `SiteScope::origin`.
+/// Returns the installation id that `SiteScope::origin` has encoded in a node key.
 pub fn installation_of(node: NodeKey) -> u64 {
     node.0 as u64
 }

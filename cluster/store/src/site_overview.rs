@@ -5,6 +5,9 @@
 //!
 //! The hub cannot see what an offline installation spends. It knows the allowance that was left at the
 //! last contact and the rate of spending before it, and estimates the rest from these.
+//!
+//! For example, an installation had $10 of a $20 allowance left and spent $1 per hour. After 6 hours offline,
+//! the estimate is $4. That is 20 % of the allowance, so the hub reports `allowance_low`.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use proto::site as wire;
 
 pub use crate::site_contact::{Findings, Rejection, ReportedHealth, SiteCondition, SiteStatus};
 
-/// An allowance or an offline time nears its end once only this part of it is left.
+/// An allowance or an offline time counts as low once at most this percentage of it is left.
 const LOW_PERCENT: u128 = 20;
 const CLOCK_OFFSET_MAX_MS: u64 = 60_000;
 const CENT: u64 = 10_000_000;
@@ -24,16 +27,16 @@ pub(crate) fn is_low(left: u64, whole: u64) -> bool {
     whole > 0 && u128::from(left) * 100 <= u128::from(whole) * LOW_PERCENT
 }
 
-/// One site at one moment.
+/// What the hub knows about one site and its installations at the time `now`.
 #[derive(Clone, Debug, Default)]
 pub struct SiteOverview {
     pub terms: wire::Terms,
     pub now: Timestamp,
-    /// The bundle that the site should serve; `None` if this node does not know it.
+    /// The revision of the bundle that the site should serve; `None` if this node does not know it.
     pub revision: Option<u64>,
     /// True while this node cannot read the contacts from the store.
     pub is_stale: bool,
-    /// The latest contact first.
+    /// The installations of the site, with the most recently seen one first.
     pub installations: Vec<Installation>,
 }
 
@@ -45,11 +48,11 @@ pub struct Installation {
     pub is_expired: bool,
     /// True if the allowance has stayed low for longer than a refill takes.
     pub is_short_of_allowance: bool,
-    /// In nano-dollars, averaged over about a day.
+    /// The installation's spend per hour in nano-dollars, averaged over about a day.
     pub spend_per_hour: u64,
     pub token: TokenState,
     pub health: Option<ReportedHealth>,
-    /// `None` until they have been counted.
+    /// The open leases of the installation. `None` until the hub has counted them.
     pub leases: Option<LeaseSum>,
 }
 
@@ -59,7 +62,8 @@ impl Installation {
         hex_id(self.id)
     }
 
-    /// `None` if it has reported none.
+    /// Returns the revision of the bundle that the installation serves, in hexadecimal. `None` if
+    /// it has reported none.
     #[must_use]
     pub fn applied_revision(&self) -> Option<String> {
         let revision = self.health.as_ref()?.applied_revision;
@@ -67,13 +71,13 @@ impl Installation {
     }
 }
 
-/// The number of an installation or a revision, as people see it.
+/// Formats the id of an installation or a bundle revision as 16 hexadecimal digits, for display.
 #[must_use]
 pub fn hex_id(number: u64) -> String {
     format!("{number:016x}")
 }
 
-/// What has become of the token of an installation's last report.
+/// Whether the token with which an installation last reported is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenState {
     Unknown,
@@ -82,7 +86,7 @@ pub enum TokenState {
     Ended,
 }
 
-/// A number of open leases, and the nano-dollars of them that are not known to be spent.
+/// The number of open leases, and how many of their nano-dollars are not known to be spent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaseSum {
     pub count: u64,
@@ -98,11 +102,11 @@ pub struct BudgetLeases {
     pub periods: Vec<(i64, u64)>,
 }
 
-/// Ordered from best to worst.
+/// The health of an installation or a site. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SiteHealth {
     Healthy,
-    /// It has yet to acknowledge the latest bundle.
+    /// The installation has not yet acknowledged the latest bundle.
     Updating,
     Unknown,
     Degraded,
@@ -146,7 +150,7 @@ pub enum SiteProblem<'a> {
 }
 
 impl<'a> SiteProblem<'a> {
-    /// Its name in the admin API, in metrics and in the runbook.
+    /// Returns the problem's name in the admin API, in metrics and in the runbook.
     #[must_use]
     pub fn reason(&self) -> &'a str {
         match self {
@@ -164,7 +168,7 @@ impl<'a> SiteProblem<'a> {
     }
 }
 
-/// Continues a sentence that begins with the name of the site.
+/// Formats the problem as the rest of a sentence that begins with the name of the site.
 impl fmt::Display for SiteProblem<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -244,7 +248,7 @@ impl SiteOverview {
         }
     }
 
-    /// The worst health of its installations.
+    /// Returns the worst health among the site's installations, or `Unknown` if it has none.
     #[must_use]
     pub fn health(&self) -> SiteHealth {
         let all = self
@@ -270,7 +274,7 @@ impl SiteOverview {
         }
     }
 
-    /// The most urgent problem comes first.
+    /// Returns the problems of an installation, with the most urgent one first.
     #[must_use]
     pub fn problems_of<'a>(&self, installation: &'a Installation) -> Vec<SiteProblem<'a>> {
         let health = installation.health.as_ref();
@@ -289,7 +293,8 @@ impl SiteOverview {
             return problems;
         };
         let findings = &health.findings;
-        // The rejection says more than the condition that follows from it.
+        // A rejected bundle also causes the condition `entities`. That condition is left out,
+        // because the rejection says more.
         let conditions = findings.conditions.iter();
         let conditions = conditions.filter(|it| rejection.is_none() || it.reason != "entities");
         problems.extend(conditions.map(SiteProblem::Condition));
@@ -310,7 +315,7 @@ impl SiteOverview {
         problems
     }
 
-    /// When `offline_for` ends, unless there is another contact.
+    /// Returns when the installation's `offline_for` time ends, if it does not contact the hub again.
     #[must_use]
     pub fn expiry_of(&self, installation: &Installation) -> Timestamp {
         installation
@@ -336,7 +341,8 @@ impl SiteOverview {
         let status = &installation.status;
         let is_spending = installation.spend_per_hour > 0;
         if status.is_connected {
-            // An idle site is meant to get little of a budget that is too small for all.
+            // A low allowance is no problem for an idle site: by design, it gets little of a budget
+            // that is too small for all sites.
             return (installation.is_short_of_allowance && is_spending).then_some(
                 SiteProblem::AllowanceLow {
                     left: NanoUsd(status.allowance_left),
@@ -349,7 +355,7 @@ impl SiteOverview {
         let left = status
             .allowance_left
             .saturating_sub(spent.try_into().unwrap_or(u64::MAX));
-        // More digits than cents would overstate the precision of an estimate.
+        // An estimate is rounded down to whole cents, because more digits would overstate its precision.
         let shown = if is_spending {
             left - left % CENT
         } else {

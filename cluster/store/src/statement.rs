@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::error::StoreError;
 use crate::record::UsageRecord;
 
-/// Runs such statements. Calls block.
+/// A database that runs a [`Statement`]. Its methods block.
 pub trait SqlStore {
     fn dialect(&self) -> SqlDialect;
 
@@ -52,35 +52,37 @@ pub(super) fn json_rows<T: DeserializeOwned>(
     store.texts(select)?.into_iter().map(parse).collect()
 }
 
-/// What the databases spell differently.
+/// The SQL fragments that differ between SQLite and Postgres.
 #[derive(Clone, Copy, Debug)]
 pub struct SqlDialect {
     /// True if the database has the table `usage_gap`. A restore of SQLite keeps all usage.
     pub(super) has_usage_gaps: bool,
-    /// Follows an expression that is the text of a JSON object.
+    /// The suffix that casts a text expression to JSON. Empty if the database needs no cast.
     pub(super) json_cast: &'static str,
     /// The function that makes a JSON array of its arguments.
     pub(super) json_array: &'static str,
-    /// The texts around the right side of a cross join and its conditions. They make the database
-    /// search that side by its index, once for each row of the left one.
+    /// The SQL before and after the right side of a cross join and its conditions. It makes the
+    /// database search that side by its index, once for each row of the left side.
     pub(super) for_each_row: [&'static str; 2],
-    /// `policy::person_of_key` of the column `virtual_key`; empty for other keys.
+    /// The SQL form of `policy::person_of_key` for the column `virtual_key`. It is empty for a key
+    /// without a person.
     pub(super) person: &'static str,
-    /// The function for the smaller of two numbers.
+    /// The name of the SQL function that returns the smaller of two numbers.
     pub(super) least: &'static str,
-    /// The expression of the index `usage_record_by_client_id`.
+    /// The SQL expression for the client's request id. It must match the index `usage_record_by_client_id`.
     pub(super) client_request_id: &'static str,
     /// The column `node` as 32 hexadecimal digits.
     pub(super) node_digits: &'static str,
-    /// The number `saved_nano_usd` in the column `details`.
+    /// The SQL expression that extracts `saved_nano_usd` from the column `details`.
     pub(super) saved: &'static str,
     /// The database's time in Unix milliseconds.
     pub(super) now_ms: &'static str,
-    /// A further assignment for a row of sums whose group changes.
+    /// An additional assignment for an `UPDATE` that changes the group of a row of sums. It keeps
+    /// the row's key unique.
     pub(super) regroup: &'static str,
     /// The columns that identify a row of sums.
     pub(super) summary_key: &'static str,
-    /// The same for `usage_rollup`.
+    /// The columns that identify a row of `usage_rollup`.
     pub(super) rollup_key: &'static str,
     /// The condition for usage records that retention may remove once they are old enough.
     pub(super) is_removable_record: &'static str,
@@ -106,14 +108,14 @@ impl Statement {
         }
     }
 
-    /// Takes only constants, so that no input can become SQL.
+    /// Appends SQL text. It accepts only constants, so that no input can become SQL.
     pub(super) fn push(&mut self, text: &'static str) -> &mut Self {
         self.text.push_str(text);
         self
     }
 
-    /// Adds a value that the database is known to accept, such as one that was read from it. Values are
-    /// numbered in the order of the text, as SQLite does.
+    /// Appends a parameter without sanitizing it, so the database must be known to accept the value, as when
+    /// it was read from there. Parameters are numbered in the order of the text, as SQLite does.
     pub(super) fn push_verbatim(&mut self, value: SqlValue) -> &mut Self {
         self.values.push(value);
         let _ = write!(self.text, "${}", self.values.len());
@@ -121,7 +123,7 @@ impl Statement {
     }
 
     pub(super) fn push_text(&mut self, text: &str) -> &mut Self {
-        // Postgres rejects NUL.
+        // NUL is replaced with U+FFFD, because Postgres rejects it in text.
         self.push_verbatim(SqlValue::Text(text.replace('\0', "\u{fffd}")))
     }
 
@@ -129,7 +131,7 @@ impl Statement {
         self.push_verbatim(SqlValue::Number(super::signed(number)))
     }
 
-    /// Adds `($1, $2)`.
+    /// Appends a list of text parameters in parentheses, such as `($1, $2)`. The list must not be empty.
     pub(super) fn push_list<'a>(&mut self, texts: impl IntoIterator<Item = &'a str>) -> &mut Self {
         for (index, text) in texts.into_iter().enumerate() {
             self.push(if index == 0 { "(" } else { ", " })

@@ -20,7 +20,7 @@ pub struct StoredObjects {
 }
 
 impl StoredObjects {
-    /// Nodes claim their jobs again after this time, before the lease of the jobs ends.
+    /// How often a node must claim its jobs again. It is shorter than the lease of a job.
     pub const CLAIM_EVERY: Duration = crate::record::CLAIM_JOBS_EVERY;
 
     pub fn new(store: Arc<dyn Store>, node: NodeKey) -> Self {
@@ -33,7 +33,8 @@ impl StoredObjects {
         self.store.is_shared()
     }
 
-    /// Reads at most one object for each id: the owner's, or else any other virtual key's.
+    /// Reads at most one stored object for each id. It prefers the object of `owner` to one of
+    /// another virtual key.
     pub fn find(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError> {
         self.store.objects(ids, owner)
     }
@@ -43,8 +44,8 @@ impl StoredObjects {
         self.store.list_objects(query)
     }
 
-    /// Makes this node watch the pending jobs that no living node watches. Returns at most `limit`
-    /// jobs, those that it watches already first.
+    /// Assigns the pending jobs that no live node watches to this node. Returns at most `limit`
+    /// jobs, beginning with the ones that it already watches.
     pub fn claim_jobs(&self, limit: u32) -> Result<Vec<StoredObject>, StoreError> {
         self.store.claim_jobs(self.node, JOB_LEASE, limit)
     }

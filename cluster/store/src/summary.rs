@@ -13,10 +13,10 @@ use policy::Timestamp;
 use crate::record::RequestOutcome;
 use crate::resolution::Resolution;
 
-/// A report groups usage by these.
+/// An attribute of requests by which a report can group or filter usage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum UsageGroup {
-    /// The virtual key.
+    /// Groups by the name of the virtual key.
     Key,
     Team,
     Customer,
@@ -30,31 +30,32 @@ pub enum UsageGroup {
     Person,
     /// The name that the client has asked for. Daily sums do not have it.
     RequestedModel,
-    /// The value of a tag.
+    /// Groups by the value of the tag with this name.
     Tag(String),
 }
 
 impl UsageGroup {
-    /// Returns true for the key and its owners, whose names come from the configuration.
+    /// Returns true for key, team and customer, the groups whose values come from the configuration
+    /// and not from clients.
     #[must_use]
     pub fn is_owner(&self) -> bool {
         matches!(self, Self::Key | Self::Team | Self::Customer)
     }
 }
 
-/// What a report shows.
+/// The periods, groups, filters and order of a usage report.
 #[derive(Clone, Debug)]
 pub struct SummaryQuery {
-    /// Decides which sums still exist.
+    /// The current time, which decides whether the short sums of a period have expired.
     pub now: Timestamp,
-    /// In order, without gaps.
+    /// The periods of the report, in ascending order and without gaps.
     pub periods: Vec<Range<Timestamp>>,
     pub group_by: Vec<UsageGroup>,
-    /// Only usage with these values.
+    /// Usage counts only if it matches all of these pairs of group and value.
     pub only: Vec<(UsageGroup, String)>,
-    /// Only usage with at least one of these values.
+    /// If set, usage counts only if it matches at least one of these pairs of group and value.
     pub any_of: Option<Vec<(UsageGroup, String)>>,
-    /// Maximum number of rows.
+    /// The maximum number of rows of the report, over all periods.
     pub limit: u32,
     pub order: SummaryOrder,
 }
@@ -63,23 +64,23 @@ pub struct SummaryQuery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SummaryOrder {
     HighestCost,
-    /// By the values of the groups. New usage does not change this order, so it suits pages.
+    /// Sorts by the values of the groups. New usage does not change this order, so it suits paging.
     Group {
-        /// The group of the last row of the previous page, which is in the first period.
+        /// The cursor for paging: the group of the previous page's last row. It applies to the first period.
         after: Option<Vec<Option<String>>>,
     },
 }
 
-/// The usage of some periods.
+/// The result of a usage report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageSummary {
-    /// By period, then by [`SummaryQuery::order`].
+    /// The rows of the report, sorted by period and then by [`SummaryQuery::order`].
     pub rows: Vec<SummaryRow>,
-    /// The sum of everything, with [`SummaryOrder::HighestCost`] also of rows beyond the limit.
+    /// The sum of all rows. With [`SummaryOrder::HighestCost`], it also includes the rows beyond the limit.
     pub total: UsageTotals,
     /// True if there are more rows than the limit.
     pub has_more: bool,
-    /// True if the store still adds records that a version without reports has written.
+    /// True while the store is still adding old records, from a version without reports, to its sums.
     pub is_incomplete: bool,
 }
 
@@ -87,29 +88,31 @@ pub struct UsageSummary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SummaryRow {
     pub period: Range<Timestamp>,
-    /// In the order of [`SummaryQuery::group_by`]; `None`: the requests have no such value.
+    /// The values of the row's groups, in the order of [`SummaryQuery::group_by`]. `None` if the
+    /// requests have no such value.
     pub group: Vec<Option<String>>,
     pub totals: UsageTotals,
 }
 
-/// Sums over requests.
+/// The counts, tokens, cost and times of a set of requests, added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UsageTotals {
     pub requests: u64,
-    /// Failed by a fault of the provider or the gateway.
+    /// The number of requests that failed by a fault of the provider or the gateway.
     pub failed: u64,
-    /// Tokens of prompts, without those of the next two.
+    /// The tokens of prompts, without those that were read from or written to the provider's cache.
     pub input_tokens: u64,
     pub cache_read_tokens: u64,
     pub cache_write_tokens: u64,
     pub output_tokens: u64,
     pub cost_nano_usd: u64,
-    /// The time of all requests together.
+    /// The sum of the durations of all requests.
     pub duration_ms: u64,
-    /// Requests whose response began, and the time until then of all of them together.
+    /// The number of requests whose response began. `first_byte_ms` is the sum of their times to
+    /// the first byte.
     pub answered: u64,
     pub first_byte_ms: u64,
-    /// Responses from the gateway's cache, and what their originals have cost.
+    /// The number of responses from the gateway's cache. `saved_nano_usd` is what their originals cost.
     pub cache_hits: u64,
     pub saved_nano_usd: u64,
     /// The part of the cost that is in records with an estimate.
@@ -124,21 +127,22 @@ pub(super) struct RowCounter<'a> {
     query: &'a SummaryQuery,
     sink: RowSink<'a>,
     left: u32,
-    /// It has no rows.
+    /// The total and the flags of the report. Its `rows` stay empty, because they go to the sink.
     pub(super) summary: UsageSummary,
 }
 
-/// Larger amounts of a record are cut, so that a sum always fits.
+/// The cap on each token count and duration of a record in the sums, so that a sum cannot overflow.
 pub(super) const MOST: u64 = 1_000_000_000_000;
-/// The same for costs in nano-dollars.
+/// The cap on the cost of a record in the sums, in nano-dollars, so that a sum cannot overflow.
 pub(super) const MOST_COST: u64 = MOST * 1_000;
 
 pub(super) const SUMMARY_TABLES: [&str; 3] = ["usage_summary", "cache_summary", "estimate_summary"];
 
-/// The part of [`SUMS`] that each of those tables has.
+/// For each of [`SUMMARY_TABLES`], the range of the columns in [`SUMS`] that it has.
 pub(super) const TABLE_SUMS: [Range<usize>; 3] = [0..10, 10..12, 12..13];
 
-/// The index of the period, the values of the groups, and the sums.
+/// One row of a report as the database returns it: the index of the period, the values of the
+/// groups, and the sums.
 pub(super) type SummaryColumns = (usize, Vec<String>, UsageTotals);
 
 /// Selects the time from which the rollups have exactly the records that exist.
@@ -164,7 +168,8 @@ const SUMS: [&str; UsageTotals::COLUMNS] = [
 ];
 
 impl SummaryQuery {
-    /// Returns the statement for up to `limit` rows of the periods with these indexes, and one more.
+    /// Returns the statement that selects the rows of the periods with these indexes. It selects
+    /// one row more than `limit`, to detect whether more exist.
     pub(super) fn rows_of(
         &self,
         periods: Range<usize>,
@@ -189,7 +194,7 @@ impl SummaryQuery {
             SummaryOrder::HighestCost => ", sum(cost_nano_usd) DESC, sum(requests) DESC",
             SummaryOrder::Group { .. } => "",
         };
-        // Reports omit groups without usage, so these must not count against the limit.
+        // Groups without usage are filtered in SQL, so that they do not count against the limit.
         let has_usage = SUMS.map(|column| format!("sum({column}) > 0")).join(" OR ");
         let _ = write!(
             statement.text,
@@ -208,7 +213,8 @@ impl SummaryQuery {
             .map_or(Timestamp(0), |first| first.start);
         let all = begin..self.periods.last().map_or(begin, |last| last.end);
         let mut query = self.clone();
-        // From then on all kinds of sums agree, so those with the fewest rows can serve.
+        // From `rollups_from` on, all kinds of sums agree. Without groups, the total can then use
+        // the kind with the fewest rows.
         if begin >= rollups_from {
             query.group_by.clear();
         }
@@ -217,7 +223,8 @@ impl SummaryQuery {
     }
 }
 
-/// Returns the statements that select one kind of sums, or else the records, with the same columns.
+/// Returns the `SELECT`s that read one kind of sums, or the usage records if `sums` is `None`. All
+/// have the same columns.
 fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
     let Some(sums) = sums else {
         return vec![select_records(dialect)];
@@ -351,7 +358,8 @@ impl Statement {
         query: Option<&SummaryQuery>,
         dialect: SqlDialect,
     ) {
-        // Numbers are part of the text, because there can be more than a statement has parameters.
+        // The ranges are written as literals, because there can be more of them than a statement
+        // may have parameters.
         let row = |(period, range): &(usize, Range<u64>)| {
             let [start, end] = [range.start, range.end].map(super::signed);
             format!("({period}, {start}, {end})")
@@ -397,7 +405,8 @@ impl Statement {
             if ranges.is_empty() {
                 continue;
             }
-            // Only records have indexes that a filter can use.
+            // Filters go into the subquery only for usage records, because the sums have no index
+            // that a filter can use.
             let filters = sums.is_none().then_some(query);
             for source in select_usage(sums, dialect) {
                 self.push(before)
@@ -437,7 +446,7 @@ impl Statement {
         }
     }
 
-    /// Adds the condition that one of the groups has its value.
+    /// Appends the condition that a row matches at least one of these pairs of group and value.
     pub(super) fn push_any_of(&mut self, filters: &[(UsageGroup, String)], dialect: SqlDialect) {
         self.push(" AND (");
         // One list for each group, because SQLite limits the depth of an expression.
@@ -454,7 +463,7 @@ impl Statement {
 impl UsageTotals {
     pub(super) const COLUMNS: usize = 13;
 
-    /// Reads the columns by their index in [`SUMS`].
+    /// Builds the totals from a function that reads a column by its index in [`SUMS`].
     pub(super) fn from_columns<E>(column: impl Fn(usize) -> Result<u64, E>) -> Result<Self, E> {
         Ok(Self {
             requests: column(0)?,

@@ -21,20 +21,22 @@ use crate::record::RequestOutcome;
 const ACTION: &str = "count recent requests";
 /// Requests that began this long before a period are not read.
 const LOOKBACK_MS: u64 = 120_000;
-/// Bounds the work of one read. With more records, the period is shortened.
+/// The maximum number of usage records that one read counts. With more records, the period is shortened.
 const RECORDS_MAX: u64 = 200_000;
-/// The most counts of refusals that are read at once.
+/// The maximum number of rows of refusal counts that one statement reads.
 const REFUSAL_ROWS_MAX: u64 = 50_000;
 
 /// The requests that ended in a period.
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
-    /// The latest part of the requested period, if that has too many requests.
+    /// The period that the rows cover. If the requested period has too many requests, this is only
+    /// its latest part.
     pub period: Range<Timestamp>,
     pub rows: Vec<TrafficRow>,
 }
 
-/// Requests that ended alike. Empty texts stand for none.
+/// The number of requests with the same key, model, provider, rule and result. A missing value is
+/// an empty string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrafficRow {
     pub key: String,
@@ -44,7 +46,7 @@ pub struct TrafficRow {
     pub provider: String,
     /// The model of the last attempt.
     pub served_model: String,
-    /// The routing rule that decided.
+    /// The routing rule that selected the target.
     pub rule: String,
     pub result: TrafficResult,
     pub requests: u64,
@@ -54,16 +56,16 @@ pub struct TrafficRow {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TrafficResult {
     Served,
-    /// With the status that the client received.
+    /// The request failed with this HTTP status for the client.
     Failed(u16),
-    /// With the cause, as in `tyr_refusals_total`. It begins with `own_` if a limit of the key itself
-    /// has refused.
+    /// The request was refused with this cause, as in `tyr_refusals_total`. The cause begins with
+    /// `own_` if a limit of the key itself refused it.
     Refused(String),
 }
 
 /// Returns the cause of [`TrafficResult::Refused`] for a refusal by this limit.
 pub(crate) fn cause_at(cause: &'static str, limit: Option<&str>) -> &'static str {
-    // Also the prefix of a key's limits at a provider.
+    // The prefix `virtual_key` also matches the limits that a key has per provider.
     if !limit.is_some_and(|limit| limit.starts_with("virtual_key")) {
         return cause;
     }
@@ -86,7 +88,8 @@ pub(crate) fn read(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Tr
         .push_number(RECORDS_MAX);
     if let Some(oldest_ms) = store.number(&oldest)? {
         ids.start = first_request_id(Timestamp(oldest_ms));
-        // The first half is the lookback.
+        // Only the second half of the time that was read counts. The first half is read for
+        // requests that end in the second.
         let middle = Timestamp(oldest_ms.midpoint(period.end.0));
         period.start = period.start.max(middle);
     }
@@ -115,7 +118,8 @@ fn admitted(
     select
         // Records with a suffix are abandoned attempts and later results.
         .push(" AND request_id NOT LIKE '%.%'")
-        // A change can make providers reject requests, so those count as failures here.
+        // Requests that a provider rejected count as failures here, because a change of the
+        // configuration can cause them.
         .push(" AND outcome NOT IN ('refused', 'cancelled') AND end_reason <> 'shutdown'")
         .push(" GROUP BY virtual_key, model_requested, provider, model_served, rule, outcome, status");
     let rows: Vec<(_, _, _, _, _, String, u16, _)> = json_rows(store, &select, ACTION)?;
@@ -137,7 +141,8 @@ fn admitted(
     Ok(rows.collect())
 }
 
-/// Counts only whole seconds, so that no refusal after a change counts for the time before it.
+/// Counts the refusals in a period by key and cause. Only seconds that lie wholly in the period
+/// count, so that a refusal after a change is never counted before it.
 fn refused(store: &dyn SqlStore, period: &Range<Timestamp>) -> Result<Vec<TrafficRow>, StoreError> {
     let mut select = select_array(store);
     select

@@ -21,7 +21,8 @@ use crate::{
     UsageQuery, UsageSummary, first_request_id, refusals,
 };
 
-/// The records that a search looks at in one statement, and its time for one page.
+/// The number of usage records that one statement of a search examines. `SEARCH_FOR` bounds the
+/// time for a page.
 const SEARCH_WINDOW: u64 = 10_000;
 const SEARCH_FOR: Duration = Duration::from_millis(400);
 
@@ -31,7 +32,8 @@ const DAY_PAGE: u32 = 2_000;
 /// Maximum time for adding up a day.
 const DAY_FOR: Duration = Duration::from_secs(20);
 
-/// How long before a day requests are read that may end in it.
+/// When a day is added up, requests that began up to this long before it are read too, because they
+/// may end in it.
 const BEFORE_MS: u64 = 3_600_000;
 
 /// Reads usage records from the store. Calls block: not for threads that serve requests.
@@ -55,21 +57,21 @@ pub struct DailyTokens {
     pub at_midnight: TokenCounts,
 }
 
-/// Numbers of tokens.
+/// The input, cached and output tokens of some requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TokenCounts {
     /// All tokens of prompts.
     pub input: u64,
     /// Tokens of prompts that the provider read from its cache; included in `input`.
     pub cached: u64,
-    /// All tokens of answers.
+    /// All tokens of responses, including reasoning.
     pub output: u64,
 }
 
-/// The usage of one day.
+/// The tokens of one UTC day, for a comparison with the providers' own reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DailyUsage {
-    /// By provider and model.
+    /// The tokens of the day, by provider and model.
     pub models: BTreeMap<(String, String), DailyTokens>,
     /// False if there are too many records to add up, or if retention has removed some.
     pub complete: bool,
@@ -98,7 +100,8 @@ impl UsageLog {
         self.store.recent_usage(UsageQuery { limit, older_than })
     }
 
-    /// Searches for a short time. So a page may be short or empty, and still have a `next`.
+    /// Searches for one page of requests, within a time limit. The page may therefore be short or
+    /// empty, and still have a `next`.
     pub fn search(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, StoreError> {
         Search {
             store: self.sql()?,
@@ -115,7 +118,8 @@ impl UsageLog {
         key_usage::read(self.sql()?, query)
     }
 
-    /// Reads the next records of a period, oldest first. `after` is the id of the previous one.
+    /// Reads the next page of the records of a period, oldest first. `after` is the id of the last
+    /// record already read.
     pub fn oldest(
         &self,
         period: &Range<Timestamp>,
@@ -158,7 +162,7 @@ impl UsageLog {
             .ok_or_else(|| StoreError::failed("search requests", unsupported()))
     }
 
-    /// Returns the number of records.
+    /// Returns the number of usage records in the store.
     pub fn count(&self) -> Result<u64, StoreError> {
         self.store.usage_count()
     }
@@ -182,12 +186,14 @@ impl UsageLog {
         self.store.summarise_into(query, sink)
     }
 
-    /// Counts the refusals of a report; `None` if they are not counted by one of its filters.
+    /// Counts the refusals for a report. Returns `None` if the query filters by something other
+    /// than key, team or customer.
     pub fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, StoreError> {
         refusal_summary::read(self.sql()?, query)
     }
 
-    /// Returns what retention has left of the usage of a report. Call it after reading that usage.
+    /// Returns whether retention or a restore has removed usage that a report needs. Call it after
+    /// reading the report.
     pub fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, StoreError> {
         coverage::of_report(self.sql()?, query)
     }
@@ -265,7 +271,7 @@ impl DailyTokens {
 }
 
 impl TokenCounts {
-    /// Adds other tokens.
+    /// Adds the counts of `other`, saturating at `u64::MAX`.
     pub fn add(&mut self, other: Self) {
         self.input = self.input.saturating_add(other.input);
         self.cached = self.cached.saturating_add(other.cached);

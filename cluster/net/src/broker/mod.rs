@@ -27,17 +27,18 @@ use crate::transport::broker_network::{MESSAGE_BYTES, PING};
 use crate::transport::connection_limiter::ConnectionLimiter;
 use crate::transport::network::{Connection, ServedConnection};
 
-/// Most streams of one node: its attachment, and a few for each other node.
+/// The maximum number of HTTP/2 streams of one node: one for its attachment, and a few for each peer.
 const STREAMS: u32 = 4_096;
 
-/// HTTP/2 flow control window of a stream. What a slow node does not read stays with the sender.
+/// The HTTP/2 flow control window of a stream, in bytes. Data that a slow node does not read stays
+/// with the sender.
 const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// How often the list of nodes is sent again, in case a full queue lost one.
+/// How often the broker resends the list of attached nodes, in case a full queue has dropped an update.
 const ROSTER: Duration = Duration::from_secs(10);
 
-/// Timeout of a TLS handshake, and most of them at a time.
+/// The timeout of a TLS handshake. `HANDSHAKES` bounds how many run at once.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 const HANDSHAKES: usize = 1_024;
 
@@ -45,9 +46,9 @@ const HANDSHAKES: usize = 1_024;
 #[derive(Clone)]
 pub struct BrokerConfig {
     pub listen: SocketAddr,
-    /// What nodes authenticate with.
+    /// The shared secret with which nodes authenticate to the broker.
     pub token: String,
-    /// The certificate chain and its key as PEM files. `None` if the platform ends TLS.
+    /// The PEM files of the certificate chain and its key. `None` if the platform terminates TLS.
     pub tls: Option<(PathBuf, PathBuf)>,
 }
 
@@ -68,7 +69,7 @@ pub enum BrokerError {
     Server(#[from] tonic::transport::Error),
 }
 
-/// Omits the token.
+/// Leaves the token out of the debug output, because it is a secret.
 impl std::fmt::Debug for BrokerConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BrokerConfig")
@@ -121,7 +122,7 @@ pub async fn serve_broker(
         result = serving => Ok(result?),
         () = accept(listener, tls, accepted) => Ok(()),
         () = repeat_rosters(&relay) => Ok(()),
-        // Streams never end by themselves, so they are not waited for. The nodes attach again.
+        // The broker does not wait for open streams, because they never end by themselves. Nodes reconnect.
         () = stopped => Ok(()),
     }
 }
@@ -170,7 +171,7 @@ async fn accept(
                         match timeout(HANDSHAKE, shaken).await {
                             Ok(Ok(stream)) => {
                                 let served = ServedConnection { stream, peer: () };
-                                // Fails only if the server has stopped.
+                                // The send fails only if the gRPC server has stopped.
                                 let _ = accepted.send(Ok(served)).await;
                             }
                             Ok(Err(error)) => tracing::debug!(%from, %error, "TLS handshake failed"),

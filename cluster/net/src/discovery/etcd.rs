@@ -19,7 +19,7 @@ use super::{Candidates, DiscoveryError, EtcdConfig, Registration};
 const LEASE: Duration = Duration::from_secs(30);
 const RENEW: Duration = Duration::from_secs(10);
 
-/// Longest silence of a watch. Then it is opened again, in case the connection is dead.
+/// How long a watch may be silent before it is reopened, in case its connection is dead.
 const SILENCE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Deserialize)]
@@ -40,7 +40,7 @@ struct Renewal {
 
 #[derive(Debug, Deserialize)]
 struct Remaining {
-    /// Absent if the lease has expired.
+    /// The remaining seconds of the lease. etcd omits the field if the lease has expired.
     #[serde(rename = "TTL")]
     ttl: Option<String>,
 }
@@ -186,7 +186,8 @@ async fn follow(
         let mut events = client
             .lines(Method::POST, &uri, watch.to_string().into())
             .await?;
-        // The first message confirms the watch. Whatever comes next, the keys are read again.
+        // The first message only confirms the watch. After the next event or a timeout, the loop
+        // reads all keys again.
         let _: Option<Value> = events.next(SILENCE).await?;
         let _: Option<Value> = events.next(SILENCE).await?;
     }

@@ -11,7 +11,7 @@ use cluster_core::{Core, CoreConfig};
 use super::MeshParts;
 use super::endpoints::Endpoints;
 
-/// `logged`: the cells of the cell log.
+/// Creates the core and restores the saved state into it. `logged` has the cells from the cell log.
 pub(super) fn new_core(
     parts: &MeshParts,
     endpoints: &Endpoints,
@@ -76,6 +76,6 @@ fn configured_nodes(config: &ClusterConfig) -> u64 {
         address.map_or(true, |address| !own.contains(&address))
     };
     let others = config.peers.iter().filter(is_other).count() as u64;
-    // Discovery finds at least one, or tells that there is none.
+    // Discovery counts as one more node until its first reply shows how many there are.
     1 + others + u64::from(config.discovers())
 }

@@ -42,17 +42,17 @@ use crate::handover_log::HandoverLog;
 /// Longest interval between two published views.
 const VIEW_EVERY: Duration = Duration::from_millis(100);
 
-/// Shortest interval between two published views, used while the state changes.
+/// The shortest interval between two published views, which applies while the cluster's state is changing.
 const NEWS_EVERY: Duration = Duration::from_millis(20);
 
 /// Time for the last messages to be sent after the node has left.
 const GOODBYE: Duration = Duration::from_millis(300);
 
-/// Most concurrent background tasks besides links, such as exchanges and port probes. Further ones
-/// fail at once.
+/// The maximum number of concurrent background tasks, such as exchanges and port probes. Links do
+/// not count. Further exchanges and probes fail at once.
 const MAX_BACKGROUND_TASKS: usize = 256;
 
-/// The state of the loop.
+/// The core of this node, together with the sockets, links and tasks that execute its effects.
 pub(super) struct EventLoop {
     core: Core,
     clock: Arc<ClusterClock>,
@@ -62,7 +62,8 @@ pub(super) struct EventLoop {
     claims: ClaimDriver,
     leases: LeaseDriver,
     handover_log: HandoverLog,
-    /// `None` during a read, and after the last one.
+    /// Reads the handover log of the previous process. `None` while a read is running, and after
+    /// the final read.
     handover_reader: Option<HandoverReader>,
     entities: EntityLog,
     /// The revision of the entity log that was last reported to the core.
@@ -80,7 +81,7 @@ pub(super) struct EventLoop {
     questions: u64,
     diagnoses: BTreeMap<u64, SyncSender<Diagnosis>>,
     diagnosed: u64,
-    /// Inputs from the driver itself, for the next tick.
+    /// Inputs that the driver has produced itself. They reach the core at the next tick.
     pending: VecDeque<Input>,
     published_at: Duration,
     view_changed: bool,
@@ -95,7 +96,8 @@ pub(super) async fn begin(
     sockets: Option<Sockets>,
 ) -> io::Result<(EventLoop, EventSources)> {
     let (parts, sealer) = (mesh.parts, mesh.sealer);
-    // Not earlier: a previous process writes its log until it has released the sockets.
+    // The cell log is opened only here, because a previous process writes to its log until it has
+    // released the sockets.
     let (cell_log_writer, logged) =
         CellLogWriter::open(CellLog::new(&parts.data_dir, parts.me)).await;
     let (config, traffic) = (&parts.config, TrafficCounters::default());
@@ -198,13 +200,14 @@ impl EventLoop {
             return Ok(self.store_worker);
         }
         let (mut writer, store_worker) = self.into_handover_writer();
-        // The new process waits for the sockets, so it finds this.
+        // The new process waits for the sockets before it starts, so it finds what is written
+        // before they close.
         writer.write().await;
         Box::pin(writer.run(&store_worker, sources.close(), stopped)).await;
         Ok(store_worker)
     }
 
-    /// Closes the links and the outputs.
+    /// Drops the links and outputs of the event loop, and keeps only what a handover needs.
     fn into_handover_writer(self) -> (HandoverWriter, StoreWorker) {
         let writer = HandoverWriter::new(self.core, self.clock, self.handover_log, self.leases);
         (writer, self.store_worker)
@@ -225,7 +228,8 @@ impl EventLoop {
             Some(event) = self.link_events.recv() => self.on_link_event(event),
             input = self.leases.next() => self.apply_input_quietly(Input::Lease(input)),
             Some(input) = self.claims.next() => self.apply_input_quietly(Input::Claim(input)),
-            // Everything that is ready comes first, so the busier the node, the larger its batches.
+            // Yielding lets all ready events run before claims are flushed, so a busier node sends
+            // larger batches.
             () = tokio::task::yield_now(), if self.core.has_claims_to_flush() => {
                 self.apply_input_quietly(Input::Claim(ClaimInput::Flush));
             }
@@ -331,7 +335,8 @@ impl EventLoop {
             BackgroundResult::Done
         });
         if self.seeds.discovers() {
-            // Nodes that are no longer found are forgotten by time.
+            // Recompute the seeds periodically, because a node that discovery no longer lists
+            // counts only for a while.
             self.update_seeds();
         }
         if let Some(looking) = self.seeds.start_lookup() {
@@ -341,7 +346,7 @@ impl EventLoop {
     }
 
     fn on_exchange_request(&mut self, ExchangeRequest { content, answer }: ExchangeRequest) {
-        // Removes requests whose peer has timed out.
+        // Forget the exchanges whose peer has given up waiting for the response.
         self.pending_exchanges
             .retain(|_, answer| !answer.is_closed());
         self.questions += 1;
@@ -429,7 +434,7 @@ impl EventLoop {
         }
     }
 
-    /// Passes the addresses to join through to the core.
+    /// Passes the seed addresses and the expected number of nodes to the core.
     fn update_seeds(&mut self) {
         let seeds = self.seeds.resolved(self.now().mono);
         let nodes = seeds.nodes;
@@ -439,7 +444,7 @@ impl EventLoop {
         }
     }
 
-    /// Executes the effects of the core.
+    /// Performs the I/O that the core has requested since the last call.
     fn execute_effects(&mut self, sources: &EventSources) {
         for effect in self.core.take_effects() {
             match effect {
@@ -495,7 +500,7 @@ impl EventLoop {
                 Effect::Fatal(reason) => (self.fatal)(reason),
                 Effect::Diagnosed { id, diagnosis } => {
                     if let Some(found) = self.diagnoses.get(&id) {
-                        // The receiver may be closed or full.
+                        // The finding is dropped if the caller of the diagnosis has gone or does not read.
                         let _ = found.try_send(diagnosis);
                     }
                 }

@@ -11,7 +11,7 @@ use cluster_core::origin::NodeKey;
 
 const FILE: &str = "known-nodes.json";
 
-/// The keys are in hexadecimal digits.
+/// The gossip address of each known node, by its node key in hexadecimal digits.
 type Contents = BTreeMap<String, Option<SocketAddr>>;
 
 /// Returns no nodes if the file is missing or damaged.

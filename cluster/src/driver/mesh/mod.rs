@@ -45,14 +45,14 @@ use crate::status::NodeStatus;
 /// How often the driver retries to bind addresses that the previous process still uses.
 const BIND_EVERY: Duration = Duration::from_millis(100);
 
-/// The parts of a driver.
+/// Everything that the cluster driver needs from the rest of the node.
 #[derive(Debug)]
 pub(crate) struct MeshParts {
     pub(crate) config: ClusterConfig,
     pub(crate) me: Origin,
     pub(crate) keys: ClusterKeys,
     pub(crate) counters: Arc<CounterTable>,
-    /// The node's own clock.
+    /// The machine's clock, corrected by the offset that the cluster agrees on.
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) entities: EntityLog,
     pub(crate) data_dir: PathBuf,
@@ -65,13 +65,14 @@ pub(crate) struct MeshParts {
     pub(crate) predecessor: Option<Origin>,
     /// True if the node has no state and must not serve before another node has sent its own.
     pub(crate) starts_empty: bool,
-    /// How far the node's own clock is ahead of that of the store.
+    /// How far the machine's clock is ahead of the store's clock.
     pub(crate) ahead_of_store: std::time::Duration,
-    /// The time that has passed according to the store, less that of the node's own clock.
+    /// The least offset to add to the machine's clock so that it is not behind the store's time.
+    /// `None` if the store's time is unknown.
     pub(crate) least_offset_ms: Option<i64>,
 }
 
-/// A driver that is ready to run.
+/// A cluster driver that is set up, but does not communicate until `run` is called.
 #[derive(Debug)]
 pub(crate) struct Mesh {
     parts: MeshParts,
@@ -83,7 +84,8 @@ pub(crate) struct Mesh {
     outputs: DriverOutputs,
 }
 
-/// The outputs for the rest of the process. Closed when the driver ends for any reason.
+/// The view and the events that the driver provides to the rest of the process. Dropping this
+/// closes both, however the driver ends.
 #[derive(Debug)]
 struct DriverOutputs {
     view_publisher: Arc<ViewPublisher>,
@@ -97,7 +99,7 @@ pub(crate) fn keys_of(config: &ClusterConfig) -> Result<ClusterKeys, ClusterErro
         config.gossip_advertise,
         config.grpc_bind,
     ];
-    // Through brokers the traffic leaves this machine.
+    // Traffic through a broker leaves this machine, so a broker counts as a non-loopback address.
     let brokers = config.brokers.iter().map(|_| Ipv4Addr::UNSPECIFIED.into());
     let peers = config.peers.iter().map(|peer| address_of(peer));
     let addresses: Vec<_> = addresses
@@ -113,7 +115,7 @@ pub(crate) fn keys_of(config: &ClusterConfig) -> Result<ClusterKeys, ClusterErro
     })
 }
 
-/// Binds the addresses. `None` if the previous process still uses them.
+/// Binds the gossip and gRPC addresses. Returns `None` if the previous process still uses them.
 fn bind(parts: &MeshParts) -> Result<Option<Sockets>, ClusterError> {
     let config = &parts.config;
     match Sockets::bind(config.gossip_bind, config.grpc_bind) {

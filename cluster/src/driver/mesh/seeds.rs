@@ -1,12 +1,13 @@
-//! The addresses to join through: the configured `peers` and the discovered nodes. Also counts the
-//! nodes that there should be.
+//! Collects the seeds, the addresses through which a node joins its cluster: the configured `peers`
+//! and the discovered nodes. Also estimates how many nodes the cluster should have.
 //!
-//! Names are resolved periodically, so that the node finds peers whose addresses change. If a
-//! lookup fails, the last result stays valid. A name that was never resolved counts as one other
-//! node.
+//! Names are resolved periodically, so that the node finds peers whose addresses change. If a lookup fails,
+//! the last result stays valid. A name that was never resolved counts as one other node.
 //!
-//! Addresses are not nodes: a node may have one in each address family, and a registry may still list a
-//! pod whose process has ended.
+//! Addresses are not nodes: a node may have one in each address family, and a registry may still
+//! list a pod whose process has ended. For example, discovery returns three IPv4 and three IPv6
+//! addresses, among them this node's own IPv4 address. Each family then stands for two other nodes,
+//! so the cluster should have three nodes, not six.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,21 +26,22 @@ pub(super) struct Seeds {
     own: OwnAddresses,
     /// The result of the last successful lookup of each peer.
     known: BTreeMap<String, Vec<SocketAddr>>,
-    /// True while a lookup is in progress.
+    /// True while a DNS lookup of the peers is in progress.
     looking: bool,
     discovers: bool,
-    /// `None` until the first reply of discovery.
+    /// The addresses that discovery has returned last. `None` until its first reply.
     discovered: Found,
     /// Discovered addresses at which no process listens.
     closed: BTreeSet<SocketAddr>,
     /// Since when discovery has returned no node of this cluster.
     missing_since: Option<Duration>,
     has_warned: bool,
-    /// The number of other nodes.
+    /// The highest recent number of other nodes, so that a short gap in discovery does not shrink
+    /// the cluster.
     most_others: RecentMaximum,
 }
 
-/// The largest value of the last one to two periods.
+/// Tracks the largest value that was seen in the current period and in the one before it.
 #[derive(Debug)]
 struct RecentMaximum {
     period: Duration,
@@ -58,7 +60,7 @@ pub(super) struct OwnAddresses {
 /// The addresses of each of `peers`, in their order. `None` if a name cannot be resolved.
 pub(super) type LookupResults = Vec<Option<Vec<SocketAddr>>>;
 
-/// The combined result for all `peers`.
+/// The addresses of all configured and discovered peers, and the size of the cluster that they imply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ResolvedPeers {
     /// Addresses of other nodes.
@@ -112,7 +114,8 @@ impl Seeds {
         self.discovered = found;
     }
 
-    /// Records whether an address has refused a connection. Returns true if that changes the nodes.
+    /// Records whether an address has refused a connection. Returns true if that changes which
+    /// discovered addresses count as nodes.
     pub(super) fn note_port(&mut self, address: SocketAddr, is_closed: bool) -> bool {
         if !is_closed {
             return self.closed.remove(&address);
@@ -182,7 +185,7 @@ impl Seeds {
         Some(look_up(self.peers.clone()))
     }
 
-    /// Merges the results of a lookup.
+    /// Stores the addresses that a lookup has found. A peer whose lookup failed keeps its previous addresses.
     pub(super) fn take(&mut self, found: LookupResults) {
         self.looking = false;
         for (peer, found) in self.peers.iter().zip(found) {
@@ -207,7 +210,7 @@ impl Seeds {
         resolved
     }
 
-    /// Returns the current addresses.
+    /// Returns the current seed addresses, and updates the expected number of nodes.
     pub(super) fn resolved(&mut self, now: Duration) -> ResolvedPeers {
         let mut resolved = self.addresses();
         // A name that cannot be resolved now may still stand for a node.
@@ -228,7 +231,7 @@ impl RecentMaximum {
         }
     }
 
-    /// Corrects values that were too large.
+    /// Lowers the recorded maximum, after some of the counted addresses have turned out not to be nodes.
     fn lower(&mut self, by: u64) {
         self.current = self.current.saturating_sub(by);
         self.previous = self.previous.saturating_sub(by);
@@ -259,7 +262,8 @@ async fn look_up(peers: Vec<String>) -> LookupResults {
     found
 }
 
-/// Combines the names and the addresses of each one.
+/// Merges the addresses of all peer names into one sorted list without this node, and counts the
+/// names that have no address.
 fn made_of(
     named: impl Iterator<Item = (String, Vec<SocketAddr>)>,
     own: OwnAddresses,

@@ -35,14 +35,14 @@ const LINE_BYTES: u64 = 64 * 1024 * 1024;
 /// Number of lines below which the file is not compacted.
 const SMALL: u64 = 1_024;
 
-/// The file of one `data_dir`. Calls block on the disk.
+/// The last-good file of one `data_dir`. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct LastGoodFile {
     folder: PathBuf,
     lines: Mutex<Lines>,
 }
 
-/// The number of lines, as far as this process knows.
+/// The number of lines in the last-good file as far as this process knows, which decides when to compact it.
 #[derive(Debug, Default)]
 struct Lines {
     all: u64,
@@ -50,10 +50,10 @@ struct Lines {
     live: u64,
 }
 
-/// The contents of the file.
+/// The entities and pending revocations that the lines of the last-good file add up to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LastGoodContents {
-    /// By kind and name, including tombstones.
+    /// The newest state of each entity, by kind and name. Deleted entities are included as tombstones.
     pub(crate) entities: BTreeMap<(String, String), Entity>,
     /// `entities` is complete up to this revision.
     pub(crate) seen: u64,
@@ -92,7 +92,8 @@ impl LastGoodFile {
         Ok(contents.pending)
     }
 
-    /// Makes the revocations that `stored` lacks pending again, because the store has lost them.
+    /// Marks revocations as pending again if the file has them and `stored` does not, because the
+    /// store has lost them.
     pub(crate) fn requeue_lost_revocations(&self, stored: &[Entity]) -> io::Result<()> {
         let _lock = self.lock()?;
         let mut known = LastGoodContents::default();
@@ -157,7 +158,7 @@ impl LastGoodFile {
         if count.all >= SMALL && count.all / 2 >= count.live {
             count.live = self.compact().unwrap_or_else(|error| {
                 tracing::warn!(%error, file = FILE, "cannot compact the local copy");
-                // The appended lines are durable anyway. Retried when the file has doubled.
+                // The append has succeeded anyway. Compaction is tried again when the file has doubled.
                 count.all
             });
             count.all = count.live;
@@ -201,7 +202,7 @@ impl LastGoodFile {
         Ok(contents)
     }
 
-    /// Parses no entities, because there may be a million.
+    /// Reads the file but skips the lines of entities, because there may be a million of them.
     fn without_entities(&self) -> io::Result<LastGoodContents> {
         let mut contents = LastGoodContents::default();
         let is_wanted = |line: &[u8]| !line::is_entity(line);
@@ -253,7 +254,7 @@ impl LastGoodFile {
         let len = whole_lines(&mut file)?;
         file.set_len(len)?;
         if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_data()) {
-            // If this fails too, the next append truncates a torn line; complete ones are valid.
+            // If this truncation fails too, the next append removes the torn line. Complete lines are valid.
             let _ = file.set_len(len);
             return Err(error);
         }
@@ -329,7 +330,8 @@ impl LastGoodContents {
                 }
             }
             LastGoodLine::Seen { revision } => {
-                // The marker may be damaged, and earlier versions write none.
+                // A `Seen` line also commits, because the `Commit` line may be damaged, and earlier
+                // versions write none.
                 self.commit();
                 self.seen = self.seen.max(revision);
             }

@@ -20,7 +20,7 @@ use crate::{
 /// The clock of this store, which does not advance.
 const OWN_CLOCK: Timestamp = Timestamp(1_900_000_000_000);
 
-/// A leader lease.
+/// The lease of a leader task: its fencing term, its holder and its expiry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Term {
     number: u64,

@@ -37,45 +37,45 @@ struct Tables {
     usage: BTreeMap<String, UsageRecord>,
     /// Request ids with their origins, in the order of arrival.
     order: Vec<(String, Origin)>,
-    /// By counter, epoch and origin.
+    /// The counter cells, by counter, epoch and origin.
     cells: BTreeMap<(String, i64, Origin), Kept>,
     heartbeats: BTreeMap<NodeKey, (HeartbeatRow, Instant)>,
-    /// By scope and task, as are outcomes.
+    /// The leases of leader tasks, by scope and task. `outcomes` has the same keys.
     terms: BTreeMap<(String, String), Term>,
     outcomes: BTreeMap<(String, String), Outcome>,
-    /// By counter and epoch.
+    /// The totals of closed periods, by counter and epoch.
     sealed: BTreeMap<(String, i64), Sealed>,
     late: Vec<((String, i64), u64)>,
     revision: u64,
-    /// By kind and name.
+    /// The newest state of each entity, by kind and name.
     entities: BTreeMap<(String, String), Entity>,
     audit: Vec<AuditRow>,
     head: Option<AuditHead>,
-    /// By id and owner.
+    /// The stored objects, by id and owner.
     objects: BTreeMap<(String, String), KeptObject>,
 }
 
 #[derive(Debug)]
 struct KeptObject {
     state: StoredObject,
-    /// The node that watches its job, and until when.
+    /// The node that watches the object's job, until `watched_until`.
     watcher: NodeKey,
     watched_until: Instant,
 }
 
-/// One closed period.
+/// The total of a closed period of one counter, and when the period ended.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sealed {
     amount: u64,
     ended: Timestamp,
 }
 
-/// One cell.
+/// The stored usage of one origin on one counter in one epoch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Kept {
-    /// Sum of its records.
+    /// The sum of the charges of the cell's usage records.
     amount: u64,
-    /// Total that its origin reported.
+    /// The total that the cell's origin has reported, which may be ahead of its records.
     live: u64,
     expires_at: Timestamp,
 }
@@ -122,7 +122,7 @@ fn totals_of(record: &UsageRecord) -> UsageTotals {
 
 impl MemoryStore {
     fn tables(&self) -> MutexGuard<'_, Tables> {
-        // No call can panic between two changes of the maps.
+        // No method can panic between two changes of the maps, so they are always consistent.
         self.tables.lock()
     }
 }

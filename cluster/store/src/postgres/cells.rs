@@ -27,7 +27,8 @@ use crate::fleet::ENDED_KEPT_MS;
 use crate::record::{UsageRecord, charges_from_json};
 use crate::{AddedCells, CellSums, RecordPosition, UNKNOWN_NODE, origin_id};
 
-/// Number of cells that one statement removes, and the total time of such statements.
+/// The maximum number of expired cells that one statement removes. `EXPIRE_FOR` bounds the time of
+/// all statements.
 const EXPIRE_AT_ONCE: i64 = 10_000;
 const EXPIRE_FOR: Duration = Duration::from_secs(3);
 
@@ -38,8 +39,8 @@ const KNOW_ORIGINS: &str = "
     WHERE node::uuid <> $4::text::uuid AND NOT is_folded(node::uuid, boot)
     ON CONFLICT DO NOTHING";
 
-// A sum that overflows its column would fail its batch on every retry. Late records of a folded process
-// go to the totals.
+// Adds charges to cells. Sums saturate, because an overflow would fail the batch on every retry.
+// Late records of a folded process go to the totals.
 const ADD_CHARGES: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, site_changed_at)
     SELECT counter, epoch, (SELECT CASE WHEN is_folded($7::text::uuid, $8) THEN 1 ELSE $1::bigint END),
@@ -55,7 +56,8 @@ const ADD_CHARGES: &str = "
         expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms),
         site_changed_at = excluded.site_changed_at";
 
-// The totals include the cells of folded processes already.
+// Raises the reported totals of cells. Folded processes are skipped, because the totals already
+// include their cells.
 const RAISE_CELLS: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, live)
     SELECT counter, epoch, number, expires_at_ms, 0, used
@@ -73,13 +75,13 @@ const RAISE_CELLS: &str = "
 // Every transaction that adds usage shares this lock, so that no process is folded meanwhile.
 pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
-// Begins a transaction with that lock. If even `BEGIN` fails, the statement that was sent behind it
-// would commit alone, so it writes nothing without the setting.
+// Begins a transaction that holds the shared usage lock. Statements are pipelined, so if `BEGIN` fails, the
+// next one would commit alone. They therefore write nothing unless `tyr.adds_usage` is set.
 pub(super) const BEGIN_USAGE: &str =
     "BEGIN; SET LOCAL tyr.adds_usage = on; SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
-// Of one boot only. Its records are numbered in the order of their commits, because one thread
-// stores them; those of different boots are not.
+// Selects the charges of one process only. Its records are numbered in commit order, because one
+// thread stores them. That does not hold across processes.
 const SELECT_ADDED: &str = "
     SELECT seq, charges FROM usage_record
     WHERE boot = $1 AND seq > $2 AND node IN ($4::text::uuid, $5::text::uuid)
@@ -90,8 +92,8 @@ const EXPIRE_CELLS: &str = "
         SELECT counter, epoch, boot FROM counter_cells WHERE expires_at_ms <= $1
         LIMIT $2 FOR UPDATE SKIP LOCKED)";
 
-// Same condition as `is_calendar_counter`: the fifth part of a counter is its window and
-// generation.
+// Removes ended cells that need no sealing. The test for `calendar` must match
+// `is_calendar_counter`: the fifth part of a counter's name is its window and generation.
 const EXPIRE_REST: &str = "
     DELETE FROM counter_cells WHERE (counter, epoch, boot) IN (
         SELECT counter, epoch, boot FROM counter_cells
@@ -99,12 +101,11 @@ const EXPIRE_REST: &str = "
         AND NOT (amount > 0 AND split_part(split_part(counter, '/', 5), '#', 1) = 'calendar')
         LIMIT $2 FOR UPDATE SKIP LOCKED)";
 
-/// The expired cells to remove.
+/// Selects which expired cells are removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Old {
     All,
-    /// Cells that are not to be sealed and that ended ten minutes ago, also by the clock of the
-    /// server.
+    /// Only cells that need no sealing and that ended at least ten minutes ago, also by the database's clock.
     Rest,
 }
 
@@ -175,7 +176,8 @@ pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> 
         tokio::try_join!(biased; begin, finish)?;
     } else {
         begin.await?;
-        // A total must not stand beside rows that it includes.
+        // Move the rows of folded processes first. A total beside the rows that it includes would
+        // count them twice.
         fold::move_rows(client, &totals).await?;
         finish.await?;
     }
@@ -258,8 +260,8 @@ pub(super) async fn expire(client: &mut Client, now: Timestamp, old: Old) -> Que
     }
 }
 
-/// Counts the first record for each id in `fresh` and removes the id, because only that record
-/// was inserted.
+/// Sums up the charges of the records whose ids are in `fresh`, and empties that set. If an id
+/// occurs twice in the batch, only its first record counts, because only that one was inserted.
 pub(super) fn sum_charges<'a>(
     batch: &'a [UsageRecord],
     fresh: &mut HashSet<&str>,
@@ -294,7 +296,7 @@ struct ReportedCells<'a> {
 
 impl<'a> ReportedCells<'a> {
     fn of(cells: &'a [(Origin, WireCell)]) -> Self {
-        // Keeps the larger of two equal cells, because a statement may write a row only once.
+        // Keep only the largest total of each cell, because one statement may write a row only once.
         let mut largest: BTreeMap<(Cow<'a, str>, i64, i64), (u64, Timestamp)> = BTreeMap::new();
         for (origin, cell) in cells {
             let key = (
@@ -331,8 +333,8 @@ impl<'a> ReportedCells<'a> {
     }
 }
 
-/// Truncates a name that is too long for an index. The counter then restarts with the process,
-/// because it is not found under that name, but no batch fails.
+/// Returns a counter's name for the store, truncated if it is too long for an index. Such a counter
+/// starts at zero after a restart, because it is not found under its full name, but no batch fails.
 pub(super) fn counter_name(counter: &str) -> Cow<'_, str> {
     if counter.len() > COUNTER_BYTES {
         tracing::warn!(

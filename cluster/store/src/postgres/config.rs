@@ -15,8 +15,8 @@ use super::url_parameters;
 /// defaults; every field may be set afterwards.
 #[derive(Clone)]
 pub struct PostgresConfig {
-    /// Names, addresses, or folders of Unix sockets (begin with `/`; without TLS). The node uses the
-    /// one that accepts writes.
+    /// Host names, IP addresses, or directories of Unix sockets, which begin with `/` and use no
+    /// TLS. The node uses the host that accepts writes.
     pub(super) hosts: Vec<String>,
     /// One port for all hosts, or one for each.
     pub(super) ports: Vec<u16>,
@@ -26,23 +26,26 @@ pub struct PostgresConfig {
     pub schema: Option<String>,
     /// Command-line options for the server, such as Neon's `endpoint=…`.
     pub(super) options: Option<String>,
-    /// `None` if the server requires no password.
+    /// The password of `user`. `None` if the server requires none.
     pub password: Option<String>,
-    /// Default: `VerifyFull`, and `Disable` for the same machine (see [`TlsMode::default_for`]).
+    /// The TLS mode. The default is `VerifyFull`, or `Disable` for the same machine (see
+    /// [`TlsMode::default_for`]).
     pub tls: TlsMode,
     /// Certificate authorities (PEM) for the server, instead of the public ones.
     pub ca_pem: Option<String>,
-    /// A file that is used without `ca_pem`. As in libpq, every mode with TLS then verifies the CA.
+    /// A file with CA certificates, used if `ca_pem` is not set. As in libpq, every mode with TLS
+    /// then verifies the CA.
     pub(super) ca_file: Option<PathBuf>,
     pub(super) client_certificate: Option<ClientCertificate>,
-    /// Binds the login to the TLS connection. Default: if both sides support it.
+    /// Whether the login is bound to the TLS connection (SCRAM channel binding). By default it is,
+    /// if the server supports that.
     pub(super) channel_binding: ChannelBinding,
     /// Maximum number of connections, at least 1. Default: 4. In a cluster one of several
     /// connections waits for notifications.
     pub pool: usize,
     /// Migrates an older schema at the start (default). If false, an older schema is an error.
     pub migrate: bool,
-    /// Replaces the hosts, the login and the TLS settings for each new connection.
+    /// If set, it is called for each new connection to get the current hosts, login and TLS settings.
     pub source: Option<ConfigSource>,
 }
 
@@ -134,7 +137,7 @@ impl PostgresConfig {
     }
 
     /// Parses `postgres://user:password@host:port,host:port/database?sslmode=verify-full`. Reserved
-    /// characters are written as `%XX`; a socket folder is `?host=/run/postgresql`.
+    /// characters are written as `%XX`; a socket directory is `?host=/run/postgresql`.
     pub fn from_url(url: &str) -> Result<Self, PostgresUrlError> {
         let rest = ["postgres://", "postgresql://"]
             .iter()
@@ -224,7 +227,7 @@ pub(super) fn split_hosts(list: &str) -> Vec<String> {
     list.split(',').map(|host| host.trim().to_owned()).collect()
 }
 
-/// As in libpq, an empty item stands for the default port.
+/// Parses a comma-separated list of ports. As in libpq, an empty item stands for the default port.
 pub(super) fn parse_ports(list: &str) -> Result<Vec<u16>, PostgresUrlError> {
     let parse = |item: &str| match item.trim() {
         "" => Ok(DEFAULT_PORT),
@@ -242,7 +245,8 @@ pub(super) fn unescaped(text: &str) -> Result<String, PostgresUrlError> {
     let decoded = percent_encoding::percent_decode_str(text)
         .decode_utf8()
         .ok();
-    // The library keeps malformed escapes as they are.
+    // The decoder leaves a malformed escape unchanged. Each valid one shortens the text by two
+    // bytes, so the length reveals it.
     let valid = decoded.filter(|it| it.len() + 2 * text.matches('%').count() == text.len());
     valid.map(String::from).ok_or(PostgresUrlError::Escape)
 }

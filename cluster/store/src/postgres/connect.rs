@@ -33,8 +33,8 @@ use crate::{EntityChangeNotifier, damage};
 /// Time limit for a complete connection to one host: address, TLS, password, session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-// The timeouts release callers and locks when a statement hangs or its caller is gone. Commits must
-// be durable, because usage files are removed after them.
+// The settings of every session. The timeouts release callers and locks when a statement hangs or
+// its caller is gone. Commits must be durable, because usage files are removed after them.
 const SESSION: &str = "
     SET statement_timeout = '5s';
     SET idle_in_transaction_session_timeout = '10s';
@@ -46,18 +46,18 @@ const USE_SCHEMA: &str = "
     SELECT set_config('search_path', quote_ident($1), false)
     WHERE current_schema() IS DISTINCT FROM $1";
 
-/// Opens connections.
+/// Opens connections to the Postgres host that currently accepts writes.
 pub(super) struct Connector {
     config: Arc<PostgresConfig>,
-    /// The last settings that could be read.
+    /// The hosts and credentials from the last successful read of the settings.
     login: Mutex<Arc<Login>>,
     accepts_standbys: bool,
     /// The index of the last server that accepted writes.
     primary: AtomicUsize,
-    /// Why each of several servers failed in the last attempt.
+    /// For each host that failed in the last connection attempt, its address and error.
     failures: Mutex<Vec<String>>,
     pub(super) schema: Option<String>,
-    /// The error of the last attempt to read the settings.
+    /// Why the settings could not be read at the last attempt; `None` if they could.
     unread: Mutex<Option<String>>,
 }
 
@@ -87,7 +87,7 @@ impl Connector {
         })
     }
 
-    /// Also accepts servers and roles that cannot write.
+    /// Makes the connector also accept standby servers and roles that cannot write.
     pub(super) fn accepting_standbys(mut self) -> Self {
         self.accepts_standbys = true;
         self
@@ -106,7 +106,7 @@ impl Connector {
         Some(Direct { client, task })
     }
 
-    /// Opens a connection outside of the pool that keeps the server's settings.
+    /// Opens a connection outside of the pool, without applying Tyr's session settings.
     pub(super) async fn unconfigured(&self) -> Result<Direct, StoreError> {
         let reason = match tokio::time::timeout(self.time_limit(), self.log_in(None)).await {
             Ok(Ok((client, task))) => return Ok(Direct { client, task }),
@@ -205,7 +205,8 @@ impl Connector {
         })
     }
 
-    /// Reads the settings. If that fails, as while a file is being replaced, the last ones apply.
+    /// Reads the hosts and credentials again. If that fails, as while a file is being replaced,
+    /// returns the previous ones.
     async fn current_login(&self) -> Arc<Login> {
         let config = Arc::clone(&self.config);
         let read = tokio::task::spawn_blocking(move || Login::reload(&config)).await;
@@ -254,7 +255,7 @@ impl fmt::Debug for Connector {
 impl Direct {
     /// Waits until the connection has ended.
     pub(super) async fn ended(&mut self) {
-        // An error means that the task panicked, which ends it too.
+        // Joining fails only if the connection's task has panicked, which also ends the connection.
         let _ = (&mut self.task).await;
     }
 }
@@ -283,7 +284,8 @@ impl DatabaseError {
         matches!(class, Some("22" | "23" | "44" | "54" | "P0"))
     }
 
-    /// Converts to the error of a call.
+    /// Converts this error to a `StoreError` for the given action, recognizing corruption and
+    /// connection poolers.
     pub(super) fn during(self, action: &'static str) -> StoreError {
         if let Some(&SqlState::DATA_CORRUPTED | &SqlState::INDEX_CORRUPTED) = self.0.code() {
             return damage::report(self);

@@ -25,7 +25,7 @@ use crate::{
     WindowSealResult,
 };
 
-// Ids of records are in the order of time.
+// Selects the database's time, and the start of the newest usage record. Request ids sort by time.
 const NOW: &str = "
     SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint,
         (SELECT started_at_ms FROM usage_record ORDER BY request_id DESC LIMIT 1)";
@@ -68,7 +68,7 @@ const RELEASE_TERM: &str = "
     UPDATE leader_term SET lease_until = clock_timestamp()
     WHERE scope = $1 AND task = $2 AND node = $3::text::uuid AND boot = $4 AND term = $5";
 
-// Blocks the acquisition of the next term until the end of the transaction.
+// Reads a task's term. `FOR SHARE` keeps any node from acquiring the next term until the transaction ends.
 const SELECT_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND task = $2 FOR SHARE";
 
 const READ_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND task = $2";
@@ -79,7 +79,8 @@ const IS_HELD: &str = "
         AND lease_until > clock_timestamp()
     FOR SHARE";
 
-// `$7`: the term is the current one. It also replaces a larger one from before a restore.
+// Stores a task's result unless one with a larger term exists. `$7` is true if the result has the
+// current term, which also replaces a larger term from before a restore.
 const KEEP_OUTCOME: &str = "
     INSERT INTO leader_outcome AS kept (scope, task, term, hash, at_ms, body)
     VALUES ($1, $2, $3, $4, $5, $6)
@@ -322,8 +323,8 @@ impl ClusterStore for PostgresStore {
     }
 }
 
-/// Returns true if this term is held. Until the end of the transaction no node can acquire the next
-/// one.
+/// Returns true if `me` holds the task's lease with this term. No node can acquire the next term
+/// until the transaction ends.
 pub(super) async fn is_held(
     transaction: &Transaction<'_>,
     scope: &str,

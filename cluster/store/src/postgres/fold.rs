@@ -3,6 +3,10 @@
 //! The set of folded processes is written first, while no usage is being stored. From then on, their
 //! reported totals are ignored, and their late records are added to the totals directly. Their rows are
 //! moved afterwards, some counters at a time. Every sum is right between any two of these steps.
+//!
+//! For example, two ended processes have cells of 30 and 12 on a counter whose total is 100. One
+//! step deletes both cells and raises the total to 142, in one transaction. A late record of 3 from
+//! either process then makes it 145.
 
 use cluster_core::fold::{Folded, OTHER_NODES};
 use cluster_core::origin::Origin;
@@ -10,7 +14,8 @@ use cluster_core::origin::Origin;
 use super::cells::SHARE_USAGE;
 use super::query::{Client, QueryResult, Transaction, node_of, signed, unsigned};
 
-/// Waits for all transactions that share `cells::SHARE_USAGE`.
+/// Takes the usage lock exclusively, which waits for all transactions that share it through
+/// `cells::SHARE_USAGE`.
 const EXCLUDE_USAGE: &str = "SELECT pg_advisory_xact_lock(8391747294018458)";
 
 const BEGIN_MOVE: &str = "SET LOCAL statement_timeout = '60s'; SET LOCAL jit = off; SELECT pg_advisory_xact_lock(8391747294018459)";
@@ -19,7 +24,8 @@ const SELECT_FOLDED: &str = "SELECT node::text, boot FROM folded_process";
 
 const INSERT_FOLDED: &str = "INSERT INTO folded_process SELECT node::uuid, boot FROM unnest($1::text[], $2::bigint[]) AS entry (node, boot)";
 
-// Version 0.1 wrote the boot itself where later versions write the number of an origin.
+// The SQL condition for a cell of a folded process. Its second part covers rows of version 0.1,
+// which have the boot itself instead of the number of an origin.
 macro_rules! is_folded_cell {
     () => {
         "(boot IN (SELECT number FROM origin WHERE is_folded(node, origin.boot))
@@ -33,9 +39,9 @@ const SELECT_COUNTERS: &str = concat!(
         WHERE boot >= 6 AND (last_epoch = period OR epochs <> '{}') AND is_folded(node, boot) LIMIT 20000)"
 );
 
-// What is left of stranded leases is summed up under the holder 5, which counts until an operator
-// releases it. The lease of a sliding window ends by itself, so it only loses its settled usage, which
-// the totals have.
+// Moves the leases of folded processes. The unused rest of their leases is summed up under the
+// reserved holder 5, and counts until an operator releases it. A lease of a sliding window expires
+// by itself, so it only loses its settled usage, which the totals already include.
 const MOVE_LEASES: &str = "
     WITH sliding AS (
         UPDATE limit_lease SET epochs = '{}', settled = '{}'
@@ -62,7 +68,8 @@ const MOVE_LEASES: &str = "
             9223372036854775807),
         version = known.version + 1, lapses_at = NULL";
 
-// `amount` stays the sum of the usage records, which an audit compares.
+// Moves the cells of folded processes into the totals. `amount` remains the sum of the usage
+// records, because a reconciliation compares the two.
 const MOVE_CELLS: &str = concat!(
     "WITH taken AS (DELETE FROM counter_cells WHERE counter = ANY($1) AND ", is_folded_cell!(), " RETURNING *)
     INSERT INTO counter_cells AS total (counter, epoch, boot, expires_at_ms, amount, live)
@@ -77,7 +84,8 @@ const MOVE_CELLS: &str = concat!(
 
 const FORGET_ORIGINS: &str = "DELETE FROM origin WHERE is_folded(node, boot)";
 
-// The time of the server keeps a wrong clock from folding processes that have yet to start.
+// Selects the last boot that a node without a cluster may fold. The database's time caps it, so
+// that a wrong clock cannot fold processes that have yet to start.
 const SELECT_STANDALONE_LIMIT: &str = "
     SELECT least($1::bigint - 1, (extract(epoch FROM now()) * 1000)::bigint)
     WHERE NOT EXISTS (SELECT FROM node_heartbeat WHERE beat_at > now() - interval '1 day')";
@@ -93,7 +101,7 @@ pub(super) async fn read(transaction: &Transaction<'_>) -> QueryResult<Folded> {
     Ok(Folded::from_entries(entries))
 }
 
-/// Adds processes to the folded ones.
+/// Adds `ended` to the stored set of folded processes, while no usage is being written.
 pub(super) async fn extend(client: &mut Client, ended: &Folded) -> QueryResult<()> {
     let transaction = client.transaction().await?;
     if !read(&transaction).await?.includes(ended) {
@@ -117,7 +125,8 @@ pub(super) async fn extend(client: &mut Client, ended: &Folded) -> QueryResult<(
 pub(super) async fn step(client: &mut Client, ended: &Folded) -> QueryResult<bool> {
     extend(client, ended).await?;
     let transaction = client.transaction().await?;
-    // The set must not grow between two statements, which would then see different processes.
+    // The shared lock keeps the set of folded processes from growing, so that all statements below
+    // see the same set.
     transaction.batch_execute(SHARE_USAGE).await?;
     transaction.batch_execute(BEGIN_MOVE).await?;
     let rows = transaction.query(SELECT_COUNTERS, &[]).await?;
@@ -134,7 +143,8 @@ pub(super) async fn step(client: &mut Client, ended: &Folded) -> QueryResult<boo
     Ok(!counters.is_empty())
 }
 
-/// Moves all rows that folded processes have of these counters. The caller holds [`SHARE_USAGE`].
+/// Moves the cells and leases of folded processes on these counters into the totals. The caller
+/// must hold [`SHARE_USAGE`].
 pub(super) async fn move_rows(
     client: &tokio_postgres::Client,
     counters: &[&str],
@@ -159,6 +169,6 @@ pub(super) async fn step_alone(client: &mut Client, me: Origin) -> QueryResult<b
         boot: unsigned(row.try_get(0)?),
     };
     let earlier = Folded::from_entries([earlier]);
-    // Most databases need one step, and another one finds that nothing is left.
+    // Most databases need one step, and the second only confirms that nothing is left.
     Ok(step(client, &earlier).await? && step(client, &earlier).await?)
 }

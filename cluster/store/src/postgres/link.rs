@@ -1,4 +1,4 @@
-//! The connection pool, and the state of the database.
+//! The connection pool for Postgres, and whether the database is reachable.
 //!
 //! While the database is unreachable, calls fail at once, and one task reconnects twice a second.
 //! The database counts as reachable after its schema was checked again. A connection is closed
@@ -6,7 +6,8 @@
 //! connection, calls share the existing ones.
 //!
 //! Every connection of the process has a permit, so there are never more than configured. Only the
-//! check for a pooler needs two for a moment.
+//! check for a pooler needs two for a moment. For example, with `pool: 4` in a cluster, one
+//! connection listens for notifications. Calls share the other three, of which reports may use one.
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,19 +44,19 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Longest wait for the database at the start.
 const START_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });
 
-/// The connections to one database.
+/// The pool of connections to one Postgres database, with the state of an outage.
 pub(super) struct PostgresPool {
     connector: Arc<Connector>,
     pool: Pool,
     /// One permit per allowed connection.
     permits: Semaphore,
-    /// Reports get less than half of the connections, so that requests and changes never wait for one.
+    /// Limits reports to less than half of the connections (at least one), so that other calls need
+    /// not wait for a report.
     report_permits: Semaphore,
     /// Notified when a call returns its connection.
     returned: Notify,
     migrate: bool,
-    /// The reason why the database is unreachable; `None` if it is reachable as far as known.
-    /// Each change is one assignment.
+    /// Why the database is unreachable; `None` if it is reachable as far as known.
     outage: Mutex<Option<String>>,
     lost: Notify,
 }
@@ -142,12 +143,13 @@ impl PostgresPool {
             return None;
         }
         self.permits.acquire().await.ok()?.forget();
-        // The pool may have one connection too many now. New ones are opened when needed.
+        // Close the idle connections, because the pool may now have one too many. New ones are
+        // opened when needed.
         self.pool.retain(|_, _| false);
         Some(Arc::clone(&self.connector))
     }
 
-    /// Waits until a further report may run. Each of the earlier ones has a time limit.
+    /// Waits for a permit to run a report. The wait is bounded, because each running report has a time limit.
     pub(super) async fn report_turn(&self) -> Option<SemaphorePermit<'_>> {
         self.report_permits.acquire().await.ok()
     }
@@ -197,8 +199,8 @@ impl PostgresPool {
         }
     }
 
-    /// Returns a connection of the pool. If the server accepts no further one, waits for one that
-    /// is in use.
+    /// Returns a connection of the pool. If the server accepts no more connections, waits until
+    /// another call returns one.
     async fn connection(&self) -> Result<Object, PoolError> {
         let until = Instant::now() + TURN_TIMEOUT;
         loop {
@@ -210,7 +212,7 @@ impl PostgresPool {
                         return Err(PoolError::Timeout(TimeoutType::Wait));
                     }
                     let again = until.min(Instant::now() + ROOM_EVERY);
-                    // Retries in both cases.
+                    // Try again when a call returns its connection, or when the pause is over.
                     let _ = timeout_at(again, self.returned.notified()).await;
                 }
                 done => return done,
@@ -223,7 +225,7 @@ impl PostgresPool {
         let away = |error| StoreError::Unavailable {
             reason: self.reason(error),
         };
-        // Connections from before the outage may not have noticed it.
+        // Close the idle connections, because they may be dead since the outage without having noticed it.
         self.pool.retain(|_, _| false);
         let _permit = self.permits.acquire().await;
         let late = || StoreError::Unavailable {
@@ -269,7 +271,8 @@ impl PostgresPool {
     }
 }
 
-/// Whoever can write the tables can create an admin token.
+/// Logs a warning if other database roles can write Tyr's tables, because such a role could create
+/// an admin token.
 async fn warn_of_writers(client: &tokio_postgres::Client) {
     match shared_database::other_writers(client, &schema::names_after(0)).await {
         Ok(roles) if roles.is_empty() => {}

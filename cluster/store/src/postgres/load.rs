@@ -16,7 +16,7 @@ use crate::{ALL_ORIGINS, CellLoadOptions, LoadedCells, RecordPosition, UNKNOWN_N
 /// Time limit for a complete load.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
-/// Number of rows per page.
+/// The number of cells that are fetched from the database at once.
 const PAGE: i32 = 20_000;
 
 const PATIENCE: &str = "SET LOCAL statement_timeout = '60s'";
@@ -24,7 +24,7 @@ const PATIENCE: &str = "SET LOCAL statement_timeout = '60s'";
 const SELECT_POSITION: &str =
     "SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM usage_record_seq_seq";
 
-// Records of one process are numbered in the order of their commits.
+// Selects the position of one process's newest record. The records of a process are numbered in commit order.
 const SELECT_POSITION_OF: &str = "
     SELECT coalesce(max(seq), 0) FROM usage_record
     WHERE boot = $1 AND node IN ($2::text::uuid, $3::text::uuid)";

@@ -24,7 +24,7 @@ pub(super) struct Login {
 
 /// One of the hosts of the database.
 pub(super) struct Server {
-    /// Host and port, for messages.
+    /// The server as `host:port`, for logs and errors.
     pub(super) address: String,
     pub(super) settings: Config,
 }

@@ -6,14 +6,15 @@ use super::PostgresStore;
 use super::query::signed;
 use crate::StoreError;
 
-// Records that retention has removed are not lost.
+// Selects the oldest of the given records that is missing. A record that retention has removed does
+// not count as lost.
 const SELECT_LOST: &str = "
     SELECT min(id COLLATE \"C\") FROM unnest($1::text[], $2::bigint[]) AS stored (id, started_at_ms)
     WHERE started_at_ms >= (SELECT records_from_ms FROM usage_coverage)
         AND NOT EXISTS (SELECT FROM usage_record WHERE request_id = id COLLATE \"C\")";
 
-// Ids are in the order of time, so the newest record before the lost one is about as old as the backup.
-// Requests that were running then may have begun an hour earlier.
+// Records the time span in which usage is missing. Ids sort by time, so the newest record before the lost one
+// is about as old as the backup. The span starts an hour earlier, for requests that were still running.
 const INSERT_GAP: &str = "
     INSERT INTO usage_gap SELECT
         coalesce((SELECT started_at_ms - 3600000 FROM usage_record WHERE request_id < $1
@@ -22,7 +23,8 @@ const INSERT_GAP: &str = "
     ON CONFLICT DO NOTHING";
 
 impl PostgresStore {
-    /// Takes the ids and start times of records that were stored. Returns the oldest one that is lost.
+    /// Takes the ids and start times of records that the store has accepted. Returns the id of the
+    /// oldest one that it no longer has.
     pub fn first_lost_record(
         &self,
         stored: &[(String, Timestamp)],
@@ -38,7 +40,8 @@ impl PostgresStore {
         })
     }
 
-    /// Makes reports say that they lack the records around this one.
+    /// Records a gap from shortly before this lost record until now, so that reports of that time
+    /// are marked as incomplete.
     pub fn note_lost_record(&self, request_id: &str) -> Result<(), StoreError> {
         self.call("note lost usage records", async |client| {
             client.execute(INSERT_GAP, &[&request_id]).await?;

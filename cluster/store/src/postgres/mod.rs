@@ -81,7 +81,7 @@ type Task<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 pub struct PostgresStore {
     link: Arc<PostgresPool>,
     reconnects: Arc<AtomicU64>,
-    /// `None` only during the drop.
+    /// The runtime that drives the connections. `None` only while the store is being dropped.
     runtime: Option<Runtime>,
 }
 
@@ -116,7 +116,7 @@ impl PostgresStore {
         Ok(store)
     }
 
-    /// Returns the errors of [`PostgresStore::open`] that need no connection.
+    /// Checks the configuration without connecting, for example that its certificates can be read.
     pub fn check(config: &PostgresConfig) -> Result<(), StoreError> {
         PostgresPool::new(config).map(drop)
     }
@@ -183,7 +183,8 @@ impl PostgresStore {
         output.expect("the task has run to its end")
     }
 
-    /// Not generic, so that the binary has one copy of the runtime's and the thread's code.
+    /// Runs a task on the store's runtime, and blocks until it ends. It is not generic, so that the
+    /// binary has only one copy of this code.
     fn block_on_task<'a>(&self, task: Box<dyn FnOnce() -> Task<'a> + Send + 'a>) {
         let runtime = self
             .runtime
@@ -193,7 +194,7 @@ impl PostgresStore {
         if Handle::try_current().is_err() {
             return run();
         }
-        // A thread of a runtime must not block on another one.
+        // Tokio forbids `block_on` on a thread that is inside a runtime, so a helper thread does the call.
         let done = thread::scope(|scope| scope.spawn(run).join());
         done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
@@ -263,7 +264,8 @@ impl Store for PostgresStore {
         let has_more = self.call_for(load::LIMIT, "fold ended processes", async |client| {
             fold::step_alone(client, me).await
         })?;
-        // Each step finds its own place.
+        // Postgres needs no cursor, because each step finds the remaining rows itself. `Some` only
+        // means that more are left.
         Ok(has_more.then(|| after.clone()))
     }
 

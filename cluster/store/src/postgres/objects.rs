@@ -59,7 +59,8 @@ const SELECT_OLDEST: &str = select!(
     ORDER BY created_at_ms, id LIMIT $4"
 );
 
-// Two nodes that ask at the same time get different jobs.
+// Claims pending jobs for a node. With `SKIP LOCKED`, two nodes that claim at the same time get
+// different jobs.
 const CLAIM: &str = "
     UPDATE stored_object SET job_node = $1::text::uuid,
         job_until_ms = (extract(epoch FROM now()) * 1000)::bigint + $2::bigint
@@ -77,7 +78,7 @@ const EXPIRE: &str = "
         WHERE expires_at_ms <= (extract(epoch FROM now()) * 1000)::bigint
         LIMIT $1 FOR UPDATE SKIP LOCKED)";
 
-/// Applies the changes of new records of a node.
+/// Writes or deletes the stored objects that these new usage records have changed. `node` watches their jobs.
 pub(super) async fn write(
     client: &Client,
     node: NodeKey,

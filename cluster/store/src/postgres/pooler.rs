@@ -13,19 +13,21 @@ use tokio_postgres::error::SqlState;
 use super::connect::{Connector, DatabaseError};
 use crate::error::StoreError;
 
-/// A pooler in session mode with a single server connection blocks the second client. In transaction
-/// mode, it responds at once.
+/// The time limit of the check, which then passes. A pooler in session mode with one server
+/// connection blocks the second client, whereas a pooler in transaction mode responds at once.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Changes nothing, but makes a proxy such as RDS Proxy pin the client to one server connection, as
-/// the settings of every real session do.
+/// A statement that changes nothing, but makes a proxy such as RDS Proxy pin the client to one
+/// server connection, as the settings of Tyr's real sessions do.
 const PIN: &str = "SET lock_timeout = DEFAULT";
 
-/// Fails if two clients share server connections. Their session settings are left as they are.
+/// Fails if two test clients share server connections, which reveals a pooler in transaction mode.
+/// It changes no session settings.
 pub(super) async fn check(connector: &Connector) -> Result<(), StoreError> {
     let first = connector.unconfigured().await?;
     let compared = timeout(PATIENCE, async {
-        // A server that accepts only one connection is still usable.
+        // If the second connection fails, the check passes: a server that accepts only one
+        // connection is still usable.
         let mut second = connector.unconfigured().await.ok()?;
         Some(share_server_process(&first.client, &mut second.client).await)
     });
@@ -38,8 +40,8 @@ pub(super) async fn check(connector: &Connector) -> Result<(), StoreError> {
     }
 }
 
-/// A pooler in transaction mode gives the server process of the first client to the second one, or
-/// moves the first client to another process.
+/// Returns true if the second client gets the server process of the first, or the first moves to
+/// another process. Only a pooler in transaction mode does either.
 async fn share_server_process(
     first: &Client,
     second: &mut Client,
@@ -60,7 +62,8 @@ async fn server_process(client: &Client) -> Result<i32, tokio_postgres::Error> {
         .try_get(0)
 }
 
-/// Returns the error that a pooler causes, or else `error` itself.
+/// Returns `TransactionPooler` if the error is about a missing or duplicate prepared statement, as
+/// such a pooler causes. Otherwise gives the error back.
 pub(super) fn classify(error: tokio_postgres::Error) -> Result<StoreError, tokio_postgres::Error> {
     let lost = [
         SqlState::INVALID_SQL_STATEMENT_NAME,

@@ -42,14 +42,14 @@ const MIGRATIONS: [&str; 25] = [
     include_str!("../migrations/postgres/0025_usage_rollup.sql"),
 ];
 
-/// The oldest schema version whose programs can still use the store after the last migration. Set it
-/// to the version of a new migration if older programs would fail or do harm.
+/// The oldest schema version that a Tyr release may know and still use the store after the last
+/// migration. Set it to the version of a new migration if older releases would fail or do harm.
 const WORKS_WITH: i64 = 1;
 
 /// The schema version of this program.
 pub(super) const KNOWN: i64 = MIGRATIONS.len() as i64;
 
-// A number that no other program uses in the same database.
+// The advisory lock for migrations. Its key is an arbitrary number that other programs are unlikely to use.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(8391747294018457)";
 
 // A migration has no time limit. Other nodes wait for it at most a minute.
@@ -79,14 +79,15 @@ const NOTE_VERSION: &str = "INSERT INTO tyr_schema (version, works_with) VALUES 
 /// The schema version of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SchemaVersion {
-    /// 0 if there are no tables.
+    /// The number of the last applied migration; 0 if Tyr has no tables yet.
     version: i64,
-    /// The oldest version of a program that can use it; 0 if the schema is not newer than this
-    /// program.
+    /// The schema version that a Tyr release must know to use this database. 0 if the schema is not
+    /// newer than this program.
     needs: i64,
 }
 
-/// Checks that this program can use the schema. Returns true for an older one, if `may_migrate`.
+/// Returns true if the schema is older than this program and must be migrated. Fails if it is older
+/// and `may_migrate` is false, or if it is too new.
 pub(super) async fn needs_migration(
     client: &Client,
     may_migrate: bool,
@@ -122,7 +123,8 @@ pub(super) fn names_after(version: usize) -> Vec<&'static str> {
     later.filter(|name| !earlier.contains(name)).collect()
 }
 
-/// Leaves out what may exist already. A test compares the result with a migrated database.
+/// Returns the names of the tables and indexes that a migration creates, except those with `IF NOT
+/// EXISTS`. A test compares the result with a migrated database.
 fn created_names(migration: &'static str) -> impl Iterator<Item = &'static str> {
     let lines = migration.lines();
     let required = lines.filter(|line| !line.contains("IF NOT EXISTS"));
@@ -133,8 +135,8 @@ fn created_names(migration: &'static str) -> impl Iterator<Item = &'static str> 
     })
 }
 
-/// Refuses a database that cannot store every text. One without an encoding (`SQL_ASCII`) stores
-/// bytes unchanged: an existing store in it stays usable, because only nodes write there.
+/// Refuses a database whose encoding is not UTF-8. An existing store with `SQL_ASCII` stays usable:
+/// that encoding stores bytes unchanged, and only Tyr writes there.
 async fn encoding(client: &Client, found: SchemaVersion) -> Result<(), StoreError> {
     let read = async {
         let row = client.query_one(SELECT_ENCODING, &[]).await?;
@@ -196,7 +198,8 @@ async fn step(client: &mut Client, schema: Option<&str>) -> Result<bool, StoreEr
         transaction.rollback().await.map_err(fail)?;
         return Ok(false);
     };
-    // Under the lock, so that these cannot be the tables of a node that starts at the same time.
+    // Names are checked under the migration lock, so existing tables cannot come from a node that
+    // starts at the same time.
     let taken = shared_database::taken(transaction.client(), &names_after(next)).await;
     let names = taken.map_err(fail)?;
     if !names.is_empty() {

@@ -18,10 +18,10 @@ use crate::summary::SUMMARY_TABLES;
 /// Time limit for the complete import.
 pub(super) const LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Size of one chunk of data.
+/// The number of bytes that are collected before they are sent to Postgres with `COPY`.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Blocks all other writers until the end.
+/// Lifts the statement timeout, and blocks other writers of entities until the import ends.
 const BEGIN: &str = "
     SET LOCAL statement_timeout = 0;
     SET LOCAL lock_timeout = '60s';
@@ -32,14 +32,15 @@ const HAS_DATA: &str = "
         OR EXISTS (SELECT 1 FROM entity) OR EXISTS (SELECT 1 FROM audit_log)
         OR EXISTS (SELECT 1 FROM usage_summary)";
 
-/// Removes the rows that an empty store has, and those that a node added to it.
+/// Removes the rows that a store without data may still have: the initial ones of migrations, and
+/// leader leases and results.
 const CLEAR: &str = "
     DELETE FROM entity_revision; DELETE FROM leader_term; DELETE FROM leader_outcome;
     DELETE FROM usage_coverage";
 
-/// Removes what triggers have added up from the copied records. The sums of the file replace it,
-/// because they also cover records that retention has removed. Deleting sums needs an empty
-/// `usage_coverage`.
+/// Removes the sums that triggers have computed from the copied records. The sums of the SQLite
+/// file replace them, because these also cover records that retention has removed. `usage_coverage`
+/// must be empty for this.
 const CLEAR_SUMS: &str =
     "DELETE FROM usage_summary; DELETE FROM cache_summary; DELETE FROM estimate_summary";
 
@@ -148,7 +149,7 @@ async fn copy(
         .split(", ")
         .map(|column| expression(table, column))
         .collect();
-    // Records are numbered in the order of insertion.
+    // Usage records are copied in their original order, because Postgres numbers them as they are inserted.
     let order = if table == "usage_record" {
         " ORDER BY rowid"
     } else {
@@ -174,12 +175,13 @@ async fn copy(
 /// Returns the SQLite expression for the value of a Postgres column.
 fn expression<'a>(table: &str, column: &'a str) -> &'a str {
     match column {
-        // These two only keep rows of sums apart, which SQLite does by their texts.
+        // `node` and `group_hash` only keep rows of sums unique in Postgres. SQLite has neither, so
+        // any value serves.
         "node" if SUMMARY_TABLES.contains(&table) => "hex(zeroblob(16))",
         "group_hash" => "randomblob(16)",
         "node" => "hex(node)",
         "job_node" => "hex(job_node)",
-        // The holder of the lease has stopped.
+        // Copied leases are expired, because the node that held them has stopped.
         "lease_until" => "'-infinity'",
         same => same,
     }

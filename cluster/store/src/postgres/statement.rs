@@ -17,7 +17,8 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     for_each_row: ["LATERAL (SELECT * FROM ", " OFFSET 0) AS found"],
     person: "coalesce(substring(virtual_key FROM '^([^ ]*) [^ ]*-[0-9a-fA-F]{8}$'), '')",
     least: "least",
-    // Not as JSON: one escaped NUL in a record would fail its whole batch.
+    // The id is found with a regular expression. Parsing as JSON would fail a whole batch if one
+    // record had an escaped NUL.
     client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,
     saved: r#"substring(details FROM '^{"saved_nano_usd":([0-9]{1,15})')::bigint"#,
     now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
@@ -67,7 +68,8 @@ impl PostgresStore {
     }
 }
 
-/// With their types, a statement takes one round trip, because it need not be prepared first.
+/// Returns the values of a statement with their Postgres types. With the types, it runs in one
+/// round trip, without being prepared first.
 pub(super) fn parameters(statement: &Statement) -> Vec<(&(dyn ToSql + Sync), Type)> {
     let values = statement.values.iter().map(|value| match value {
         SqlValue::Text(text) => (text as &(dyn ToSql + Sync), Type::TEXT),

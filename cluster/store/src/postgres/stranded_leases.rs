@@ -15,7 +15,8 @@ use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsi
 use super::sites::CONNECTED_SECONDS;
 use crate::StoreError;
 
-/// Most rows of one read. A node that reaches either bound grants no lease without the store.
+/// The maximum number of stranded leases in one read. A node that reaches this bound or
+/// `TOTALS_MAX` grants no lease without the store.
 const STRANDED_MAX: usize = 10_000;
 const TOTALS_MAX: usize = 1_000_000;
 
@@ -33,8 +34,8 @@ const SELECT_STRANDED: &str = "
         AND renewed_at <= now() - make_interval(secs => $1)
     ORDER BY expires_at_ms DESC, counter, holder LIMIT $3";
 
-// The recursion visits each installation once, however many leases it has. Of each budget, only the
-// earliest period is shown.
+// Selects the leases of sites that have been offline for too long, with only the earliest period of
+// each budget. The recursion visits each installation once, however many leases it has.
 const SELECT_STRANDED_AT_SITES: &str = "
     WITH RECURSIVE installation (node) AS (
         (SELECT node FROM limit_lease WHERE boot = 2 ORDER BY node LIMIT 1)
@@ -53,8 +54,9 @@ const SELECT_STRANDED_AT_SITES: &str = "
     ) AS lease LEFT JOIN counter_cells AS cell ON (cell.counter, epoch, cell.boot) = (lease.counter, period, holder)
     ORDER BY unused DESC, name, lease.counter LIMIT $3";
 
-// The id is that of `leases::LEASE`. After a restore from a dump, rows may have transaction ids that lie
-// in the future, so the first read of a store has no condition on them.
+// Selects the lease totals of sites that changed since the caller's snapshot. The store's id is
+// computed as in `leases::LEASE`. If it has changed, all totals are read, because after a restore
+// from a dump, rows may have transaction ids that lie in the future.
 const SELECT_TOTALS: &str = "
     WITH store AS (
         SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint
@@ -74,9 +76,9 @@ const SELECT_TOTALS: &str = "
         ) AS budget)
     FROM store";
 
-// A row keeps its version, so that no copy of the claim brings the lease back. A site does not renew
-// its leases, so its contact tells whether it is alive. The recall of the allowance makes the remaining
-// installations claim their larger shares.
+// Releases the stranded leases of a node or site. Each row keeps its version, so that a late copy of the
+// claim cannot bring the lease back. A site does not renew its leases, so its last contact shows whether it
+// is alive. Its allowance is recalled, which makes the remaining installations claim their larger shares.
 const FORGET: &str = "
     WITH open AS (
         SELECT counter, period, holder, boot, leased, lapses_at IS NOT NULL AS is_allowance,
@@ -97,10 +99,11 @@ const FORGET: &str = "
             FILTER (WHERE is_stranded AND boot = 2 AND NOT is_allowance), '[]')::text
     FROM open";
 
-/// The period, the version and the amount.
+/// The total that sites have leased of a budget in one period, as (period, version, amount).
 type TotalRecord = (i64, u64, u64);
 
-/// The statements are planned anew each time, because the first site makes the tables far larger.
+/// Reads the stranded leases, and the totals of sites that changed since `since`. The statements
+/// are not cached, because their best plan changes once the first site makes the tables far larger.
 pub(super) async fn read(
     client: &Client,
     since: Option<&LedgerCursor>,
@@ -123,7 +126,7 @@ pub(super) async fn read(
         (&now, Type::INT8),
         (&totals_max, Type::INT8),
     ];
-    // Every node does this every few seconds, so all three share one round trip.
+    // Every node reads this every few seconds, so the three queries are pipelined into one round trip.
     let (of_nodes, of_sites, row) = tokio::try_join!(
         biased;
         client.query_typed(SELECT_STRANDED, &stranded),

@@ -12,25 +12,25 @@ use crate::statement::Statement;
 use crate::summary::{RowCounter, RowSink, SELECT_ROLLUPS_FROM, SummaryColumns, UsageTotals};
 use crate::{SummaryQuery, UsageSummary};
 
-// Postgres would compile a statement with many periods, which takes longer than running it. It also
-// expects few rows in a period, and would sort them all to group them.
+// JIT is off, because compiling a statement with many periods takes longer than running it. Sorting
+// is off, because Postgres expects few rows per period, and would sort them all to group them.
 const SETTINGS: &str =
     "SET LOCAL statement_timeout = '30s'; SET LOCAL jit = off; SET LOCAL enable_sort = off";
 
-/// Number of earlier records that are added at once.
+/// How many old usage records, from a version without reports, one call adds to the sums.
 const EARLIER: i32 = 20_000;
 
 const HAS_EARLIER: &str = "EXISTS (SELECT 1 FROM usage_summary_backlog)";
 
 const ADD_EARLIER: &str = "SELECT summarise_earlier_usage($1)";
 
-/// Takes the same number of round trips for any number of periods.
+/// Passes the rows of a report to `sink`. The number of round trips does not depend on the number of periods.
 pub(super) async fn read(
     client: &mut Client,
     query: &SummaryQuery,
     sink: RowSink<'_>,
 ) -> QueryResult<UsageSummary> {
-    // One moment for all statements.
+    // All statements read one snapshot, so that the rows and the total agree.
     let transaction = begin_snapshot(client, SETTINGS).await?;
     let select = format!("SELECT ({SELECT_ROLLUPS_FROM}), {HAS_EARLIER}");
     let state = transaction.query_typed_one(&select, &[]).await?;
@@ -71,7 +71,8 @@ fn columns(row: &Row) -> QueryResult<SummaryColumns> {
     Ok((period, group.collect::<QueryResult<_>>()?, totals))
 }
 
-/// Adds some records of a version without reports. Returns true if there are more of these.
+/// Adds a batch of old usage records, from a version of Tyr without reports, to the sums. Returns
+/// true if more are left.
 pub(super) async fn maintain(client: &mut Client) -> QueryResult<bool> {
     Ok(client
         .query_one(ADD_EARLIER, &[&EARLIER])

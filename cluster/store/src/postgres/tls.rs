@@ -17,7 +17,7 @@ use rustls::{
 use super::config::{PostgresConfig, TlsMode};
 use crate::error::StoreError;
 
-/// Returns `None` for a connection without TLS.
+/// Builds the TLS settings for the configured mode. Returns `None` if the connection uses no TLS.
 pub(super) fn client_config(config: &PostgresConfig) -> Result<Option<ClientConfig>, StoreError> {
     let verifies = matches!(config.tls, TlsMode::VerifyCa | TlsMode::VerifyFull);
     if config.ca_pem.is_some() && !verifies {
@@ -78,20 +78,21 @@ fn roots(ca_pem: Option<&str>) -> Result<RootCertStore, StoreError> {
         .map_err(|source| StoreError::failed("read the CA certificates", source))
 }
 
-/// Verifies that the server has the key of its certificate and, with roots, that a trusted CA
-/// signed it.
+/// Verifies that the server has the key of its certificate. If `roots` is set, it also verifies
+/// that one of these CAs signed the certificate.
 #[derive(Debug)]
 struct Verifier {
     roots: Option<RootCertStore>,
-    /// The certificates of `roots`, unless these are the public ones.
+    /// The CA certificates that the operator has configured. Empty if the public CAs are used.
     configured: Vec<CertificateDer<'static>>,
     verifies_name: bool,
     provider: Arc<CryptoProvider>,
 }
 
 impl Verifier {
-    /// Returns true if the certificate itself is configured and valid now. A self-signed one is
-    /// usually marked as a CA, which libpq accepts of a server and webpki does not.
+    /// Returns true if the server's certificate is itself one of the configured ones, and is valid
+    /// now. A self-signed certificate is usually marked as a CA, which libpq accepts from a server
+    /// and webpki does not.
     fn is_pinned(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         self.configured.iter().any(|it| it == certificate)
             && x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {

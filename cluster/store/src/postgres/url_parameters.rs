@@ -10,7 +10,8 @@ use super::config::{
     unescaped,
 };
 
-/// These tune another client, or something that the node sets itself.
+/// URL parameters that are accepted and ignored. They tune another client library, or something
+/// that Tyr sets itself.
 const IGNORED: &[&str] = &[
     "application_name",
     "client_encoding",
@@ -42,8 +43,9 @@ const IGNORED: &[&str] = &[
     "workaround",
 ];
 
-/// Ignoring these would change the server or the security of the connection. An error may name them,
-/// whereas any other name may be part of a password.
+/// URL parameters that are refused, because ignoring them would change the server or the security
+/// of the connection. An error may quote these names. It never quotes an unknown name, which may be
+/// part of a password.
 const UNSUPPORTED: &[&str] = &[
     "gssencmode",
     "hostaddr",
@@ -62,10 +64,10 @@ pub(super) fn has_user(query: &str) -> bool {
     parse(query).is_ok_and(|parameters| parameters.contains_key("user"))
 }
 
-/// Applies the query of a URL.
+/// Applies the parameters in the query string of a connection URL to `config`.
 pub(super) fn apply(query: &str, config: &mut PostgresConfig) -> Result<(), PostgresUrlError> {
     let mut parameters = parse(query)?;
-    // The defaults of TLS depend on the host.
+    // The host is applied first, because the default TLS mode depends on it.
     if let Some(host) = parameters.remove("host") {
         config.hosts = split_hosts(&host);
     }
@@ -100,14 +102,16 @@ pub(super) fn apply(query: &str, config: &mut PostgresConfig) -> Result<(), Post
     Ok(())
 }
 
-/// A parameter without a value counts as absent.
+/// Splits a query string into its decoded parameters. Ignored parameters and those with an empty
+/// value are dropped.
 fn parse(query: &str) -> Result<Parameters<'_>, PostgresUrlError> {
     let mut parameters = Parameters::new();
     for parameter in query.split('&').filter(|it| !it.is_empty()) {
         let (name, value) = parameter.split_once('=').ok_or(PostgresUrlError::Option)?;
         let value = match name {
             _ if value.is_empty() || IGNORED.contains(&name) => continue,
-            // URL builders write a space as `+`. In a password or a path, it stands for itself.
+            // URL builders write a space as `+`. Only `options` is decoded that way, because a
+            // password or path may contain a `+`.
             "options" => unescaped(&value.replace('+', " "))?,
             _ => unescaped(value)?,
         };
@@ -127,7 +131,7 @@ fn apply_tls(
             config.client_certificate = Some(ClientCertificate { chain, key });
         }
         (None, Some(_)) => return Err(PostgresUrlError::KeyWithoutCertificate),
-        // Without a key, it is Prisma's name for the CA.
+        // `sslcert` without `sslkey` is how Prisma names the CA certificate.
         (certificate, None) => ca = ca.or(certificate),
     }
     config.tls = match parameters.remove("sslmode").or(parameters.remove("ssl")) {
@@ -135,7 +139,8 @@ fn apply_tls(
         None if ca.is_some() || config.client_certificate.is_some() => TlsMode::VerifyFull,
         None => TlsMode::default_for(&config.hosts),
     };
-    // Anybody can get a certificate from a public CA, so only its name proves something.
+    // With the public CAs (`sslrootcert=system`), the host name must be verified, because anybody
+    // can get a certificate from them.
     let is_public = ca.take_if(|ca| *ca == "system").is_some();
     let is_strict = parameters.remove("sslaccept").as_deref() == Some("strict");
     if (is_public || is_strict) && config.tls != TlsMode::Disable {
@@ -145,8 +150,8 @@ fn apply_tls(
     Ok(())
 }
 
-/// A `search_path` of one schema becomes [`PostgresConfig::schema`], because poolers refuse or drop
-/// it as an option. The server gets all other options.
+/// Applies the `options` parameter. A `search_path` of one schema becomes [`PostgresConfig::schema`], because
+/// poolers refuse or drop it as an option. All other options are passed to the server.
 fn apply_options(options: &str, config: &mut PostgresConfig) {
     let mut kept: Vec<&str> = config.options.as_deref().into_iter().collect();
     for word in options.split(' ') {

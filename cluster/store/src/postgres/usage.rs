@@ -34,7 +34,8 @@ const INSERT_USAGE: &str = "
     ON CONFLICT (request_id) DO NOTHING
     RETURNING request_id";
 
-// By name, never `*`, so that new columns of a newer version do not change the result.
+// Selects the columns by name, never with `*`, so that columns which a newer version adds do not
+// change the result.
 macro_rules! select_usage {
     ($rest:literal) => {
         concat!(
@@ -67,7 +68,7 @@ pub(super) async fn record(
     let columns = Columns::of(batch);
     let insert = client.prepare_cached(INSERT_USAGE).await?;
     let parameters = columns.parameters(&boot, &node);
-    // Sent in this order, without waiting for the first response.
+    // `BEGIN` and the insert are pipelined in this order, so they take one round trip.
     let (_, rows) = tokio::try_join!(
         biased;
         client.batch_execute(cells::BEGIN_USAGE),
@@ -91,7 +92,7 @@ pub(super) async fn one(client: &mut Client, request_id: &str) -> QueryResult<Op
     row.as_ref().map(read_row).transpose()
 }
 
-/// Newest first.
+/// Reads one page of usage records, newest first.
 pub(super) async fn recent(client: &mut Client, query: UsageQuery<'_>) -> QueryResult<UsagePage> {
     let upper = clean(query.upper());
     let wanted = signed(query.wanted() as u64);
@@ -105,7 +106,7 @@ pub(super) async fn count(client: &mut Client) -> QueryResult<u64> {
     Ok(unsigned(row.try_get(0)?))
 }
 
-/// A batch as one array per column.
+/// A batch of usage records as one array per column, which the insert passes to `unnest`.
 #[derive(Default)]
 struct Columns<'a> {
     texts: [Vec<Cow<'a, str>>; 7],

@@ -14,10 +14,11 @@ const MODELS_MAX: usize = 16;
 /// Maximum number of attempts in a record.
 const ATTEMPTS_MAX: usize = 16;
 
-/// What only some requests have.
+/// The fields of a usage record that only some requests have. The store keeps them in one JSON column.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsageDetails {
-    /// For a response from the cache: what the original has cost. Reports expect it as the first field.
+    /// For a response from the cache, the cost of the original response. It must stay the first
+    /// field, because reports find it by the prefix of the JSON text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_nano_usd: Option<u64>,
     /// For a stream: milliseconds from the start until the client got generated output.
@@ -26,7 +27,7 @@ pub struct UsageDetails {
     /// What guardrails have found, without the values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
-    /// The request was handed to the content log.
+    /// True if the request was passed to the content log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_content: bool,
     /// The service tier, if not the standard one.
@@ -52,24 +53,26 @@ pub struct UsageDetails {
     pub reason: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<RefusingLimit>,
-    /// The name of the node. Refusals have it, and records that are found by their id.
+    /// The name of the node that handled the request. It is set only in refusals, and in records
+    /// that are looked up by id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Whom the fault concerns with which the request has ended.
+    /// If the request ended with a fault, which party or part the fault is attributed to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concern: Option<Concern>,
-    /// The choices that got no attempt, or got it later than planned.
+    /// The choices of provider and model that were skipped, or tried later than planned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedChoice>,
-    /// Empty if the other fields imply it; read it with `UsageRecord::timeline`.
+    /// The phases of the request. Empty if the other fields imply them, so read it through
+    /// `UsageRecord::timeline`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<TimelineStep>,
 }
 
-/// A choice of a request that was passed over.
+/// A provider and model that could have served a request but was skipped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedChoice {
-    /// `provider/model`.
+    /// The skipped choice, as `provider/model`.
     pub choice: String,
     pub why: String,
 }
@@ -78,7 +81,7 @@ pub struct SkippedChoice {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusingLimit {
     pub id: String,
-    /// What the request needed of it: requests, tokens or nano-dollars.
+    /// The amount that the request needed from the limit, in requests, tokens or nano-dollars.
     pub needed: u64,
 }
 
@@ -88,39 +91,41 @@ pub struct AttemptDetails {
     pub provider: String,
     /// The provider's name for the model.
     pub model: String,
-    /// Tyr's name for the model, if it is another one. Several models can share the provider's name.
+    /// Tyr's name for the model, if it differs from the provider's name. Several models can share
+    /// the provider's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_served: Option<String>,
-    /// The name of the credential.
+    /// The name of the provider credential that the attempt used, never its value.
     pub credential: String,
     /// `answered`, or the failure, as in the metric `tyr_upstream_attempts_total`.
     pub outcome: String,
     /// The status and the codes of the provider's error. Its message is not kept: it may quote the prompt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The error means that the account at the provider has no credit or quota left.
+    /// True if the error means that the account at the provider has no credit or quota left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_quota_exhausted: bool,
-    /// From the start of the request.
+    /// When the attempt began, in milliseconds from the start of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,
-    /// Until the response was accepted for the client, or until the failure.
+    /// The time from the start of the attempt until its response was accepted for the client, or
+    /// until it failed.
     pub duration_ms: u64,
-    /// What the provider may bill for it beside the response. The total includes only that of the last
-    /// attempt, because earlier ones have records of their own.
+    /// What the provider may bill for this attempt, apart from the response that the client got. The record's
+    /// total includes this only for the last attempt, because earlier attempts have records of their own.
     #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
 }
 
 impl AttemptDetails {
-    /// The `outcome` of an attempt to which the provider has responded as it should.
+    /// The `outcome` of an attempt that got a proper response from the provider.
     pub const ANSWERED: &str = "answered";
 }
 
 /// The usage of one model in a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ModelUsage {
-    /// The provider's name for it.
+    /// The provider's name for the model.
     pub model: String,
     #[serde(with = "wire::Buckets")]
     pub usage: Usage,
@@ -128,7 +133,8 @@ pub struct ModelUsage {
     pub cost: NanoUsd,
 }
 
-/// The JSON column. It has the usage only if the other columns cannot hold it.
+/// The JSON in the column `details`. It repeats the usage only if that has buckets without a column
+/// of their own.
 #[derive(Serialize, Deserialize)]
 struct Column {
     #[serde(flatten)]
@@ -160,14 +166,14 @@ impl UsageDetails {
         }
     }
 
-    /// Adds an attempt. Those beyond the maximum are left out.
+    /// Appends an attempt, unless the record already has the maximum number of attempts.
     pub fn add_attempt(&mut self, attempt: AttemptDetails) {
         if self.attempts.len() < ATTEMPTS_MAX {
             self.attempts.push(attempt);
         }
     }
 
-    /// Returns its free texts, which are provider input.
+    /// Returns the text fields whose length a provider controls, so that the caller can truncate them.
     pub(super) fn texts(&mut self) -> impl Iterator<Item = &mut String> {
         let terms = [
             &mut self.service_tier,
@@ -183,7 +189,7 @@ impl UsageDetails {
     }
 }
 
-/// Returns the text of the column, or `None` if the other columns hold everything.
+/// Returns the JSON for the column `details`, or `None` if the other columns hold everything.
 pub(crate) fn to_column(usage: &Usage, details: Option<&UsageDetails>) -> Option<String> {
     let plain = Usage {
         input: usage.input,
@@ -208,7 +214,8 @@ pub(crate) fn to_column(usage: &Usage, details: Option<&UsageDetails>) -> Option
     Some(serde_json::to_string(&column).expect("texts and numbers under text keys are JSON"))
 }
 
-/// Parses the column; `usage` has the values of the other columns.
+/// Parses the column `details`. `usage` has the token counts of the other columns, and is replaced
+/// if the JSON has its own.
 pub(crate) fn from_column(
     text: Option<&str>,
     usage: Usage,

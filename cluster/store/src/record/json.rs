@@ -65,7 +65,7 @@ pub fn append(record: &UsageRecord, to: &mut Vec<u8>) {
     to.push(b'}');
 }
 
-/// Usage buckets that are omitted if they are zero.
+/// Returns the JSON prefix and the count of each usage bucket that is omitted when it is zero.
 fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 14] {
     [
         (b",\"audio_input\":", usage.audio_input),

@@ -56,10 +56,10 @@ pub struct UsageRecord {
     /// Tokens, in disjoint buckets.
     #[serde(with = "wire::Buckets")]
     pub usage: Usage,
-    /// Nano-dollars.
+    /// The cost of the request, in nano-dollars.
     #[serde(with = "wire::Cost", rename = "cost_nano_usd")]
     pub cost: NanoUsd,
-    /// The source of `usage`.
+    /// Whether the provider has reported `usage`, or Tyr has estimated it.
     pub basis: Basis,
     /// HTTP status that the client received.
     pub status: u16,
@@ -69,10 +69,10 @@ pub struct UsageRecord {
     pub first_byte_ms: Option<u64>,
     /// Milliseconds from the start to the end.
     pub duration_ms: u64,
-    /// Upstream attempts made.
+    /// The number of attempts that were sent to providers.
     pub attempts: u32,
     pub end: EndReason,
-    /// The request id of the provider, for its support.
+    /// The id that the provider gave the request, which its support asks for.
     pub upstream_request_id: Option<String>,
     /// Labels of the request, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -90,16 +90,16 @@ pub struct UsageRecord {
     pub charges: Vec<Charge>,
 }
 
-/// The source of the usage of a record.
+/// Whether the usage in a record was reported by the provider or estimated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Basis {
-    /// The provider reported it.
+    /// The provider reported the usage.
     Reported,
     /// Partly estimated: the response ended early, or the price list has no price for the service
     /// tier, speed or region that the provider reported.
     PartialEstimate,
-    /// Nothing was used.
+    /// The request used nothing that is billed.
     None,
 }
 
@@ -115,21 +115,21 @@ pub enum EndReason {
     UpstreamError,
     /// The client disconnected before the end.
     ClientGone,
-    /// A timeout expired.
+    /// The request ended because one of its timeouts expired.
     Timeout,
     /// Aborted because the node shut down.
     Shutdown,
-    /// An internal error.
+    /// The request ended with an internal error of Tyr.
     Panic,
 }
 
 impl UsageRecord {
-    /// Ends the id of a record that settles what a provider went on with after it had answered. The
-    /// rest is the id of the request, which has a record of its own without usage.
+    /// The suffix of the id of a record that settles a batch or background response after it has finished.
+    /// The part before it is the id of the request, which has its own record without usage.
     pub const RESULT: &str = ".result";
 
-    /// Returns true for the record of an attempt that another one followed. Its id ends with the number
-    /// of the attempt, and its charges are in the record of the request.
+    /// Returns true if this is the record of an attempt that was followed by another one. Its id
+    /// ends with the number of the attempt, and its charges are in the record of the request.
     pub fn is_of_earlier_attempt(&self) -> bool {
         let suffix = self.request_id.split_once('.');
         suffix.is_some_and(|(_, number)| number.parse::<u32>().is_ok())
@@ -145,14 +145,14 @@ impl UsageRecord {
         self.details.as_ref()?.limit.as_ref()
     }
 
-    /// Returns the column of the tags; `None` for none.
+    /// Returns the tags as JSON for the column `tags`; `None` if the record has no tags.
     pub(crate) fn tags_column(&self) -> Option<String> {
         let text = || serde_json::to_string(&self.tags).expect("texts under text keys are JSON");
         (!self.tags.is_empty()).then(text)
     }
 
-    /// Returns the tokens of audio, images and video: those of the prompt, and those of the response.
-    /// They have no columns of their own.
+    /// Returns the audio, image and video tokens of the prompt and of the response, each `None` if
+    /// zero. They are the values of the columns `more_input_tokens` and `more_output_tokens`.
     pub(crate) fn more_tokens(&self) -> [Option<u64>; 2] {
         let usage = &self.usage;
         let input = usage.media_input().saturating_add(usage.image_cache_read);
@@ -201,7 +201,7 @@ pub(crate) fn charges_from_json(text: &str) -> Result<Vec<Charge>, serde_json::E
     wire::charges::deserialize(&mut serde_json::Deserializer::from_str(text))
 }
 
-/// A stored word is not a known value.
+/// The error for a stored `basis` or `end_reason` that this version does not know.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{word}' is not a known {kind}")]
 pub struct UnknownWord {
@@ -210,7 +210,7 @@ pub struct UnknownWord {
 }
 
 impl Basis {
-    /// The word used in files, tables and metrics.
+    /// Returns the name of the basis in files, tables and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Reported => "reported",
@@ -252,7 +252,7 @@ impl EndReason {
         Self::Panic,
     ];
 
-    /// The word used in files, tables and metrics.
+    /// Returns the name of the end reason in files, tables and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Success => "success",

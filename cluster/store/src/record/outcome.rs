@@ -1,38 +1,38 @@
-//! What became of a request. Reports, searches, the watch of an apply and the console all use this
-//! one rule.
+//! Classifies a finished request as succeeded, failed, rejected, refused or cancelled. Reports,
+//! searches, the watch of an apply and the console all use this one rule.
 
 use serde::{Deserialize, Serialize};
 
 use super::{EndReason, UsageRecord};
 
-/// Whom the fault of an attempt concerns.
+/// The party or part to which the fault of an attempt is attributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Concern {
-    /// The request, its user or its content. Other requests are served.
+    /// The fault lies in the request, its user or its content. Other requests are not affected.
     Request,
-    /// The gateway's credential, or its account at the provider.
+    /// The fault lies in the gateway's credential, or its account at the provider.
     Credential,
-    /// One model of the provider.
+    /// The fault affects one model of the provider.
     Model,
-    /// The node that served the request, or its configuration.
+    /// The fault lies in the node that served the request, or its configuration.
     Node,
-    /// The provider or the way to it.
+    /// The fault lies in the provider, or the network path to it.
     #[serde(other)]
     Provider,
 }
 
-/// What became of a request.
+/// The result of a finished request, as reports and searches show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestOutcome {
     Succeeded,
-    /// By a fault of a provider or of the gateway.
+    /// The request failed by a fault of a provider or of the gateway.
     Failed,
-    /// The provider has blamed the request.
+    /// The provider rejected the request itself, for example as invalid.
     Rejected,
-    /// By Tyr's policy, or as malformed.
+    /// Tyr refused the request by its policy, or as malformed.
     Refused,
-    /// The client left while nothing was known to be wrong.
+    /// The client disconnected or the node shut down, and no fault was known.
     Cancelled,
 }
 
@@ -62,7 +62,7 @@ impl RequestOutcome {
         Self::Cancelled,
     ];
 
-    /// The word in the API and the console.
+    /// Returns the name of the outcome in the API and the console.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
@@ -87,7 +87,8 @@ impl RequestOutcome {
 }
 
 impl UsageRecord {
-    /// Without a `concern`, as in the records of tools and of earlier versions, the status decides.
+    /// Classifies the request by its end reason and `concern`. Records of tools and of earlier
+    /// versions have no `concern`, so their HTTP status decides.
     pub fn outcome(&self) -> RequestOutcome {
         let concern = self.details.as_ref().and_then(|details| details.concern);
         let is_client_error = (400..500).contains(&self.status) && self.status != 429;

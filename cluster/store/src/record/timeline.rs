@@ -1,4 +1,4 @@
-//! Where the time of a request went.
+//! The timeline of a request: how long it spent in each phase.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,18 +10,19 @@ use super::{AttemptDetails, UsageRecord};
 pub enum Phase {
     /// The request or its response has arrived, and waits for a thread of the node.
     Node,
-    /// The client sends the body.
+    /// Tyr reads the request body from the client.
     Read,
     Guardrails,
-    /// It waits for a limit, for the capacity of a provider, or for an identical request.
+    /// The request waits for a limit, for the capacity of a provider, or for an identical request.
     Queue,
-    /// It waits for leases and claims.
+    /// The request waits for the cluster to grant a lease or confirm a claim.
     Cluster,
-    /// It waits before a retry.
+    /// The request waits before a retry.
     Backoff,
-    /// An attempt, until the first token of a stream, the end of another response, or its failure.
+    /// An attempt runs at a provider, until it fails, a stream has its first token, or a complete
+    /// response has arrived.
     Provider,
-    /// A stream, from its first token to its end.
+    /// The provider streams its response, from the first token to the end.
     Generation,
     /// All other work of Tyr.
     #[default]
@@ -49,7 +50,7 @@ impl Phase {
         Self::Processing,
     ];
 
-    /// Its name in records, headers, logs and traces.
+    /// Returns the name of the phase in records, headers, logs and traces.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Node => "node",
@@ -64,7 +65,7 @@ impl Phase {
         }
     }
 
-    /// Returns true if the time is Tyr's, and not that of the client or a provider.
+    /// Returns true if the phase counts as Tyr's overhead, and not as time of the client or a provider.
     pub fn is_overhead(self) -> bool {
         !matches!(
             self,
@@ -74,8 +75,8 @@ impl Phase {
 }
 
 impl TimelineStep {
-    /// Returns the timeline that a record implies if it has none: that of a request with at most one
-    /// attempt, on which Tyr has spent less than a millisecond.
+    /// Returns the timeline for a record that stores none. Such a request had at most one attempt,
+    /// and Tyr spent less than a millisecond on it.
     pub fn implied(attempts: u32, first_token_ms: Option<u64>, duration_ms: u64) -> Vec<Self> {
         let step = |phase, ms| Self { phase, ms };
         match first_token_ms {
@@ -90,8 +91,8 @@ impl TimelineStep {
 }
 
 impl UsageRecord {
-    /// Returns the steps of the request. Each of [`Self::attempt_list`] is one step of
-    /// [`Phase::Provider`].
+    /// Returns the phases of the request in order. Each attempt in [`Self::attempt_list`] is one
+    /// step of [`Phase::Provider`].
     pub fn timeline(&self) -> Vec<TimelineStep> {
         let details = self.details.as_deref();
         if let Some(details) = details.filter(|details| !details.timeline.is_empty()) {

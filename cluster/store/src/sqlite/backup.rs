@@ -28,7 +28,8 @@ pub fn back_up_sqlite(database: &Path, target: &Path) -> Result<(), StoreError> 
     TemporaryDatabase::copy_of(&source, target)?.persist(target)
 }
 
-/// Saves a store with this schema version, because the release that wrote it cannot open a later one.
+/// Saves a snapshot of the database before it is migrated from `version`. A rollback needs it,
+/// because the previous release cannot open a newer schema.
 pub(super) fn before_migration(database: &Path, version: i64) -> Result<(), StoreError> {
     let target = database.with_extension(format!("schema-{version}.db"));
     TemporaryDatabase::copy_of(&open_existing(database)?, &target)
@@ -63,7 +64,7 @@ pub(super) fn copies_of(database: &Path) -> Vec<PathBuf> {
 }
 
 impl TemporaryDatabase {
-    /// Creates an empty file beside `target`, in place of one that a crash has left.
+    /// Creates an empty temporary file beside `target`. It replaces a temporary file that a crash has left.
     pub(super) fn beside(target: &Path) -> io::Result<Self> {
         let temporary = Self {
             path: std::path::absolute(with_suffix(target, ".partial"))?,
@@ -84,11 +85,11 @@ impl TemporaryDatabase {
         Ok(copy)
     }
 
-    /// Replaces `target` atomically. No connection to either may be open.
+    /// Atomically replaces `target` with this copy. No connection to either file may be open.
     pub(super) fn persist(self, target: &Path) -> Result<(), StoreError> {
         let replace = || {
             File::open(&self.path)?.sync_all()?;
-            // SQLite would apply the WAL of the former file to this one.
+            // The WAL of the replaced database must go first, or SQLite would apply it to the new file.
             remove_side_files(target)?;
             fs::rename(&self.path, target)?;
             self.path.parent().map_or(Ok(()), durable_file::sync_dir)

@@ -14,7 +14,7 @@ use crate::error::StoreError;
 use crate::fleet::{HEARTBEAT_KEPT, millis};
 use crate::{ClusterStore, WindowSealRequest, WindowSealResult};
 
-/// Unix milliseconds by the machine's clock.
+/// The SQL expression for the current time in Unix milliseconds, by the machine's clock.
 macro_rules! now {
     () => {
         "CAST(unixepoch('subsec') * 1000 AS INTEGER)"

@@ -21,7 +21,8 @@ const PAUSE_FACTOR: u32 = 1_000;
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 3_600);
 
-/// The size of the WAL that interrupts a check. SQLite cannot truncate it while the check reads.
+/// A running check is interrupted once the WAL exceeds this size, because SQLite cannot truncate
+/// the WAL during a read.
 const MAX_WAL_BYTES: u64 = 512 << 20;
 
 /// Reads the whole database, and compares each index with its table. Looking up each row in each index
@@ -42,7 +43,7 @@ fn check(connection: &Connection, pragma: &str) -> Result<(), StoreError> {
     if finding == "ok" {
         return Ok(());
     }
-    // A first line only names the database.
+    // Only the last line has the finding. A line before it just names the database.
     Err(damage::report(finding.lines().last().unwrap_or_default()))
 }
 
@@ -56,7 +57,7 @@ pub(super) struct IntegrityMonitor {
 }
 
 struct RunningCheck {
-    /// Returns the duration of the check.
+    /// The thread that runs the check. Its result is the time that the check took.
     thread: JoinHandle<Duration>,
     interrupt: InterruptHandle,
 }
@@ -94,7 +95,7 @@ impl IntegrityMonitor {
 
     /// Ends a running check, and waits until its connection is closed.
     pub(super) fn stop(&mut self) {
-        // An interrupt has no effect before the statement has begun.
+        // The interrupt is repeated, because it has no effect if the statement has not begun yet.
         while let Some(check) = &self.running
             && !check.thread.is_finished()
         {
@@ -113,7 +114,8 @@ impl IntegrityMonitor {
 
 impl RunningCheck {
     fn start(path: &Path) -> Result<Self, StoreError> {
-        // A new connection has no cached pages, which would hide damage on the disk.
+        // The check uses a new connection, because the cached pages of an old one would hide damage
+        // on the disk.
         let connection = open_existing(path)?;
         let interrupt = connection.get_interrupt_handle();
         let thread = thread::Builder::new()

@@ -1,5 +1,4 @@
-//! The store of a single node: one SQLite file. All of its SQL is in this folder and in
-//! `migrations/`.
+//! The store of a single node: one SQLite file. Its SQL is in this directory and in `migrations/`.
 //!
 //! The file uses a write-ahead log (WAL), so that a report never blocks a commit; readers have
 //! their own connection. `synchronous = FULL` is required because a usage file is deleted once its
@@ -95,7 +94,7 @@ const MIGRATIONS: [&str; 17] = [
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between attempts where SQLite itself does not wait.
+/// The pause between retries of an operation for which SQLite's busy timeout does not apply.
 const BUSY_AGAIN: Duration = Duration::from_millis(5);
 
 /// Size to which the WAL is truncated after a checkpoint, in bytes.
@@ -105,8 +104,8 @@ const WAL_LIMIT_BYTES: i64 = 16 * 1024 * 1024;
 /// it to the WAL and to copy it to the file.
 const PAGE_BYTES: i64 = 16 * 1024;
 
-/// Number of pages in the WAL that starts a checkpoint. A checkpoint costs two syncs, and writes
-/// pages that every batch changes only once.
+/// The number of pages in the WAL that triggers a checkpoint. It is large because each checkpoint
+/// costs two syncs, and a page that many batches have changed is copied only once.
 const CHECKPOINT_PAGES: i64 = WAL_LIMIT_BYTES / PAGE_BYTES;
 
 /// Size of the page cache. It holds all pages that a full batch changes.
@@ -123,7 +122,7 @@ const INSERT_USAGE: &str = "
 
 const SELECT_USAGE: &str = "SELECT * FROM usage_record WHERE request_id = ?1";
 
-// Read row by row, only as far as needed.
+// This statement needs no `LIMIT`: the caller reads rows only until its page is full.
 const SELECT_RECENT: &str =
     "SELECT * FROM usage_record WHERE request_id < ?1 ORDER BY request_id DESC";
 
@@ -135,9 +134,9 @@ const COUNT_USAGE: &str = "SELECT count(*) FROM usage_record";
 /// A store in one SQLite file (with its `-wal` and `-shm` beside it).
 #[derive(Debug)]
 pub struct SqliteStore {
-    /// After a panic the transaction is rolled back and the connection is still valid.
+    /// The only connection that writes. After a panic its transaction is rolled back, and it is still usable.
     writer: Mutex<Connection>,
-    /// For short lookups, some of which requests wait for.
+    /// The connection for short lookups, some of which requests wait for. Long reads use `reports`.
     reader: Mutex<Connection>,
     reports: ReportReaders,
     integrity: Mutex<IntegrityMonitor>,
@@ -156,7 +155,8 @@ fn create_private(path: &Path) -> io::Result<()> {
 
 /// Opens a file without creating or migrating it.
 fn open_existing(path: &Path) -> Result<Connection, StoreError> {
-    // A read-only connection would leave `-wal` and `-shm` behind.
+    // The file is opened for writing, because a read-only connection would leave `-wal` and `-shm`
+    // files behind.
     Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)
         .and_then(|connection| connection.busy_timeout(BUSY_TIMEOUT).map(|()| connection))
         .map_err(failed("open the SQLite file"))
@@ -187,7 +187,8 @@ impl SqliteStore {
         Self::with_writer(path, writer)
     }
 
-    /// Opens a snapshot or a restored backup as it is, so that the release that wrote it can still read it.
+    /// Opens a snapshot or a restored backup without migrating it, so that the release that wrote
+    /// it can still read it.
     pub fn open_unmigrated(path: &Path) -> Result<Self, StoreError> {
         let writer = open_existing(path)?;
         writer
@@ -285,8 +286,8 @@ impl Store for SqliteStore {
     fn close(&self) {
         self.integrity.lock().stop();
         self.reports.close();
-        // The last connection to close copies the WAL into the file and removes it, which needs
-        // write access.
+        // Close the writer last. The last connection copies the WAL into the file and removes it,
+        // which needs write access.
         for connection in [&self.reader, &self.writer] {
             match Connection::open_in_memory() {
                 Ok(nothing) => *connection.lock() = nothing,
@@ -422,8 +423,8 @@ fn prepare(writer: &Connection) -> rusqlite::Result<()> {
     writer.pragma_update(None, "cache_size", -CACHE_KIB)
 }
 
-/// SQLite does not wait for another process that changes the journal mode of the same new file,
-/// because both would wait for each other. It reports the file as busy at once, so this retries.
+/// Switches the file to WAL mode, and retries while it is busy. If two processes do this to a new
+/// file at once, SQLite fails at once instead of waiting, because they would wait for each other.
 fn use_wal(writer: &Connection) -> rusqlite::Result<()> {
     let begun = Instant::now();
     loop {
@@ -458,7 +459,7 @@ fn migrate(
     save: impl FnOnce(i64) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let version = MIGRATIONS.len() as i64;
-    // Read under the lock, because another process may migrate the same file.
+    // The version is read under the write lock, because another process may be migrating the same file.
     let transaction = begin(writer).map_err(failed("begin a transaction"))?;
     let done = schema_version(&transaction)?;
     if done == version {
@@ -503,7 +504,8 @@ fn insert<'a>(
     Ok((fresh, additions))
 }
 
-/// Does nothing unless this is the store of an edge site.
+/// Adds the records to the outbox that an edge site sends to its hub. Does nothing in the store of
+/// any other node.
 fn queue_for_hub(connection: &Connection, records: &[&UsageRecord]) -> rusqlite::Result<()> {
     if connection
         .prepare_cached("SELECT 1 FROM site_state")?
@@ -526,7 +528,7 @@ fn insert_one(
 ) -> rusqlite::Result<bool> {
     let usage = &record.usage;
     let [more_input, more_output] = record.more_tokens();
-    // By position, because looking up names costs more than the insertion.
+    // Parameters are bound by position, because looking them up by name costs more than the insert itself.
     let inserted = statement.execute(params![
         record.request_id,
         record.key,
@@ -650,7 +652,8 @@ fn bytes(node: NodeKey) -> [u8; 16] {
     node.0.to_be_bytes()
 }
 
-/// Returns the conversion of an error of SQLite during `action`.
+/// Returns a function that converts a SQLite error during `action` to a `StoreError`: damaged,
+/// rejected or failed.
 fn failed(action: &'static str) -> impl Fn(rusqlite::Error) -> StoreError + Copy {
     use ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, TooBig, TypeMismatch};
     move |source| match source.sqlite_error_code() {

@@ -66,7 +66,7 @@ const EXPIRE: &str = concat!(
     " LIMIT ?1)"
 );
 
-/// Applies the changes of new records of a node.
+/// Writes or deletes the stored objects that these new usage records have changed. `node` watches their jobs.
 pub(super) fn write<'a>(
     transaction: &Transaction<'_>,
     node: NodeKey,

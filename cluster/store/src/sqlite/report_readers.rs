@@ -10,13 +10,13 @@ use rusqlite::Connection;
 
 use super::open_reader;
 
-/// The most connections that stay open between reads. Each has a page cache of up to 2 MB.
+/// The maximum number of connections that stay open between reads. Each has a page cache of up to 2 MB.
 const IDLE_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct ReportReaders {
     path: PathBuf,
-    /// `None` once the store is closed.
+    /// The open connections that no read is using. `None` once the store is closed.
     idle: Mutex<Option<Vec<Connection>>>,
 }
 

@@ -29,11 +29,13 @@ const SELECT_ERASURES: &str = "SELECT name FROM audit_log WHERE action = 'erase'
 pub struct RestoreSummary {
     /// The new name of the replaced database, if there was one.
     pub replaced: Option<PathBuf>,
-    /// The number of later changes of entities that were kept; `None` if no source of them is left.
+    /// How many changes of entities from after the backup were kept. `None` if neither the replaced
+    /// database nor the last-good file could be read.
     pub kept_changes: Option<usize>,
-    /// The number of later usage records that were kept.
+    /// How many usage records from after the backup were copied from the replaced database.
     pub kept_records: u64,
-    /// True if the replaced database was intact, and reached back to the backup.
+    /// True if the replaced database was intact and continued the backup without a gap, so that no
+    /// usage is lost.
     pub is_complete: bool,
     /// The subjects of the later erasures that the restore has undone: `key/NAME` or `user/PSEUDONYM`.
     pub undone_erasures: Vec<String>,
@@ -51,7 +53,7 @@ pub struct SqliteRestore {
 impl SqliteRestore {
     /// Copies and checks the backup. Fails if another process has the database open.
     pub fn prepare(backup: &Path, database: &Path) -> Result<Self, BackupError> {
-        // A symbolic link stays, and its target is replaced.
+        // If the database path is a symbolic link, the link stays and its target is replaced.
         let database = fs::canonicalize(database).unwrap_or_else(|_| database.to_owned());
         let copy = copy_backup(backup, &database)
             .map_err(|error| StoreError::failed("copy the backup", error))?;
@@ -68,7 +70,7 @@ impl SqliteRestore {
             ));
         }
         schema_version(&restored)?;
-        // Also moves a WAL that came with the backup into the file.
+        // As a side effect, this check moves a WAL that came with the backup into the database file.
         snapshot::unused(&restored)?;
         let replaced = database
             .exists()
@@ -113,7 +115,7 @@ impl SqliteRestore {
             summary.is_complete =
                 intact.is_some() && continues(replaced, &transaction).unwrap_or(false);
             summary.undone_erasures = later_erasures(replaced, &transaction).unwrap_or_default();
-            // Stored objects include the batches whose cost is still to come.
+            // Stored objects are copied too, because they include the batches whose cost is not settled yet.
             let copied =
                 later_usage::copy_records(replaced, &transaction, &mut summary.kept_records)
                     .and_then(|()| {
@@ -126,7 +128,7 @@ impl SqliteRestore {
             }
         }
         if let Some(replaced) = intact {
-            // Its counters also include the records that retention has removed.
+            // The counters of the replaced database also include usage whose records retention has removed.
             cells::raise_totals(&transaction, replaced).map_err(unwritable)?;
         }
         if has_rows(&transaction, "site_state") {
@@ -149,7 +151,8 @@ impl SqliteRestore {
     }
 }
 
-/// Copies the bytes, because SQLite may write to a file that it opens.
+/// Copies the backup to a temporary file beside the database. It copies bytes instead of using
+/// SQLite, which may write to a file that it opens.
 fn copy_backup(backup: &Path, database: &Path) -> io::Result<TemporaryDatabase> {
     let mut source = File::open(backup)?;
     let database = std::path::absolute(database)?;
@@ -157,7 +160,7 @@ fn copy_backup(backup: &Path, database: &Path) -> io::Result<TemporaryDatabase> 
     fs::create_dir_all(directory)?;
     let copy = TemporaryDatabase::beside(&database)?;
     io::copy(&mut source, &mut File::create(&copy.path)?)?;
-    // The snapshot of a volume has its latest commits in the WAL.
+    // Copy the backup's WAL too, if any: a snapshot of a volume has its latest commits there.
     ignore_missing(fs::copy(
         with_suffix(backup, "-wal"),
         with_suffix(&copy.path, "-wal"),
@@ -170,7 +173,8 @@ fn copy_backup(backup: &Path, database: &Path) -> io::Result<TemporaryDatabase> 
     Ok(copy)
 }
 
-/// Gives a database a second name. After a rename, a crash would let the node start with an empty one.
+/// Keeps the database under a second name, by a hard link or else a copy. With a rename, a crash
+/// before the restore ends would let the node start with an empty database.
 fn link_database(database: &Path, target: &Path) -> io::Result<()> {
     for suffix in [""].into_iter().chain(SIDE_FILES) {
         let from = with_suffix(database, suffix);
@@ -182,7 +186,8 @@ fn link_database(database: &Path, target: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A site keeps its present leases and unsent records. With older ones, it would spend its allowance again.
+/// Copies a site's current leases and unsent records into the restored database. With the state
+/// from the backup, the site would spend its allowance again.
 fn keep_site_state(from: &Connection, to: &Transaction<'_>) -> Result<(), StoreError> {
     let not_kept = failed("keep the state of the site");
     for table in ["site_state", "site_outbox"] {

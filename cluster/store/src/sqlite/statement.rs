@@ -25,7 +25,8 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     rollup_key:
         "detail, length_ms, began_ms, virtual_key, team, customer, user_name, model, provider, tags,
         credential, model_requested",
-    // The newest row stays, because later rows must get larger numbers. A site keeps what its hub lacks.
+    // The newest row stays, so that SQLite gives later rows larger row ids. A site keeps records
+    // that its hub has not received.
     is_removable_record: "rowid < (SELECT max(rowid) FROM usage_record)
         AND request_id NOT IN (SELECT request_id FROM site_outbox)",
     node_digits: "lower(hex(node))",

@@ -9,13 +9,14 @@ use crate::statement::Statement;
 use crate::summary::{RowCounter, RowSink, SELECT_ROLLUPS_FROM, SummaryColumns, UsageTotals};
 use crate::{SummaryQuery, UsageSummary};
 
-/// Reads period by period, because SQLite sorts all rows of a statement to group them.
+/// Passes the rows of a report to `sink`. It runs one statement per period, because SQLite sorts
+/// all rows of a statement to group them.
 pub(super) fn read(
     reader: &mut Connection,
     query: &SummaryQuery,
     sink: RowSink<'_>,
 ) -> rusqlite::Result<UsageSummary> {
-    // One moment for all statements.
+    // All statements read one snapshot, so that the rows and the total agree.
     let snapshot = reader.transaction()?;
     let rollups_from = snapshot.query_row(SELECT_ROLLUPS_FROM, [], |row| row.get(0))?;
     let rollups_from = Timestamp(unsigned(rollups_from));

@@ -53,7 +53,7 @@ const ADD_ROLLUP: &str = "
         saved_nano_usd = saved_nano_usd + excluded.saved_nano_usd,
         estimated_nano_usd = estimated_nano_usd + excluded.estimated_nano_usd";
 
-/// The level of detail from which sums have each of the names of a [`Group`].
+/// For each name in a [`Group`], the lowest level of detail whose sums include it.
 const NAME_DETAILS: [Detail; 9] = {
     use Detail::{Everything, Keys, Models, Teams};
     [
@@ -61,10 +61,10 @@ const NAME_DETAILS: [Detail; 9] = {
     ]
 };
 
-/// The tables other than `usage_rollup` have only so many of the names.
+/// The number of leading names of a `Group` that the tables other than `usage_rollup` have.
 const SUMMARY_NAMES: usize = 7;
 
-/// What the records of one row have in common.
+/// The interval and the names that identify one row of sums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Group<'a> {
     began_ms: i64,
@@ -72,16 +72,17 @@ struct Group<'a> {
     names: [&'a str; 9],
 }
 
-/// The sums, in the order of their columns.
+/// The amounts of one row of sums, in the order of the columns of `UsageTotals`.
 type Sums = [u64; UsageTotals::COLUMNS];
 
-/// Adds records that were just inserted.
+/// Adds newly inserted usage records to the sums of every resolution.
 pub(super) fn add<'a>(
     transaction: &Transaction<'_>,
     records: impl Iterator<Item = &'a UsageRecord>,
 ) -> rusqlite::Result<()> {
     let records = Vec::from_iter(records.map(|it| (it, it.tags_column().unwrap_or_default())));
-    // Each record is added once. The rows of all resolutions are made from these sums.
+    // Sum up the records once at the finest resolution. The rows of all resolutions are then
+    // derived from these sums.
     let finest = add_up(
         records
             .iter()
@@ -127,7 +128,8 @@ fn write_row(
         return execute(ADD_ROLLUP, &numbers, &group.names, sums);
     }
     for (statement, columns) in [ADD, ADD_HITS, ADD_ESTIMATES].into_iter().zip(TABLE_SUMS) {
-        // Only the first table has a row for every group.
+        // `usage_summary` has a row for every group. The tables of cache hits and estimates get one
+        // only if there are any.
         if columns.start == 0 || sums[columns.start] > 0 {
             execute(
                 statement,
@@ -164,7 +166,7 @@ fn group<'a>(record: &'a UsageRecord, tags: &'a str) -> Group<'a> {
 }
 
 impl Group<'_> {
-    /// Returns the group of the row of a resolution that includes this one.
+    /// Returns the group that contains this one at a coarser resolution: a longer interval, with fewer names.
     fn within(mut self, resolution: Resolution) -> Self {
         self.began_ms -= self.began_ms % signed(resolution.length_ms);
         for (name, detail) in self.names.iter_mut().zip(NAME_DETAILS) {
@@ -177,7 +179,8 @@ impl Group<'_> {
 }
 
 fn amounts(record: &UsageRecord) -> Sums {
-    // The id of an additional record of a request has a suffix.
+    // An id with a dot belongs to an additional record of a request, such as an earlier attempt,
+    // and counts as no request.
     let is_request = !record.request_id.contains('.');
     let usage = &record.usage;
     let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);

@@ -1,4 +1,4 @@
-//! One link. Both sides run the same code once the stream is open.
+//! Runs one link, the gRPC stream between two nodes. Both sides run this code once the stream is open.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use super::receive_budget::LinkBudget;
 use super::{GREETING, LinkContext, LinkEvent, MOST_QUEUED, QUEUED_FRAMES};
 use crate::transport::tls::PeerIdentity;
 
-/// A link that is up.
+/// A link whose two nodes have exchanged and accepted their hellos.
 #[derive(Debug)]
 pub struct EstablishedLink {
     pub link: u64,
@@ -26,7 +26,7 @@ pub struct EstablishedLink {
     pub out: LinkSender,
 }
 
-/// The sending half. Dropping it closes the link.
+/// The sending half of a link. Dropping it closes the link.
 #[derive(Debug)]
 pub struct LinkSender {
     outbound: FrameEncoder,
@@ -38,7 +38,7 @@ pub struct LinkSender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkUnavailable;
 
-/// The queue of frames to send.
+/// The frames that wait to be sent on a link, bounded in number and in bytes.
 #[derive(Clone, Debug)]
 pub(super) struct SendQueue {
     frames: mpsc::Sender<wire::Frame>,
@@ -141,7 +141,7 @@ pub(super) async fn run(
                     tracing::info!(link, %node, "link closed: certificate no longer trusted");
                 }
             }
-            // Fails only if the driver has stopped.
+            // The send fails only if the cluster driver has stopped.
             let _ = links.link_events.send(LinkEvent::Down { link, node }).await;
         }
         Err(error) => {
@@ -169,7 +169,7 @@ async fn begin(
 ) -> Result<(LinkBudget, Hello, LinkSender), LinkError> {
     let share = links.receive_budget.enter(peer).ok_or(LinkError::TooMany)?;
     let (hello, out) = tokio::select! {
-        // Checks the trust before anything is sent.
+        // `biased` polls the trust check first, so that an untrusted peer never receives a hello.
         biased;
         () = links.credentials.wait_until_untrusted(peer) => return Err(LinkError::Distrusted),
         greeted = exchange_hellos(links, peer, dialled, frames, queue, stop) => greeted?,
@@ -206,7 +206,7 @@ async fn exchange_hellos(
     Ok((hello, out))
 }
 
-/// Refuses a peer whose identity or version does not fit.
+/// Refuses a peer of another cluster, with an unexpected identity, or with an incompatible version.
 fn check_hello(
     own: &Hello,
     peer: &PeerIdentity,

@@ -1,4 +1,4 @@
-//! The operator's own certificates.
+//! Loads the CA, certificate and key that the operator provides for TLS between nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::{TlsError, TlsMaterial, peer};
 
-/// The contents of the files.
+/// The raw contents of the CA, certificate and key files, kept to detect changes.
 #[derive(PartialEq, Eq)]
 pub(super) struct PemContents {
     ca: Vec<u8>,
