@@ -26,7 +26,7 @@ impl ContentStore {
     ) -> Result<(), StoreError> {
         for path in self.0.sql()?.copies() {
             if let Err(error) = damage::in_copy(|| erase(&Self::of_file(&path)?)) {
-                tracing::warn!(%error, path = %path.display(), "cannot erase in a copy of the database");
+                tracing::warn!(%error, path = %path.display(), "cannot erase in a copy of the database; removing the copy");
                 remove(&path)?;
             }
         }

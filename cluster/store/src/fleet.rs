@@ -18,7 +18,7 @@ use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUp
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
 use cluster_core::view::ForgottenLeases;
-use policy::{Cell, CounterId, Timestamp, WindowKind};
+use policy::{Cell, Timestamp};
 
 use crate::error::StoreError;
 
@@ -38,7 +38,12 @@ pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
 /// differences between nodes.
 pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
 
-/// The part of a store that clusters use. Calls block; none is made on a request's path.
+fn needs_postgres(action: &'static str) -> StoreError {
+    StoreError::failed(action, "this needs Postgres")
+}
+
+/// The part of a store that clusters use. A cluster needs Postgres, so SQLite keeps most default
+/// methods. Calls block; none is made on a request's path.
 pub trait ClusterStore {
     /// Reads the settled cells that have not expired at `now`, per origin. Each has the larger of
     /// the total that its origin reported and the sum of its records.
@@ -52,34 +57,32 @@ pub trait ClusterStore {
     /// Returns true if more are left. [`Self::cells_by_origin`] returns the set of folded processes
     /// as marker cells, and [`Self::flush_cells`] accepts it in that form.
     fn fold(&self, _ended: &Folded) -> Result<bool, StoreError> {
-        Err(StoreError::failed(
-            "fold ended processes",
-            "this needs Postgres",
-        ))
+        Err(needs_postgres("fold ended processes"))
     }
 
     /// Removes the cells of windows that ended at least ten minutes ago, both by `now` and by the
     /// database's clock. Cells that still have to be sealed stay. Both clocks must agree, because
     /// the cells belong to all nodes.
-    fn expire_windows(&self, now: Timestamp) -> Result<u64, StoreError>;
+    fn expire_windows(&self, _now: Timestamp) -> Result<u64, StoreError> {
+        Err(needs_postgres("remove expired counters"))
+    }
 
     /// Renews the heartbeat of a node, unless a later boot has replaced this one. `tag`
-    /// authenticates it. A store for a single node need not keep `address` and `tag`.
+    /// authenticates it.
     fn heartbeat(
         &self,
-        origin: Origin,
-        name: &str,
-        region: &str,
-        address: Option<SocketAddr>,
-        tag: &[u8],
-    ) -> Result<(), StoreError>;
+        _origin: Origin,
+        _name: &str,
+        _region: &str,
+        _address: Option<SocketAddr>,
+        _tag: &[u8],
+    ) -> Result<(), StoreError> {
+        Err(needs_postgres("store a heartbeat"))
+    }
 
     /// Stores claims to strict limits and decides requests for leases, in one transaction.
     fn lease_limits(&self, _call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
-        Err(StoreError::failed(
-            "lease strict limits",
-            "this needs Postgres",
-        ))
+        Err(needs_postgres("lease strict limits"))
     }
 
     /// Reads the leases of strict limits that count at `now` and whose holders cannot be polled.
@@ -108,7 +111,9 @@ pub trait ClusterStore {
     }
 
     /// Reads the heartbeats of the last days, ordered by node.
-    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError>;
+    fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
+        Err(needs_postgres("read heartbeats"))
+    }
 
     /// Acquires the lease of a task, or renews it, for `lease` from now. Returns `None` if another
     /// node holds it. A renewed lease keeps its term; a new one has a larger term than ever before.
@@ -134,18 +139,26 @@ pub trait ClusterStore {
 
     /// Stores the result of a leader task. Returns false and changes nothing if a larger term is
     /// known.
-    fn save_outcome(&self, outcome: &Outcome) -> Result<bool, StoreError>;
+    fn save_outcome(&self, _outcome: &Outcome) -> Result<bool, StoreError> {
+        Err(needs_postgres("store a task result"))
+    }
 
     /// Reads the stored results, one per scope and task.
-    fn outcomes(&self) -> Result<Vec<Outcome>, StoreError>;
+    fn outcomes(&self) -> Result<Vec<Outcome>, StoreError> {
+        Err(needs_postgres("read task results"))
+    }
 
     /// Seals the calendar windows that have ended, see [`WindowSealRequest`]. Other windows are not
     /// affected.
-    fn seal_windows(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError>;
+    fn seal_windows(&self, _sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        Err(needs_postgres("seal windows"))
+    }
 
     /// Removes sealed windows that ended up to `sealing.before`, together with their late usage,
     /// under the same lease. The oldest are removed first.
-    fn purge_sealed(&self, sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError>;
+    fn purge_sealed(&self, _sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
+        Err(needs_postgres("remove sealed windows"))
+    }
 
     /// Calls `notifier` soon after another process has written entities, and whenever a
     /// notification may have been missed. A store without notifications never calls it.
@@ -192,12 +205,6 @@ pub struct WindowSealResult {
 /// A callback for changes of entities. It must not block.
 #[derive(Clone)]
 pub struct EntityChangeNotifier(Arc<dyn Fn() + Send + Sync>);
-
-/// Returns true if the counter has a calendar window. Only the cells of such counters are sealed.
-pub(super) fn is_calendar_counter(counter: &str) -> bool {
-    let id = counter.parse::<CounterId>();
-    id.is_ok_and(|id| id.window == WindowKind::Calendar)
-}
 
 /// Converts a duration to milliseconds, as databases take it.
 pub(super) fn millis(length: Duration) -> i64 {

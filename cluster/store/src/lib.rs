@@ -7,8 +7,8 @@
 //!   committed; the caller need not know.
 //!
 //! [`Store`] has what every node needs, and [`ClusterStore`] what the nodes of a cluster share.
-//! `sqlite` and `postgres` implement both. Reports and searches build one [`Statement`] for either
-//! database, and other crates reach them through [`UsageLog`].
+//! `postgres` implements both, and `sqlite` what a single node needs. Reports and searches build one
+//! [`Statement`] for either database, and other crates reach them through [`UsageLog`].
 //!
 //! The crate `cluster` has the threads that call the store: `tyr-store` writes usage, and the admin
 //! API writes entities.
@@ -406,6 +406,17 @@ fn check_expectation(write: &EntityWrite, found: Option<u64>) -> Result<(), Writ
         Ok(())
     } else {
         Err(WriteError::Stale { found })
+    }
+}
+
+/// Returns the entity that a write stores. `at` is its time of change, unless the write has its own.
+fn entity_after(write: &EntityWrite, revision: u64, at: Timestamp) -> Entity {
+    Entity {
+        kind: write.kind.clone(),
+        name: write.name.clone(),
+        revision,
+        body: write.body.as_deref().map(Into::into),
+        changed_at: write.changed_at.unwrap_or(at),
     }
 }
 

@@ -58,7 +58,8 @@ struct Lease {
     limit: u64,
     ceiling: u64,
     high_water_mark: u64,
-    /// Version 0.3.0 requires it. The high-water mark includes this amount.
+    /// Always written as 0, because version 0.5 requires the field after a rollback. The high-water
+    /// mark includes any amount that is read.
     #[serde(getter = "no_amount")]
     unrecorded: u64,
 }

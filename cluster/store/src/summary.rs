@@ -132,13 +132,13 @@ pub(super) struct RowCounter<'a> {
 }
 
 /// The cap on each token count and duration of a record in the sums, so that a sum cannot overflow.
-pub(super) const MOST: u64 = 1_000_000_000_000;
+pub(super) const MAX_AMOUNT: u64 = 1_000_000_000_000;
 /// The cap on the cost of a record in the sums, in nano-dollars, so that a sum cannot overflow.
-pub(super) const MOST_COST: u64 = MOST * 1_000;
+pub(super) const MAX_COST: u64 = MAX_AMOUNT * 1_000;
 
 pub(super) const SUMMARY_TABLES: [&str; 3] = ["usage_summary", "cache_summary", "estimate_summary"];
 
-/// For each of [`SUMMARY_TABLES`], the range of the columns in [`SUMS`] that it has.
+/// For each of `SUMMARY_TABLES`, the range of the columns in [`SUMS`] that it has.
 pub(super) const TABLE_SUMS: [Range<usize>; 3] = [0..10, 10..12, 12..13];
 
 /// One row of a report as the database returns it: the index of the period, the values of the
@@ -261,7 +261,7 @@ fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
 fn select_records(dialect: SqlDialect) -> String {
     let least = dialect.least;
     let sum = |columns: &[&str]| {
-        let cut = |column: &&str| format!("{least}(coalesce({column}, 0), {MOST})");
+        let cut = |column: &&str| format!("{least}(coalesce({column}, 0), {MAX_AMOUNT})");
         columns.iter().map(cut).collect::<Vec<_>>().join(" + ")
     };
     format!(
@@ -272,11 +272,11 @@ fn select_records(dialect: SqlDialect) -> String {
             CAST(request_id NOT LIKE '%.%' AND {outcome} = 'failed' AS INTEGER) AS failed,
             {input} AS input_tokens, {cache_read} AS cache_read_tokens,
             {cache_write} AS cache_write_tokens, {output} AS output_tokens,
-            {least}(cost_nano_usd, {MOST_COST}) AS cost_nano_usd, {duration} AS duration_ms,
+            {least}(cost_nano_usd, {MAX_COST}) AS cost_nano_usd, {duration} AS duration_ms,
             CAST(first_byte_ms IS NOT NULL AS INTEGER) AS answered, {first_byte} AS first_byte_ms,
             CASE WHEN {is_hit} THEN 1 ELSE 0 END AS cache_hits,
             CASE WHEN {is_hit} THEN {saved} ELSE 0 END AS saved_nano_usd,
-            CASE WHEN basis = 'partial_estimate' THEN {least}(cost_nano_usd, {MOST_COST}) ELSE 0 END
+            CASE WHEN basis = 'partial_estimate' THEN {least}(cost_nano_usd, {MAX_COST}) ELSE 0 END
                 AS estimated_nano_usd
         FROM usage_record",
         outcome = RequestOutcome::sql(),

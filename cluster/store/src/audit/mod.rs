@@ -22,7 +22,7 @@ use cluster_core::entity::Change;
 
 pub(crate) use self::chain::{next, purge, verify_tail};
 pub use self::key::AuditKey;
-pub use self::verify::{AuditDefect, InvalidAuditRow, Verified, Verifier, VerifyError, verify};
+pub use self::verify::{AuditDefect, InvalidAuditRow, Verified, Verifier, VerifyError};
 
 /// One row of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,4 +64,4 @@ pub struct AuditStart {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,6 +5,19 @@ use policy::Timestamp;
 use super::*;
 use crate::testing::change;
 
+/// Verifies a complete log in memory. `keys` are all keys that it was ever signed with.
+pub(crate) fn verify<'r>(
+    rows: impl IntoIterator<Item = &'r AuditRow>,
+    head: Option<&AuditHead>,
+    keys: &[AuditKey],
+) -> Result<Verified, InvalidAuditRow> {
+    let mut verifier = Verifier::new(keys, head);
+    for row in rows {
+        verifier.take(row)?;
+    }
+    verifier.finish(head)
+}
+
 fn key(id: &str) -> AuditKey {
     AuditKey::from_secret(id, format!("the secret of {id}").as_bytes())
 }

@@ -96,19 +96,6 @@ pub struct Verifier<'a> {
     start: (u64, bool),
 }
 
-/// Verifies a complete log in memory. `keys` are all keys that it was ever signed with.
-pub fn verify<'r>(
-    rows: impl IntoIterator<Item = &'r AuditRow>,
-    head: Option<&AuditHead>,
-    keys: &[AuditKey],
-) -> Result<Verified, InvalidAuditRow> {
-    let mut verifier = Verifier::new(keys, head);
-    for row in rows {
-        verifier.take(row)?;
-    }
-    verifier.finish(head)
-}
-
 impl<'a> Verifier<'a> {
     /// `head` only serves to distinguish a wrong key from an altered row. Any recent one does.
     pub fn new(keys: &'a [AuditKey], head: Option<&AuditHead>) -> Self {

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
-use policy::{Cell, Timestamp};
+use policy::{Cell, CounterId, Timestamp, WindowKind};
 
 use super::{MemoryStore, Sealed, Tables};
 use crate::error::StoreError;
-use crate::fleet::{ENDED_KEPT_MS, is_calendar_counter};
+use crate::fleet::ENDED_KEPT_MS;
 use crate::{
     CLUSTER_SCOPE, CellSums, ClusterStore, SEAL_AFTER_MS, SEAL_TASK, WindowSealRequest,
     WindowSealResult,
@@ -26,6 +26,12 @@ pub(super) struct Term {
     number: u64,
     holder: Origin,
     until: Instant,
+}
+
+/// Returns true if the counter has a calendar window. Only the cells of such counters are sealed.
+fn is_calendar_counter(counter: &str) -> bool {
+    let id = counter.parse::<CounterId>();
+    id.is_ok_and(|id| id.window == WindowKind::Calendar)
 }
 
 impl ClusterStore for MemoryStore {
@@ -215,15 +221,16 @@ impl Tables {
 
     pub(super) fn live_cells(&self, now: Timestamp) -> Vec<(Origin, Cell)> {
         let cells = self.cells.iter().filter(|(_, kept)| kept.expires_at > now);
-        let cell = |((counter, epoch, origin), kept): (&(String, i64, Origin), &super::Kept)| {
-            let cell = Cell {
-                counter: counter.clone(),
-                epoch: *epoch,
-                amount: kept.amount.max(kept.live),
-                expires_at: kept.expires_at,
+        let cell =
+            |((counter, epoch, origin), kept): (&(String, i64, Origin), &super::StoredCell)| {
+                let cell = Cell {
+                    counter: counter.clone(),
+                    epoch: *epoch,
+                    amount: kept.amount.max(kept.live),
+                    expires_at: kept.expires_at,
+                };
+                (*origin, cell)
             };
-            (*origin, cell)
-        };
         cells.map(cell).collect()
     }
 

@@ -38,7 +38,7 @@ struct Tables {
     /// Request ids with their origins, in the order of arrival.
     order: Vec<(String, Origin)>,
     /// The counter cells, by counter, epoch and origin.
-    cells: BTreeMap<(String, i64, Origin), Kept>,
+    cells: BTreeMap<(String, i64, Origin), StoredCell>,
     heartbeats: BTreeMap<NodeKey, (HeartbeatRow, Instant)>,
     /// The leases of leader tasks, by scope and task. `outcomes` has the same keys.
     terms: BTreeMap<(String, String), Term>,
@@ -72,7 +72,7 @@ struct Sealed {
 
 /// The stored usage of one origin on one counter in one epoch.
 #[derive(Clone, Copy, Debug, Default)]
-struct Kept {
+struct StoredCell {
     /// The sum of the charges of the cell's usage records.
     amount: u64,
     /// The total that the cell's origin has reported, which may be ahead of its records.
@@ -377,13 +377,7 @@ impl Store for MemoryStore {
             let place = (write.kind.clone(), write.name.clone());
             let live = entities.get(&place).filter(|entity| entity.body.is_some());
             check_expectation(write, live.map(|entity| entity.revision))?;
-            let entity = Entity {
-                kind: write.kind.clone(),
-                name: write.name.clone(),
-                revision,
-                body: write.body.as_deref().map(Into::into),
-                changed_at: write.changed_at.unwrap_or(change.at),
-            };
+            let entity = crate::entity_after(write, revision, change.at);
             entities.insert(place, entity.clone());
             written.push(entity);
         }

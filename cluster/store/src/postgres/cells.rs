@@ -92,8 +92,8 @@ const EXPIRE_CELLS: &str = "
         SELECT counter, epoch, boot FROM counter_cells WHERE expires_at_ms <= $1
         LIMIT $2 FOR UPDATE SKIP LOCKED)";
 
-// Removes ended cells that need no sealing. The test for `calendar` must match
-// `is_calendar_counter`: the fifth part of a counter's name is its window and generation.
+// Removes ended cells that need no sealing. Only calendar windows are sealed, and the fifth part of a
+// counter's name is its window and generation.
 const EXPIRE_REST: &str = "
     DELETE FROM counter_cells WHERE (counter, epoch, boot) IN (
         SELECT counter, epoch, boot FROM counter_cells
@@ -103,10 +103,10 @@ const EXPIRE_REST: &str = "
 
 /// Selects which expired cells are removed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Old {
+pub(super) enum ExpiryScope {
     All,
     /// Only cells that need no sealing and that ended at least ten minutes ago, also by the database's clock.
-    Rest,
+    NeedsNoSealing,
 }
 
 /// The amount that new records add to a cell, and its expiry, by counter and epoch.
@@ -242,12 +242,16 @@ pub(super) async fn added(
 /// Removes expired cells. Skips cells that are being written, and stops after [`EXPIRE_FOR`]; the
 /// next call continues. Removes a limited number per statement: one statement for millions would
 /// exceed its timeout, every time.
-pub(super) async fn expire(client: &mut Client, now: Timestamp, old: Old) -> QueryResult<u64> {
+pub(super) async fn expire(
+    client: &mut Client,
+    now: Timestamp,
+    scope: ExpiryScope,
+) -> QueryResult<u64> {
     let (now, kept) = (signed(now.0), signed(ENDED_KEPT_MS));
     let parameters: [&(dyn ToSql + Sync); 3] = [&now, &EXPIRE_AT_ONCE, &kept];
-    let (expire, parameters) = match old {
-        Old::All => (EXPIRE_CELLS, &parameters[..2]),
-        Old::Rest => (EXPIRE_REST, &parameters[..]),
+    let (expire, parameters) = match scope {
+        ExpiryScope::All => (EXPIRE_CELLS, &parameters[..2]),
+        ExpiryScope::NeedsNoSealing => (EXPIRE_REST, &parameters[..]),
     };
     let expire = client.prepare_cached(expire).await?;
     let (begun, mut removed) = (Instant::now(), 0);
@@ -308,15 +312,15 @@ impl<'a> ReportedCells<'a> {
             *used = cell.used.max(*used);
             *expires_at = cell.expires_at.max(*expires_at);
         }
-        let mut told = Self::default();
+        let mut columns = Self::default();
         for ((counter, epoch, number), (used, expires_at)) in largest {
-            told.counters.push(counter);
-            told.epochs.push(epoch);
-            told.numbers.push(number);
-            told.expiries.push(signed(expires_at.0));
-            told.used.push(signed(used));
+            columns.counters.push(counter);
+            columns.epochs.push(epoch);
+            columns.numbers.push(number);
+            columns.expiries.push(signed(expires_at.0));
+            columns.used.push(signed(used));
         }
-        told
+        columns
     }
 
     fn parameters<'b>(&'b self, origins: &'b Origins) -> [&'b (dyn ToSql + Sync); 8] {

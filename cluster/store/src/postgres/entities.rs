@@ -144,13 +144,7 @@ async fn write_all(
         if let Err(refused) = check_expectation(write, earlier.unwrap_or(stored)) {
             return Ok(Err(refused));
         }
-        entities.push(Entity {
-            kind: write.kind.clone(),
-            name: write.name.clone(),
-            revision,
-            body: write.body.as_deref().map(Into::into),
-            changed_at: write.changed_at.unwrap_or(at),
-        });
+        entities.push(crate::entity_after(write, revision, at));
     }
     let bodies = Vec::from_iter(writes.iter().map(|write| write.body.as_deref()));
     let times = Vec::from_iter(entities.iter().map(|entity| signed(entity.changed_at.0)));

@@ -16,7 +16,7 @@ use policy::{Cell, Timestamp};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::cells::{self, Old};
+use super::cells::{self, ExpiryScope};
 use super::query::{QueryResult, Transaction, digest, node_of, signed, unsigned};
 use super::{PostgresStore, leases, listener, seal, stranded_leases};
 use crate::fleet::{HEARTBEAT_KEPT, ServerTime, millis};
@@ -118,7 +118,7 @@ impl ClusterStore for PostgresStore {
             let forget = client.prepare_cached(FORGET_BEATS).await?;
             client.execute(&forget, &[&millis(HEARTBEAT_KEPT)]).await?;
             leases::expire(client, now).await?;
-            cells::expire(client, now, Old::Rest).await
+            cells::expire(client, now, ExpiryScope::NeedsNoSealing).await
         })
     }
 

@@ -104,7 +104,7 @@ impl PostgresPool {
             match self.probe().await {
                 Ok(()) => return Ok(()),
                 Err(StoreError::Unavailable { reason }) if over => {
-                    self.lose(&reason);
+                    self.note_outage(&reason);
                     return Ok(());
                 }
                 Err(StoreError::Unavailable { .. }) => {}
@@ -193,7 +193,7 @@ impl PostgresPool {
             Err(PoolError::Timeout(TimeoutType::Wait)) => Err(busy()),
             Err(error) => {
                 let reason = self.reason(error);
-                self.lose(&reason);
+                self.note_outage(&reason);
                 Err(StoreError::Unavailable { reason })
             }
         }
@@ -222,7 +222,7 @@ impl PostgresPool {
 
     /// Checks that the database is reachable, keeps the settings of sessions and has a valid schema.
     async fn probe(&self) -> Result<(), StoreError> {
-        let away = |error| StoreError::Unavailable {
+        let unavailable = |error| StoreError::Unavailable {
             reason: self.reason(error),
         };
         // Close the idle connections, because they may be dead since the outage without having noticed it.
@@ -234,7 +234,7 @@ impl PostgresPool {
         let time_limit = self.connector.time_limit() + CALL_TIMEOUT;
         let own_schema = self.connector.schema.as_deref();
         pooler::check(&self.connector).await?;
-        let mut client = self.pool.get().await.map_err(away)?;
+        let mut client = self.pool.get().await.map_err(unavailable)?;
         let looked = schema::needs_migration(&client, self.migrate);
         let looked = match timeout(time_limit, looked).await {
             // The migration of a large table takes long, so it has no time limit.
@@ -252,7 +252,7 @@ impl PostgresPool {
         looked
     }
 
-    fn lose(&self, reason: &str) {
+    fn note_outage(&self, reason: &str) {
         let mut slot = self.outage.lock();
         if slot.is_none() {
             tracing::warn!(reason, "the store is unreachable");

@@ -56,7 +56,7 @@ use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 use tokio::runtime::{Handle, Runtime};
 
-use self::cells::Old;
+use self::cells::ExpiryScope;
 pub use self::config::{ConfigSource, PostgresConfig, PostgresUrlError, TlsMode};
 use self::link::{CALL_TIMEOUT, PostgresPool};
 use self::query::{Client, QueryResult};
@@ -282,7 +282,7 @@ impl Store for PostgresStore {
 
     fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError> {
         self.call("remove expired counters", async |client| {
-            cells::expire(client, now, Old::All).await
+            cells::expire(client, now, ExpiryScope::All).await
         })
     }
 

@@ -35,7 +35,7 @@ pub(super) async fn check(connector: &Connector) -> Result<(), StoreError> {
         Ok(Some(Ok(true))) => Err(StoreError::TransactionPooler {
             reason: "two clients got the same server process".to_owned(),
         }),
-        Ok(Some(Err(error))) => Err(away(&error)),
+        Ok(Some(Err(error))) => Err(unavailable(&error)),
         Ok(Some(Ok(false)) | None) | Err(_) => Ok(()),
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn classify(error: tokio_postgres::Error) -> Result<StoreError, tokio
     }
 }
 
-fn away(error: &tokio_postgres::Error) -> StoreError {
+fn unavailable(error: &tokio_postgres::Error) -> StoreError {
     StoreError::Unavailable {
         reason: error.to_string(),
     }

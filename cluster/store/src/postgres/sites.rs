@@ -98,7 +98,7 @@ fn report_record(report: &Report) -> Value {
 
 fn installation(row: &Row, known: &HashMap<i64, &Arc<Findings>>) -> QueryResult<InstallationRow> {
     let number = |column: &str| row.try_get(column).map(unsigned);
-    // False if a node of 0.3.0 has taken the latest reports.
+    // False if the installation has registered, but has sent no report since around that time.
     let is_reported: bool = row.try_get("is_reported")?;
     let reported = |column: &str| {
         if is_reported {

@@ -3,6 +3,8 @@
 //! The `policy` crate has no serialization, so it is defined here. Field names are part of the file
 //! format: add new ones with a default, never rename.
 
+use std::borrow::Cow;
+
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -60,17 +62,9 @@ fn is_zero(count: &u64) -> bool {
 pub(in crate::record) mod charges {
     use super::*;
 
-    #[derive(Serialize)]
-    struct Addition<'a> {
-        counter: &'a str,
-        epoch: i64,
-        amount: u64,
-        expires_at_ms: u64,
-    }
-
-    #[derive(Deserialize)]
-    struct OwnedAddition {
-        counter: String,
+    #[derive(Serialize, Deserialize)]
+    struct ChargeJson<'a> {
+        counter: Cow<'a, str>,
         epoch: i64,
         amount: u64,
         expires_at_ms: u64,
@@ -80,8 +74,8 @@ pub(in crate::record) mod charges {
         value: &[Charge],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(value.iter().map(|charge| Addition {
-            counter: &charge.counter,
+        serializer.collect_seq(value.iter().map(|charge| ChargeJson {
+            counter: Cow::Borrowed(&charge.counter),
             epoch: charge.epoch,
             amount: charge.amount,
             expires_at_ms: charge.expires_at.0,
@@ -91,11 +85,11 @@ pub(in crate::record) mod charges {
     pub(in crate::record) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Charge>, D::Error> {
-        let additions = Vec::<OwnedAddition>::deserialize(deserializer)?;
+        let additions = Vec::<ChargeJson<'_>>::deserialize(deserializer)?;
         Ok(additions
             .into_iter()
             .map(|addition| Charge {
-                counter: addition.counter.into(),
+                counter: addition.counter.into_owned().into(),
                 epoch: addition.epoch,
                 amount: addition.amount,
                 expires_at: Timestamp(addition.expires_at_ms),

@@ -103,13 +103,7 @@ fn write_one(
             ])
         })
         .map_err(failed("write an entity"))?;
-    Ok(Entity {
-        kind: write.kind.clone(),
-        name: write.name.clone(),
-        revision,
-        body: write.body.as_deref().map(Into::into),
-        changed_at: at,
-    })
+    Ok(crate::entity_after(write, revision, at))
 }
 
 fn append(transaction: &Transaction<'_>, row: &AuditRow, head: &AuditHead) -> rusqlite::Result<()> {

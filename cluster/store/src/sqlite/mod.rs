@@ -19,7 +19,6 @@ mod reconciliation;
 mod report_readers;
 mod restore;
 mod retention;
-mod seal;
 mod snapshot;
 mod statement;
 mod summary;

@@ -10,7 +10,7 @@ use rusqlite::{ToSql, Transaction, params_from_iter};
 use super::signed;
 use crate::record::{Basis, RequestOutcome, UsageRecord};
 use crate::resolution::{Detail, Resolution};
-use crate::summary::{MOST, MOST_COST, TABLE_SUMS, UsageTotals};
+use crate::summary::{MAX_AMOUNT, MAX_COST, TABLE_SUMS, UsageTotals};
 
 const ADD: &str = "
     INSERT INTO usage_summary VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
@@ -185,7 +185,7 @@ fn amounts(record: &UsageRecord) -> Sums {
     let usage = &record.usage;
     let saved = record.details.as_ref().and_then(|it| it.saved_nano_usd);
     let [more_input, more_output] = record.more_tokens().map(Option::unwrap_or_default);
-    let sum = |amounts: &[u64]| amounts.iter().map(|amount| (*amount).min(MOST)).sum();
+    let sum = |amounts: &[u64]| amounts.iter().map(|amount| (*amount).min(MAX_AMOUNT)).sum();
     [
         u64::from(is_request),
         u64::from(is_request && record.outcome() == RequestOutcome::Failed),
@@ -193,12 +193,12 @@ fn amounts(record: &UsageRecord) -> Sums {
         sum(&[usage.cache_read]),
         sum(&[usage.cache_write, usage.cache_write_1h]),
         sum(&[usage.output, usage.reasoning, more_output]),
-        record.cost.0.min(MOST_COST),
+        record.cost.0.min(MAX_COST),
         sum(&[record.duration_ms]),
         u64::from(record.first_byte_ms.is_some()),
         sum(&[record.first_byte_ms.unwrap_or_default()]),
         u64::from(saved.is_some()),
-        saved.unwrap_or(0).min(MOST_COST),
-        record.cost.0.min(MOST_COST) * u64::from(record.basis == Basis::PartialEstimate),
+        saved.unwrap_or(0).min(MAX_COST),
+        record.cost.0.min(MAX_COST) * u64::from(record.basis == Basis::PartialEstimate),
     ]
 }

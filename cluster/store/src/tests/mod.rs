@@ -33,7 +33,7 @@ mod memory {
 mod sqlite {
     use super::*;
 
-    store_suite!({
+    store_suite!(single_node {
         let dir = tempfile::tempdir().unwrap();
         let files = AtomicU64::new(0);
         move || {

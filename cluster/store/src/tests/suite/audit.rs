@@ -9,7 +9,8 @@ use policy::Timestamp;
 
 use super::Factory;
 use crate::archive::Archive;
-use crate::audit::{AuditKey, verify};
+use crate::audit::AuditKey;
+use crate::audit::tests::verify;
 use crate::error::{StoreError, WriteError};
 use crate::testing::{amount, change, entity_write, origin, record};
 use crate::{Store, UsageQuery, verify_store};

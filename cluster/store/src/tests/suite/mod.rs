@@ -2,6 +2,7 @@
 //!
 //! [`store_suite!`] makes a test of each check. It is given a block that makes a factory; each call
 //! of that gives two handles to one fresh and empty store, as two processes would have.
+//! With `single_node`, it leaves out the checks of what only a cluster stores.
 
 pub(crate) mod audit;
 pub(crate) mod entities;
@@ -20,6 +21,20 @@ pub(crate) type Factory<'a> = &'a dyn Fn() -> [Arc<dyn Store>; 2];
 
 macro_rules! store_suite {
     ($factory:block) => {
+        $crate::tests::suite::store_suite! { single_node $factory }
+        $crate::tests::suite::store_suite! { $factory;
+            fleet:
+                a_heartbeat_is_of_the_newest_boot,
+                an_outcome_of_a_term_that_has_passed_is_refused,
+                only_who_holds_the_term_seals,
+                a_wrong_clock_ends_no_window,
+                calendar_periods_are_sealed_and_the_rest_expires,
+                old_books_are_removed_under_the_term;
+            reconciliation:
+                closed_periods_keep_their_total;
+        }
+    };
+    (single_node $factory:block) => {
         $crate::tests::suite::store_suite! { $factory;
             usage:
                 a_record_counts_once_however_often_it_comes,
@@ -46,14 +61,8 @@ macro_rules! store_suite {
                 nodes_with_equal_boots_do_not_mix,
                 what_is_told_and_what_is_recorded_count_once,
                 totals_repeated_and_reordered_change_nothing,
-                a_heartbeat_is_of_the_newest_boot,
                 a_term_is_one_nodes_and_only_grows,
-                of_two_that_take_a_term_at_once_one_gets_it,
-                an_outcome_of_a_term_that_has_passed_is_refused,
-                only_who_holds_the_term_seals,
-                a_wrong_clock_ends_no_window,
-                calendar_periods_are_sealed_and_the_rest_expires,
-                old_books_are_removed_under_the_term;
+                of_two_that_take_a_term_at_once_one_gets_it;
             objects:
                 an_object_changes_with_new_records_only,
                 each_of_many_owners_finds_its_object,
@@ -61,8 +70,7 @@ macro_rules! store_suite {
                 a_job_is_watched_by_one_node,
                 expired_objects_are_removed;
             reconciliation:
-                records_and_totals_are_read_by_node,
-                closed_periods_keep_their_total;
+                records_and_totals_are_read_by_node;
             summary:
                 reports_are_sums_of_records,
                 a_report_has_no_more_rows_than_asked_for,
