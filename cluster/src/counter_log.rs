@@ -60,7 +60,7 @@ struct CounterLogState {
     file: Option<File>,
     bytes: u64,
     /// The size of the log after its last compaction, in bytes. The next one is due at twice this size.
-    least: u64,
+    compacted_bytes: u64,
     unsynced: bool,
     /// True if the log is incomplete and must be rewritten from the store.
     broken: bool,
@@ -131,7 +131,11 @@ impl CounterLog {
         let mut state = self.state.lock();
         let (contents, bytes, damaged) = read(&self.folder.join(FILE))?;
         if damaged > 0 {
-            tracing::warn!(damaged, file = FILE, "skipped damaged lines");
+            tracing::warn!(
+                damaged,
+                file = FILE,
+                "skipped damaged lines of the counter log: some usage may not count"
+            );
         }
         *state = self.append_to(bytes)?;
         Ok(contents)
@@ -151,7 +155,7 @@ impl CounterLog {
         Ok(CounterLogState {
             file: Some(file),
             bytes: bytes + 1,
-            least: bytes,
+            compacted_bytes: bytes,
             unsynced: true,
             broken: false,
         })
@@ -206,20 +210,20 @@ impl CounterLog {
 
     /// Drops expired cells and sums up the rest, if the log has doubled in size. Keeps the offset
     /// of each usage file for which `is_on_disk` returns true.
-    pub(crate) fn compact(&self, now: Timestamp, there: impl Fn(u64, u64) -> bool) {
+    pub(crate) fn compact(&self, now: Timestamp, is_on_disk: impl Fn(u64, u64) -> bool) {
         let mut state = self.state.lock();
-        let large = state.bytes >= SMALL && state.bytes / 2 >= state.least;
+        let large = state.bytes >= SMALL && state.bytes / 2 >= state.compacted_bytes;
         if state.file.is_none() || !large {
             return;
         }
-        if self.is_succeeded(&state) {
+        if self.was_replaced(&state) {
             *state = CounterLogState::default();
             return;
         }
         let compacted = read(&self.folder.join(FILE)).and_then(|(mut contents, _, _)| {
             contents
                 .offsets
-                .retain(|(boot, number), _| there(*boot, *number));
+                .retain(|(boot, number), _| is_on_disk(*boot, *number));
             let offsets: Vec<_> = contents.offsets().collect();
             let cells = contents.by_origin(now);
             self.write_anew(&mut state, &cells, &offsets)
@@ -254,7 +258,7 @@ impl CounterLog {
         *state = CounterLogState {
             file: Some(OpenOptions::new().append(true).open(&path)?),
             bytes,
-            least: bytes,
+            compacted_bytes: bytes,
             unsynced: false,
             broken: false,
         };
@@ -262,7 +266,7 @@ impl CounterLog {
     }
 
     /// Returns true if another process has replaced the log.
-    fn is_succeeded(&self, state: &CounterLogState) -> bool {
+    fn was_replaced(&self, state: &CounterLogState) -> bool {
         let Some(file) = &state.file else {
             return false;
         };
@@ -275,7 +279,7 @@ impl CounterLog {
     /// Removes the log if `outcome` is an error.
     fn abandon_on_error(&self, state: &mut CounterLogState, outcome: io::Result<()>) {
         let Err(error) = outcome else { return };
-        if self.is_succeeded(state) {
+        if self.was_replaced(state) {
             *state = CounterLogState::default();
             return;
         }
@@ -289,16 +293,11 @@ impl CounterLog {
             ..CounterLogState::default()
         };
         let removed = std::fs::remove_file(self.folder.join(FILE));
-        if let Err(error) = removed.or_else(absent_is_fine) {
-            tracing::error!(%error, file = FILE, "cannot remove the incomplete copy");
+        if let Err(error) = removed
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::error!(%error, file = FILE, "cannot remove the incomplete copy of the counters");
         }
-    }
-}
-
-fn absent_is_fine(error: io::Error) -> io::Result<()> {
-    match error.kind() {
-        io::ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
     }
 }
 

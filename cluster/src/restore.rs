@@ -62,7 +62,7 @@ impl Restore<'_> {
         if let Err(error) =
             self.repeat_erasures(&Vec::from_iter(erasures), &mut summary.undone_erasures)
         {
-            tracing::warn!(%error, "cannot repeat the erasures");
+            tracing::warn!(%error, "cannot repeat the erasures made after the backup: run them again");
         }
         Ok(summary)
     }

@@ -176,7 +176,7 @@ impl Purger {
         if records > 0 {
             tracing::info!(
                 records,
-                "usage records that the hub has were removed to make room"
+                "removed usage records that the hub has received, to free disk space"
             );
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::runtime::Builder;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// How long a blocking thread waits for more work before it ends: just above the shortest interval of
 /// the tasks that poll.
@@ -20,6 +21,13 @@ pub fn control_plane_runtime() -> Builder {
         .enable_all()
         .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
     builder
+}
+
+/// Returns a timer that ticks at once and then each `period`. After a delay, it makes up no missed ticks.
+pub(crate) fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use policy::CounterTable;
 use crate::disk_reserve::DiskSpace;
 
 /// Live status of one node, shared by `Arc`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct NodeStatus {
     store_ok: AtomicBool,
     journal_ok: AtomicBool,
@@ -85,25 +85,11 @@ impl NodeStatus {
 
     pub(crate) fn of_node(counters: Arc<CounterTable>, is_store_local: bool) -> Self {
         Self {
-            disk: Mutex::default(),
             counters,
             is_store_local,
             store_ok: AtomicBool::new(true),
             journal_ok: AtomicBool::new(true),
-            taking_over: AtomicBool::new(false),
-            is_database_in_use: AtomicBool::new(false),
-            last_error: Mutex::new(None),
-            queue_depth: AtomicU64::new(0),
-            written: AtomicU64::new(0),
-            stored: AtomicU64::new(0),
-            overflowed: AtomicU64::new(0),
-            lost: AtomicU64::new(0),
-            damaged: AtomicU64::new(0),
-            held: AtomicU64::new(0),
-            waiting_segments: AtomicU64::new(0),
-            waiting_bytes: AtomicU64::new(0),
-            expired_cells: AtomicU64::new(0),
-            retention_lag_seconds: Default::default(),
+            ..Self::default()
         }
     }
 

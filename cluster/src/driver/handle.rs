@@ -31,7 +31,7 @@ use crate::driver::{
 const MAX_QUEUED_REQUESTS: usize = 4_096;
 
 /// The maximum number of revocations that are kept while the request queue is full.
-const LATE: usize = 65_536;
+const MAX_LATE_REVOCATIONS: usize = 65_536;
 
 /// The maximum number of unread findings of one diagnosis. Further findings are dropped.
 const FINDINGS: usize = 4_096;
@@ -283,7 +283,9 @@ impl ClusterHandle {
             ))) => self.shared.view_publisher.keep(command),
             // The request is not logged, because it may contain bodies of entities.
             Err(mpsc::error::TrySendError::Full(_)) => {
-                tracing::error!("the cluster thread does not respond: a request was dropped");
+                tracing::error!(
+                    "the cluster thread does not respond: an internal command was dropped"
+                );
             }
         }
     }
@@ -379,7 +381,7 @@ impl ViewPublisher {
             _ => return,
         };
         let mut late = self.late.lock();
-        if late.len() >= LATE && !late.contains_key(&hash) {
+        if late.len() >= MAX_LATE_REVOCATIONS && !late.contains_key(&hash) {
             tracing::error!(
                 "the cluster thread does not respond: a revocation is in force on this node only"
             );

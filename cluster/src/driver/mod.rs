@@ -45,6 +45,7 @@ pub(crate) use self::store_worker::{StoreWorker, StoreWorkerConfig};
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
 use crate::journal::{Recorder, StoreRecovery};
+use crate::runtime::every;
 use crate::worker::spawn_thread;
 
 const THREAD: &str = "tyr-cluster";
@@ -180,14 +181,10 @@ async fn run(
 ) {
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + first, EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut succession_ticks = tokio::time::interval(SUCCESSION_EVERY);
-    succession_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut revocation_ticks = tokio::time::interval(REVOCATIONS_EVERY);
-    revocation_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut recovery_ticks = tokio::time::interval(RECOVERY_EVERY);
-    recovery_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut checks = tokio::time::interval(CHECK_EVERY);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut succession_ticks = every(SUCCESSION_EVERY);
+    let mut revocation_ticks = every(REVOCATIONS_EVERY);
+    let mut recovery_ticks = every(RECOVERY_EVERY);
+    let mut checks = every(CHECK_EVERY);
     let status = Arc::clone(recorder.status());
     loop {
         tokio::select! {

@@ -86,9 +86,9 @@ struct StoreWorkerThread {
     /// Requests that were received but not yet executed, in order of arrival.
     waiting: VecDeque<StoreRequest>,
     /// When the cells of the previous process were last read. `None` once it has exited.
-    looked: Option<Instant>,
+    predecessor_polled_at: Option<Instant>,
     /// When the driver stopped receiving replies. From then on, only final writes are executed.
-    alone: Option<Instant>,
+    driver_stopped_at: Option<Instant>,
     failures: FailureLog,
 }
 
@@ -110,8 +110,8 @@ impl StoreWorker {
             requests: taken,
             replies,
             waiting: VecDeque::new(),
-            looked: is_followed.then(Instant::now),
-            alone: None,
+            predecessor_polled_at: is_followed.then(Instant::now),
+            driver_stopped_at: None,
             failures: FailureLog::default(),
         };
         let thread = spawn_thread(THREAD, move || {
@@ -153,9 +153,9 @@ impl StoreWorkerThread {
             if std::mem::replace(&mut reconnects, now) != now {
                 self.send_reply(StoreReply::Reconnected);
             }
-            let is_wanted = match self.alone {
+            let is_wanted = match self.driver_stopped_at {
                 None => true,
-                Some(since) => leaves_something(&request) && since.elapsed() < LAST_WRITES,
+                Some(since) => is_final_write(&request) && since.elapsed() < LAST_WRITES,
             };
             if is_wanted {
                 let reply = self.parts.handle_request(request, &mut self.failures);
@@ -174,10 +174,10 @@ impl StoreWorkerThread {
             if let Some(request) = self.waiting.remove(first) {
                 return Some(request);
             }
-            let Some(looked) = self.looked else {
+            let Some(predecessor_polled_at) = self.predecessor_polled_at else {
                 return self.requests.recv().ok();
             };
-            let pause = LOOK_EVERY.saturating_sub(looked.elapsed());
+            let pause = LOOK_EVERY.saturating_sub(predecessor_polled_at.elapsed());
             match self.requests.recv_timeout(pause) {
                 Ok(request) => return Some(request),
                 Err(RecvTimeoutError::Disconnected) => return None,
@@ -194,20 +194,20 @@ impl StoreWorkerThread {
             .parts
             .handle_request(StoreRequest::LoadCells, &mut self.failures);
         let failed = matches!(reply, StoreReply::LoadCells(Err(())));
-        self.looked = (is_there || failed).then(Instant::now);
+        self.predecessor_polled_at = (is_there || failed).then(Instant::now);
         self.send_reply(reply);
     }
 
     fn send_reply(&mut self, reply: StoreReply) {
-        if self.replies.blocking_send(reply).is_err() && self.alone.is_none() {
-            self.alone = Some(Instant::now());
-            self.looked = None;
+        if self.replies.blocking_send(reply).is_err() && self.driver_stopped_at.is_none() {
+            self.driver_stopped_at = Some(Instant::now());
+            self.predecessor_polled_at = None;
         }
     }
 }
 
 /// Returns true if the request writes something that must reach the store even after the driver has stopped.
-fn leaves_something(request: &StoreRequest) -> bool {
+fn is_final_write(request: &StoreRequest) -> bool {
     use StoreRequest::{FinalHeartbeat, FlushCells, ReleaseTerm, SaveOutcome};
     matches!(
         request,

@@ -79,7 +79,8 @@ impl Session {
             .borrow()
             .get(&self.caller.site_name)
             .cloned();
-        export.ok_or_else(|| Status::unavailable("the site has changed"))
+        export
+            .ok_or_else(|| Status::unavailable("the hub has no bundle for this site at the moment"))
     }
 
     /// Returns the bundle that the site has from an earlier connection, or else an empty one.

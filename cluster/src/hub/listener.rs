@@ -64,7 +64,7 @@ pub(super) async fn serve(hub: Arc<Hub>, port: HubPort) {
         result = accept(port, accepted) => result,
     };
     if let Err(error) = ended {
-        tracing::error!(%error, "the port for sites has failed");
+        tracing::error!(%error, "the listener on `hub.listen` has failed: sites cannot connect to this node");
     }
 }
 
@@ -86,7 +86,7 @@ async fn accept(port: HubPort, accepted: Accepted) -> io::Result<()> {
         };
         match (connection, Arc::clone(&slots).try_acquire_owned()) {
             (Ok((_, from)), _) if tls.is_none() && !(port.is_private)(from.ip()) => {
-                tracing::warn!(%from, "refused a public address, because `hub.tls` is not set; list a load balancer in `server.trusted_proxies`");
+                tracing::warn!(%from, "refused a public address without TLS: set `hub.tls`, or list the load balancer in `server.trusted_proxies`");
             }
             (Ok((stream, from)), Ok(_slot)) if anonymous.has_capacity_for(from.ip()) => {
                 let peer = Arc::new(Peer {

@@ -23,7 +23,7 @@ const CLOCK_TOLERANCE_MS: u64 = 5_000;
 pub(super) enum InvalidRecord {
     #[error("a usage record is invalid: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the id of a usage record is no UUID")]
+    #[error("the id of a usage record is not a UUID")]
     Id,
 }
 

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use proto::site as wire;
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::service::Caller;
 use super::{Hub, outdated};
 use crate::Origin;
+use crate::runtime::every;
 use crate::site::{BUNDLE_PROTOCOL, HEARTBEAT_INTERVAL, SiteEntities};
 
 pub(super) struct Session {
@@ -105,8 +105,7 @@ impl Session {
 
     async fn send_heartbeats_and_recalls(&self) -> Result<(), Status> {
         let (mut recalls, mut heartbeats) =
-            (self.hub.recalls.subscribe(), interval(HEARTBEAT_INTERVAL));
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            (self.hub.recalls.subscribe(), every(HEARTBEAT_INTERVAL));
         loop {
             let mut update = wire::Update::default();
             tokio::select! {

@@ -81,10 +81,10 @@ fn changed_budgets(
         .filter(|limit| limit.id.unit == Unit::Usd && seen.insert(&limit.id))
         .filter_map(|limit| {
             let counter = limit.seen_counter();
-            let told = sent
+            let last_sent = sent
                 .get(&**counter.text())
                 .filter(|(period, _)| *period == counter.period(now));
-            (counter.total(now) > told.map_or(0, |(_, total)| *total))
+            (counter.total(now) > last_sent.map_or(0, |(_, total)| *total))
                 .then(|| counter.text().to_string())
         })
         .collect()

@@ -129,7 +129,9 @@ pub(super) fn recover(segment_dir: &SegmentDir, has_ended: impl Fn(u64) -> bool)
                 requests,
                 "an earlier process ended while requests ran; they are charged an estimate"
             ),
-            Err(error) => tracing::error!(boot, %error, "cannot record the requests of a crash"),
+            Err(error) => {
+                tracing::error!(boot, %error, "cannot charge the requests that were running at a crash; the next start tries again")
+            }
         }
     }
 }

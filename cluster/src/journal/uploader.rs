@@ -398,8 +398,8 @@ impl SegmentUploader {
             }
             return;
         }
-        let there = |boot, number| self.segment_dir.has(SegmentId { boot, number });
-        counter_log.compact(now, there);
+        let is_on_disk = |boot, number| self.segment_dir.has(SegmentId { boot, number });
+        counter_log.compact(now, is_on_disk);
     }
 
     /// Reads the cells of the store once all records of this node are in it.
@@ -482,7 +482,7 @@ impl SegmentUploader {
             // Reload the counters first, because the usage of the node that has left must count
             // before this node serves.
             self.maintenance.recovery.begin();
-            tracing::info!("the other node has left the database");
+            tracing::info!("the other node has stopped using the database; this node takes over");
         } else if !is_sole_user && !self.status.is_database_in_use() {
             tracing::error!(
                 "another node uses this database, so this one serves no requests: set cluster.enabled on \
@@ -498,7 +498,7 @@ impl SegmentUploader {
         if let Some(sole_user) = self.sole_user.as_mut().filter(|_| self.status.store_ok())
             && let Err(error) = sole_user.release(&*self.store, me)
         {
-            tracing::warn!(%error, "cannot release the database: the next node waits some seconds");
+            tracing::warn!(%error, "cannot release the lease on the database: the next node waits up to 15 s");
         }
     }
 

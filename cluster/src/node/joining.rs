@@ -24,7 +24,7 @@ use crate::error::StartError;
 use crate::status::NodeStatus;
 
 /// Capacity of the queue of store responses for the driver.
-const ANSWERS: usize = 64;
+const STORE_REPLY_QUEUE: usize = 64;
 
 /// The configuration of the cluster, and the counters of this node.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl ClusterJoin {
     /// Prepares the connection to the cluster. Communication begins when the driver runs.
     pub(super) fn join(
         self,
-        grounds: ClusterJoinContext,
+        context: ClusterJoinContext,
     ) -> Result<(Mesh, ClusterHandle), StartError> {
         let ClusterJoinContext {
             me,
@@ -66,14 +66,14 @@ impl ClusterJoin {
             status,
             local_cells,
             empty,
-        } = grounds;
+        } = context;
         let starts_empty = empty || matches!(local_cells, LocalCells::Nothing);
         let (ahead_of_store, least_offset_ms) = match local_cells {
             LocalCells::NotNeeded => compare_clocks(&*clock, &*store),
             _ => (Duration::ZERO, None),
         };
         let clock = Arc::new(ClusterClock::new(clock));
-        let (replies, answers) = mpsc::channel(ANSWERS);
+        let (replies, answers) = mpsc::channel(STORE_REPLY_QUEUE);
         let keys = keys_of(&self.config)?;
         let store_worker = StoreWorkerConfig {
             store: Arc::clone(&store),
@@ -124,12 +124,12 @@ impl ClusterJoin {
 /// Registers callbacks that pass changed entities and stored revocations to the cluster, and sends
 /// it the pending revocations.
 fn connect(handle: &ClusterHandle, store: &dyn Store, entities: &EntityLog) {
-    let told = handle.clone();
+    let cluster = handle.clone();
     store.listen(EntityChangeNotifier::new(move || {
-        told.notify_entities_changed()
+        cluster.notify_entities_changed()
     }));
-    let told = handle.clone();
-    entities.on_revocation_stored(move |hash| told.revocation_persisted(hash));
+    let cluster = handle.clone();
+    entities.on_revocation_stored(move |hash| cluster.revocation_persisted(hash));
     // Peers must learn the revocations that an earlier run left pending. This node enforces them
     // once its entities are loaded.
     for (hash, change) in entities.pending_revocations() {

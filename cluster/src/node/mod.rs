@@ -305,7 +305,7 @@ impl Node {
             if let Err(error) =
                 last_cells::store(&*self.store, Origin { node, boot }, &counters, now)
             {
-                tracing::warn!(%error, "cannot reach the store");
+                tracing::warn!(%error, "cannot reach the store to save the final counters of this node");
             }
         }
         self.journal.stop();

@@ -11,13 +11,14 @@ use cluster_core::site::{LeaseKey, SavedLease, SiteLeases};
 use policy::{CounterTable, Timestamp};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep_until};
+use tokio::time::sleep_until;
 
 use super::fleet_usage::FleetUsage;
 use super::state_writer::StateWriter;
 use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
+use crate::runtime::every;
 
 /// After a start, requests wait up to this long for the hub's time. The site then uses the machine's clock.
 const HUB_TIME_WAIT: Duration = Duration::from_secs(2);
@@ -97,8 +98,7 @@ impl LeaseDriver {
         mut requests: mpsc::Receiver<(LeaseInput, Option<Waker>)>,
         mut events: mpsc::Receiver<LinkEvent>,
     ) {
-        let (mut ticks, mut batch) = (interval(TICK), Vec::new());
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut ticks, mut batch) = (every(TICK), Vec::new());
         loop {
             self.step(&mut batch);
             let has_time = self.has_hub_time || self.started.elapsed() >= HUB_TIME_WAIT;

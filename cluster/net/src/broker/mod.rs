@@ -63,7 +63,7 @@ pub enum BrokerError {
     },
     #[error("cannot read the certificate or its key: {0}")]
     Pem(#[from] rustls::pki_types::pem::Error),
-    #[error("the certificate does not fit its key: {0}")]
+    #[error("the certificate does not match its key: {0}")]
     Tls(#[from] rustls::Error),
     #[error("the gRPC server failed: {0}")]
     Server(#[from] tonic::transport::Error),

@@ -22,6 +22,7 @@ use cluster_core::config::{
     KubernetesResource,
 };
 use ipnet::IpNet;
+use policy::Backoff;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -38,8 +39,7 @@ const MOST_ADDRESSES: usize = 1_000;
 const RECOVERED: Duration = Duration::from_secs(60);
 
 /// The pause after a failure. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 15_000);
 
 /// How long a stopping node waits for its registry.
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -144,7 +144,7 @@ async fn run(
         traffic,
         failed_at: None,
         logged_ignored: false,
-        pause: FIRST_PAUSE,
+        pause: BACKOFF.min,
     };
     loop {
         let Err(error) = look(&config, &own, &sealer, &mut candidates).await;
@@ -199,7 +199,7 @@ impl Candidates<'_> {
         if self.failed_at.is_some_and(|at| at.elapsed() >= RECOVERED) {
             tracing::info!(nodes = kept.len(), "discovery works again");
             self.failed_at = None;
-            self.pause = FIRST_PAUSE;
+            self.pause = BACKOFF.min;
         }
         let kept: Vec<_> = kept.into_iter().collect();
         self.found.send_if_modified(|found| {
@@ -214,7 +214,7 @@ impl Candidates<'_> {
         match self.failed_at.replace(Instant::now()) {
             Some(_) => tracing::debug!(%error, "discovery failed again"),
             None => {
-                tracing::warn!(%error, "discovery failed and is repeated; known nodes stay members");
+                tracing::warn!(%error, "discovery failed and is retried; known nodes stay members");
             }
         }
     }
@@ -222,7 +222,7 @@ impl Candidates<'_> {
     /// Returns how long to wait after a failure, with jitter so that nodes do not ask together.
     fn next_pause(&mut self) -> Duration {
         let pause = self.pause;
-        self.pause = LONGEST_PAUSE.min(pause * 2);
+        self.pause = BACKOFF.next(pause);
         pause.mul_f64(rand::random_range(0.5..1.0))
     }
 }

@@ -368,7 +368,7 @@ fn a_huge_reply_is_cut_off() {
         traffic: traffic.clone(),
         failed_at: None,
         logged_ignored: false,
-        pause: FIRST_PAUSE,
+        pause: BACKOFF.min,
     };
     candidates.publish((1..=10_000).map(|port| SocketAddr::from(([10, 0, 0, 1], port))));
     assert_eq!(found.borrow().as_ref().map(Vec::len), Some(MOST_ADDRESSES));

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use cluster_core::config::BrokerAccess;
 use cluster_core::origin::{NodeKey, Origin};
 use parking_lot::Mutex;
+use policy::Backoff;
 use proto::broker as wire;
 use proto::broker::broker_client::BrokerClient;
 use proto::broker::chunk::Body as ChunkBody;
@@ -51,9 +52,8 @@ const LIFETIME: Duration = Duration::from_secs(50 * 60);
 /// Timeout of the broker's response to a registration.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pauses between two attempts.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// The pauses between attempts to attach to a broker.
+const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 
 /// A node's way to the others. Clones share it.
 #[derive(Clone)]
@@ -151,14 +151,14 @@ impl BrokerNetwork {
     /// Keeps this node attached to one of the brokers, for ever.
     pub async fn keep_attached(self, index: usize) {
         let broker = &self.shared.access.addresses[index];
-        let mut pause = FIRST_PAUSE;
+        let mut pause = BACKOFF.min;
         let mut failing = false;
         loop {
             let mut was_attached = false;
             let ended = self.attach(index, &mut was_attached).await;
             self.update(index, |slot| *slot = None);
             if was_attached {
-                (pause, failing) = (FIRST_PAUSE, false);
+                (pause, failing) = (BACKOFF.min, false);
             }
             let Err(error) = ended else {
                 continue;
@@ -169,7 +169,7 @@ impl BrokerNetwork {
                 tracing::warn!(broker, %error, "not attached to the broker: trying again")
             }
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            pause = BACKOFF.next(pause);
         }
     }
 

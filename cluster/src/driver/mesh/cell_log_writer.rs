@@ -45,7 +45,7 @@ impl CellLogWriter {
                 tracing::error!(%error, "cannot write the local copy of the cluster's counters")
             }
             (Ok(()), true) => {
-                tracing::info!("the local copy of the cluster's counters is written again")
+                tracing::info!("the local copy of the cluster's counters is writable again")
             }
             _ => {}
         }

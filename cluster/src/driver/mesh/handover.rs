@@ -7,10 +7,10 @@ use cluster_core::lease::LeaseInput;
 use cluster_core::{Core, Effect, Input, StoreReply, StoreRequest, TICK};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::driver::{ClusterClock, LeaseDriver, StoreWorker};
 use crate::handover_log::HandoverLog;
+use crate::runtime::every;
 use crate::status::NodeStatus;
 
 /// Interval between two writes, and between two reads.
@@ -103,10 +103,8 @@ impl HandoverWriter {
         mut replies: mpsc::Receiver<StoreReply>,
         mut stopped: oneshot::Receiver<()>,
     ) {
-        let mut ticks = interval(EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lease_ticks = interval(TICK);
-        lease_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = every(EVERY);
+        let mut lease_ticks = every(TICK);
         loop {
             tokio::select! {
                 _ = lease_ticks.tick() => step(&mut self.core, &self.clock, &mut self.leases, None),

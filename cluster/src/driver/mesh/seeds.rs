@@ -198,7 +198,7 @@ impl Seeds {
     fn addresses(&self) -> ResolvedPeers {
         let of = |peer: &String| self.known.get(peer).cloned().unwrap_or_default();
         let named = self.peers.iter().map(|peer| (peer.clone(), of(peer)));
-        let mut resolved = made_of(named, self.own);
+        let mut resolved = merge_addresses(named, self.own);
         if self.discovers {
             let discovered = self.discovered.iter().flatten();
             let others = discovered.filter(|address| !self.own.is(**address));
@@ -264,7 +264,7 @@ async fn look_up(peers: Vec<String>) -> LookupResults {
 
 /// Merges the addresses of all peer names into one sorted list without this node, and counts the
 /// names that have no address.
-fn made_of(
+fn merge_addresses(
     named: impl Iterator<Item = (String, Vec<SocketAddr>)>,
     own: OwnAddresses,
 ) -> ResolvedPeers {

@@ -15,12 +15,13 @@ use cluster_net::transport::tcp::{ExchangeRequest, serve as serve_exchanges};
 use cluster_net::transport::udp::GossipSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::Interval;
 
 use super::endpoints::Endpoints;
 use super::handover::HandoverReader;
 use super::seeds::LookupResults;
 use crate::driver::DriverRequest;
+use crate::runtime::every;
 
 /// How often the peers' names are resolved and the operator's certificates are read.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
@@ -102,11 +103,6 @@ impl EventSources {
             traffic.clone(),
         ));
         accepting.spawn(serve_links(endpoints.links, links.clone(), stopped));
-        let every = |period| {
-            let mut ticks = interval(period);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        };
         Self {
             datagrams: GossipSocket::new(endpoints.datagrams, sealer.clone(), me, traffic),
             questions,

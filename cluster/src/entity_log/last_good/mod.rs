@@ -88,7 +88,7 @@ impl LastGoodFile {
     pub(crate) fn pending(&self) -> io::Result<BTreeMap<String, Change>> {
         let _lock = self.lock()?;
         let contents = self.without_entities()?;
-        contents.complain();
+        contents.log_damage();
         Ok(contents.pending)
     }
 
@@ -198,7 +198,7 @@ impl LastGoodFile {
     fn contents(&self) -> io::Result<LastGoodContents> {
         let mut contents = LastGoodContents::default();
         contents.damaged = self.each(|_| true, |line| contents.take(line))?;
-        contents.complain();
+        contents.log_damage();
         Ok(contents)
     }
 
@@ -350,12 +350,12 @@ impl LastGoodContents {
         }
     }
 
-    fn complain(&self) {
+    fn log_damage(&self) {
         if self.damaged > 0 {
             tracing::warn!(
                 file = FILE,
                 lines = self.damaged,
-                "skipped damaged lines of the local copy"
+                "skipped damaged lines of the local copy of the entities"
             );
         }
     }

@@ -58,7 +58,7 @@ pub(super) enum LinkError {
     Certificate(String),
     #[error("node '{0}' belongs to another cluster")]
     Cluster(String),
-    #[error("node '{0}' has another key than the node that was dialled")]
+    #[error("the address now belongs to node '{0}', whose node key is not the expected one")]
     OtherNode(String),
     #[error("node '{0}' is this node itself, or runs on a copy of its data_dir")]
     Own(String),

@@ -113,7 +113,7 @@ fn who_is_named() {
             let means = means.iter().map(|text| at(text)).collect();
             ((*name).to_owned(), means)
         });
-        let seeds = made_of(found, own());
+        let seeds = merge_addresses(found, own());
         let seen = (seeds.others.len(), seeds.unknown);
         assert_eq!(seen, (others, unknown), "{named:?}");
     }
