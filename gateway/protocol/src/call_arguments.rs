@@ -1,4 +1,9 @@
-//! Follows the arguments of a tool call through the events of a stream.
+//! Finds the end of a tool call's arguments, which a stream sends in pieces.
+//!
+//! Providers send text after the arguments, or end a stream in the middle of them. The scanner counts
+//! brackets outside of strings and stores no text. The object is complete when the depth returns to zero.
+//!
+//! For the pieces `{"a":`, `"}"` and `} x`, the depth is 1, 1 and 0, and ` x` is dropped.
 
 /// Finds the end of a JSON object that arrives in pieces.
 #[derive(Clone, Copy, Debug, Default)]

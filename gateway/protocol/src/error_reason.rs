@@ -1,6 +1,6 @@
-//! Why the gateway itself answers a request. Each protocol has a status and a type for it.
+//! The errors that the gateway itself returns. Each protocol maps them to its own status and type.
 
-/// Why a request is answered by the gateway itself.
+/// Why the gateway responds to a request with an error of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorReason {
     /// The request cannot be understood.
@@ -9,25 +9,25 @@ pub enum ErrorReason {
     ContextTooLong,
     /// The body is not of a type that the endpoint takes.
     UnsupportedMediaType,
-    /// No key, a wrong key, or two different keys.
+    /// The virtual key is missing or wrong, or the request has two different keys.
     Unauthenticated,
     /// The request has no user that could be verified.
     NoUser,
-    /// The key is known and may not do this.
+    /// The virtual key is valid, but lacks the permission for this request.
     Forbidden,
     /// A person has to approve the call of a tool first.
     ApprovalRequired,
     /// A guardrail has refused the content.
     GuardrailBlocked,
-    /// The service of a guardrail gave no verdict.
+    /// The external service of a guardrail returned no verdict.
     GuardrailUnavailable,
     /// The key refers to an entity that this node does not have.
     UnresolvedReference,
-    /// No such model.
+    /// The requested model does not exist.
     ModelNotFound,
-    /// No such path.
+    /// The requested path does not exist.
     NotFound,
-    /// The path exists, the method does not.
+    /// The path exists, but does not allow the request's method.
     MethodNotAllowed,
     /// No provider of the model speaks the protocol that was called.
     UnsupportedEndpoint,
@@ -37,13 +37,13 @@ pub enum ErrorReason {
     BodyTooLarge,
     /// The path and query are too long.
     UriTooLong,
-    /// The head is too large.
+    /// The request line and headers are too large.
     HeadTooLarge,
-    /// A protocol upgrade that is not served.
+    /// The client requested a protocol upgrade that the endpoint does not support.
     UpgradeRefused,
     /// A rate limit is used up.
     RateLimited,
-    /// This node may not use more of a limit, but another one may.
+    /// This node has used its quota of a limit. Another node may still admit the request.
     NodeQuotaUsed,
     /// A budget is spent.
     BudgetSpent,
@@ -55,9 +55,9 @@ pub enum ErrorReason {
     UpstreamOverloaded,
     /// The last provider refused the request with a rate limit.
     UpstreamRateLimited,
-    /// The upstream did not answer in time.
+    /// The provider did not respond in time.
     UpstreamTimeout,
-    /// What the request needs has not been loaded yet.
+    /// The node has not yet loaded the data that the request needs.
     NotReady,
     /// The gateway sheds load.
     Overloaded,
@@ -66,7 +66,7 @@ pub enum ErrorReason {
 }
 
 impl ErrorReason {
-    /// The label in `tyr_refusals_total`.
+    /// Returns the value of the reason's label in the metric `tyr_refusals_total`.
     pub fn label(self) -> &'static str {
         match self {
             ErrorReason::InvalidRequest => "invalid_request",

@@ -1,12 +1,11 @@
-//! Detects event streams.
+//! Detects whether a response is a stream of server-sent events.
 //!
-//! A response with the content type `text/event-stream` is one. Some servers
-//! label a stream as plain text, bytes or JSON, or not at all; then its first
-//! bytes decide.
+//! The content type `text/event-stream` marks a stream. Some servers label a stream as plain text, bytes or
+//! JSON, or not at all. The first bytes of the body decide then.
 
 use http::{HeaderMap, header};
 
-/// May stand at the very start of a stream, and nowhere else.
+/// The UTF-8 byte order mark, which is allowed only at the very start of a stream.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The fields that an event may begin with (WHATWG HTML, section 9.2.6).
 const FIELDS: [&[u8]; 4] = [b"data", b"event", b"id", b"retry"];
@@ -57,7 +56,7 @@ pub fn is_keep_alive(data: &[u8]) -> bool {
         br#"data: {"type": "ping""#,
         br#"data: {"type":"ping""#,
     ];
-    // Output is recognized by its first bytes, without a search for the end of its line.
+    // Only the first bytes of a line are compared, so a long line of output is not scanned to its end.
     let mut rest = data.trim_ascii_start();
     while rest.starts_with(b":") || PINGS.iter().any(|ping| rest.starts_with(ping)) {
         let end = rest.iter().position(|byte| *byte == b'\n');

@@ -5,6 +5,10 @@
 //! chunks, and no input causes a panic. Nesting and punctuation are checked,
 //! the spelling of numbers and words is not. Input that does not begin with one
 //! JSON object reports nothing; what follows the object is ignored.
+//!
+//! The meter needs the usage of a response without holding the response. Each byte moves a small state
+//! machine (`ScanState`), and strings below the output are only counted. Of a chat completion of 5 MB, the
+//! scanner thus keeps about 300 bytes, such as `usage` and `model`, and the length of the text.
 
 use crate::anthropic::Refusals;
 use crate::gemini::{self, SearchCounter};
@@ -12,7 +16,7 @@ use crate::json_index::scan_string;
 use crate::openai::svg::{SVG_CALLS_MAX, SVG_USAGE, SVG_USAGE_MAX};
 use crate::usage_accumulator::ITEMS_MAX;
 
-/// Top-level fields whose values are kept, and the longest value of each.
+/// The top-level fields whose values are kept, each with the maximum length of its value in bytes.
 const KEPT: [(&[u8], usize); 20] = [
     (b"id", 258),
     (b"usage", 64 * 1024),
@@ -35,38 +39,38 @@ const KEPT: [(&[u8], usize); 20] = [
     (b"error", 16 * 1024),
     (b"container", 16 * 1024),
 ];
-/// The place of `id` in `KEPT`. It is kept only on request, because few responses can be read again.
+/// The index of `id` in `KEPT`. Only a scanner from `keeping_id` keeps that field.
 const ID: usize = 0;
-/// The deepest nesting followed.
+/// A response with deeper nesting than this counts as invalid JSON.
 const MAX_DEPTH: usize = 1024;
 /// The nesting of Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
 const GROUNDING_CHUNK_DEPTH: usize = 6;
 /// The nesting of Anthropic's `content[]` and of OpenAI's `output[]`.
 const BLOCK_DEPTH: usize = 3;
-/// Longer names match none of the known ones.
+/// The bytes of a field name that are kept. All names that the scanner looks for are shorter.
 const MAX_NAME: usize = 32;
-/// The rest of the id of a container or an item is ignored.
+/// The id of a container or an output item is cut after this many bytes.
 const MAX_OBJECT_ID: usize = 128;
 
 /// Scans one JSON response.
 #[derive(Debug)]
 pub(crate) struct JsonScanner {
-    next: Next,
+    next: ScanState,
     depth: usize,
-    /// One bit a level: set where the container is an object.
+    /// One bit for each open nesting level: 1 for an object, 0 for an array.
     objects: [u64; MAX_DEPTH / 64],
     name: Name,
-    /// What the name says about strings below the response's output.
+    /// How to treat the next string in the response's output, as its field name determines.
     role: Role,
-    /// What the current top-level field is.
+    /// How to treat the value of the current top-level field.
     field: Field,
     kept: [Vec<u8>; KEPT.len()],
     keeps_id: bool,
     output_bytes: u64,
-    /// The value of the `type` at hand.
+    /// The value of the `type` or `category` field that is being read.
     kind: Name,
     searches: u64,
-    /// Those of `searches` that only read a page.
+    /// How many of the counted web searches only opened a page, which is free.
     page_reads: u64,
     file_searches: u64,
     /// The first `container_id` of an item in the output.
@@ -75,12 +79,12 @@ pub(crate) struct JsonScanner {
     item_ids: Vec<Vec<u8>>,
     gemini_searches: SearchCounter,
     has_billed_results: bool,
-    /// Within the `trigger` of one of Anthropic's fallbacks.
+    /// True while the scanner is within the `trigger` of an Anthropic fallback block.
     in_trigger: bool,
     fallbacks: Refusals,
     /// The values of `svg_usage` in the response's output.
     svg_usages: Vec<Vec<u8>>,
-    /// The last of them is being read.
+    /// True while the scanner is within an `svg_usage` value.
     in_svg_usage: bool,
     cites: bool,
     /// The last `finish_reason` or `finishReason` below the response's output.
@@ -89,16 +93,16 @@ pub(crate) struct JsonScanner {
     has_items: bool,
 }
 
-/// What the next byte may be.
+/// The state of the scanner: what the next byte of the JSON may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum ScanState {
     /// The response's opening brace.
     Start,
     /// A name or `}` right after `{`.
     NameOrEnd,
     /// A name after a comma.
     Name,
-    /// Inside a name; `escaped` after a backslash.
+    /// Inside a field name. `escaped` is true directly after a backslash.
     InName {
         escaped: bool,
     },
@@ -117,28 +121,28 @@ enum Next {
     AfterValue,
     /// The object is complete.
     Done,
-    /// Not JSON, or too deep to follow.
+    /// The input is not JSON, or is nested too deeply.
     Broken,
 }
 
-/// What a top-level field is read for.
+/// How the scanner treats the value of a top-level field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field {
-    /// Its index in `KEPT`.
+    /// The value is stored, at this index of `KEPT`.
     Kept(usize),
-    /// Generated text is inside.
+    /// The value contains the generated text.
     Output,
-    /// Embeddings are inside.
+    /// The value contains embedding vectors.
     Vectors,
     Other,
 }
 
-/// What a string below the response's output is, by its name.
+/// The meaning of a string in the response's output, as its field name determines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Type,
     FinishReason,
-    /// A search of Gemini.
+    /// The query of a web search that Gemini has run.
     Query,
     /// Why Anthropic has fallen back to another model.
     Category,
@@ -146,7 +150,7 @@ enum Role {
     Container,
     /// The id of an item that the provider may keep.
     ItemId,
-    /// It describes the output.
+    /// Metadata such as a role, an id or a signature, which does not count as generated text.
     Description,
     Text,
 }
@@ -168,7 +172,7 @@ impl Role {
 #[derive(Clone, Copy, Debug)]
 struct Name {
     bytes: [u8; MAX_NAME],
-    /// May be larger than `MAX_NAME`.
+    /// The full length of the name. A name longer than `MAX_NAME` reads as empty.
     len: usize,
 }
 
@@ -194,7 +198,7 @@ impl Name {
 impl JsonScanner {
     pub(crate) fn new() -> Self {
         Self {
-            next: Next::Start,
+            next: ScanState::Start,
             depth: 0,
             objects: [0; MAX_DEPTH / 64],
             name: Name::EMPTY,
@@ -222,7 +226,7 @@ impl JsonScanner {
         }
     }
 
-    /// Keeps the `id` of the response and of its items too.
+    /// Returns a scanner that also keeps the `id` of the response and of its output items.
     pub(crate) fn keeping_id() -> Self {
         Self {
             keeps_id: true,
@@ -232,7 +236,7 @@ impl JsonScanner {
 
     /// Returns true after one complete object.
     pub(crate) fn is_complete(&self) -> bool {
-        self.next == Next::Done
+        self.next == ScanState::Done
     }
 
     /// The raw value of a top-level field in `KEPT`, once the response is
@@ -243,7 +247,7 @@ impl JsonScanner {
         (self.is_complete() && !value.is_empty()).then_some(value)
     }
 
-    /// Web searches in the output of a response.
+    /// Returns the number of billable web searches in the response's output.
     pub(crate) fn searches(&self) -> u64 {
         self.searches.saturating_sub(self.page_reads) + self.gemini_searches.count()
     }
@@ -310,20 +314,20 @@ impl JsonScanner {
 
     /// Returns true if the bytes so far cannot begin a JSON object.
     pub(crate) fn is_broken(&self) -> bool {
-        self.next == Next::Broken
+        self.next == ScanState::Broken
     }
 
     /// Reads the next bytes of the response.
     pub(crate) fn push(&mut self, chunk: &[u8]) {
         let mut at = 0;
-        // Where the kept value at hand begins in this chunk.
+        // The offset in this chunk at which the value that is being kept begins.
         let mut captured = self.captures().then_some(0);
         while at < chunk.len() {
             let from = at;
             at = match self.next {
-                Next::Broken | Next::Done => return,
-                Next::InName { .. } | Next::InString { .. } => self.in_string(chunk, at),
-                Next::InScalar => self.in_scalar(chunk, at),
+                ScanState::Broken | ScanState::Done => return,
+                ScanState::InName { .. } | ScanState::InString { .. } => self.in_string(chunk, at),
+                ScanState::InScalar => self.in_scalar(chunk, at),
                 _ => {
                     self.punctuation(chunk[at]);
                     at + 1
@@ -348,7 +352,7 @@ impl JsonScanner {
         if !matches!(self.field, Field::Kept(_)) {
             return self.in_svg_usage && self.depth > BLOCK_DEPTH;
         }
-        self.depth > 1 || matches!(self.next, Next::InString { .. } | Next::InScalar)
+        self.depth > 1 || matches!(self.next, ScanState::InString { .. } | ScanState::InScalar)
     }
 
     fn capture(&mut self, part: &[u8]) {
@@ -368,16 +372,16 @@ impl JsonScanner {
         kept.extend_from_slice(part);
     }
 
-    /// Moves to the end of a string or of the chunk.
+    /// Consumes a string up to its end or the chunk's end, and returns the next offset.
     fn in_string(&mut self, chunk: &[u8], from: usize) -> usize {
         let (name, mut escaped) = match self.next {
-            Next::InName { escaped } => (true, escaped),
-            Next::InString { escaped } => (false, escaped),
+            ScanState::InName { escaped } => (true, escaped),
+            ScanState::InString { escaped } => (false, escaped),
             _ => return from,
         };
         let mut at = from;
         let mut ended = false;
-        // Most strings are whole in their chunk.
+        // Fast path: most strings end in the chunk in which they begin.
         if !escaped && let Some(string) = scan_string(&chunk[at..]) {
             (at, ended) = (at + string.length + 1, true);
         }
@@ -398,7 +402,7 @@ impl JsonScanner {
         }
         let content = &chunk[from..at - usize::from(ended)];
         if name {
-            // Below other fields than the output, names say nothing.
+            // Field names matter only at the top level and within the response's output.
             if self.depth == 1 || self.field == Field::Output {
                 self.name.extend(content);
                 if ended {
@@ -437,10 +441,10 @@ impl JsonScanner {
             }
         }
         self.next = match (name, ended) {
-            (true, true) => Next::Colon,
-            (true, false) => Next::InName { escaped },
-            (false, true) => Next::AfterValue,
-            (false, false) => Next::InString { escaped },
+            (true, true) => ScanState::Colon,
+            (true, false) => ScanState::InName { escaped },
+            (false, true) => ScanState::AfterValue,
+            (false, false) => ScanState::InString { escaped },
         };
         at
     }
@@ -452,7 +456,8 @@ impl JsonScanner {
         self.has_billed_results |= gemini::has_billed_results(name);
         match (self.depth, name) {
             (GROUNDING_CHUNK_DEPTH, b"maps") => self.gemini_searches.cite_maps(),
-            // A shell has it in its `environment`. Citations, which are deeper, may name an earlier one.
+            // A shell call has `container_id` one level deeper, in `environment`. Citations are deeper still,
+            // and are skipped because they may name an earlier container.
             (BLOCK_DEPTH | 4, b"container_id") if self.container.is_empty() => {
                 self.role = Role::Container;
             }
@@ -469,7 +474,7 @@ impl JsonScanner {
                 }
             }
             (_, b"category") if self.in_trigger => {
-                // A null is no string, and so adds nothing later.
+                // Counts the fallback now, because a null category has no string that would count it later.
                 self.fallbacks.add(None);
                 self.role = Role::Category;
             }
@@ -478,7 +483,7 @@ impl JsonScanner {
     }
 
     fn begin_svg_usage(&mut self) {
-        // A null has left its place empty.
+        // Drop the empty buffer that an earlier `svg_usage` with the value null has left.
         self.svg_usages.pop_if(|last| last.is_empty());
         self.in_svg_usage = self.svg_usages.len() < SVG_CALLS_MAX;
         self.svg_usages.extend(self.in_svg_usage.then(Vec::new));
@@ -496,12 +501,12 @@ impl JsonScanner {
         self.kind.len = 0;
     }
 
-    /// Moves to the end of a number or word, or of the chunk.
+    /// Consumes a number or literal up to its end or the chunk's end, and returns the next offset.
     fn in_scalar(&mut self, chunk: &[u8], from: usize) -> usize {
         let part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
         match chunk[from..].iter().position(|byte| !part(byte)) {
             Some(len) => {
-                self.next = Next::AfterValue;
+                self.next = ScanState::AfterValue;
                 from + len
             }
             None => chunk.len(),
@@ -513,31 +518,31 @@ impl JsonScanner {
             return;
         }
         self.next = match (self.next, byte) {
-            (Next::Start, b'{') => self.open(true),
-            (Next::NameOrEnd | Next::Name, b'"') => {
+            (ScanState::Start, b'{') => self.open(true),
+            (ScanState::NameOrEnd | ScanState::Name, b'"') => {
                 self.name.len = 0;
-                Next::InName { escaped: false }
+                ScanState::InName { escaped: false }
             }
-            (Next::NameOrEnd, b'}') | (Next::ValueOrEnd, b']') => self.close(byte),
-            (Next::Colon, b':') => {
+            (ScanState::NameOrEnd, b'}') | (ScanState::ValueOrEnd, b']') => self.close(byte),
+            (ScanState::Colon, b':') => {
                 if self.depth == 1 {
                     self.enter_field();
                 }
-                Next::Value
+                ScanState::Value
             }
-            (Next::Value | Next::ValueOrEnd, _) => self.value(byte),
-            (Next::AfterValue, b',') => {
+            (ScanState::Value | ScanState::ValueOrEnd, _) => self.value(byte),
+            (ScanState::AfterValue, b',') => {
                 if self.depth == 1 {
                     self.field = Field::Other;
                 }
                 if self.in_object() {
-                    Next::Name
+                    ScanState::Name
                 } else {
-                    Next::Value
+                    ScanState::Value
                 }
             }
-            (Next::AfterValue, b'}' | b']') => self.close(byte),
-            _ => Next::Broken,
+            (ScanState::AfterValue, b'}' | b']') => self.close(byte),
+            _ => ScanState::Broken,
         };
     }
 
@@ -559,7 +564,7 @@ impl JsonScanner {
         };
     }
 
-    fn value(&mut self, first: u8) -> Next {
+    fn value(&mut self, first: u8) -> ScanState {
         self.error |= self.depth == 1 && first != b'n' && self.name.as_bytes() == b"error";
         self.has_items |= self.depth == 2 && matches!(self.field, Field::Output | Field::Vectors);
         match first {
@@ -567,27 +572,27 @@ impl JsonScanner {
                 if self.field == Field::Output && self.role == Role::FinishReason {
                     self.finish_reason.len = 0;
                 }
-                Next::InString { escaped: false }
+                ScanState::InString { escaped: false }
             }
             b'{' => self.open(true),
             b'[' => self.open(false),
-            b'-' | b'0'..=b'9' | b't' | b'f' | b'n' => Next::InScalar,
-            _ => Next::Broken,
+            b'-' | b'0'..=b'9' | b't' | b'f' | b'n' => ScanState::InScalar,
+            _ => ScanState::Broken,
         }
     }
 
-    fn open(&mut self, object: bool) -> Next {
+    fn open(&mut self, object: bool) -> ScanState {
         if self.depth == MAX_DEPTH {
-            return Next::Broken;
+            return ScanState::Broken;
         }
         let (word, bit) = (self.depth / 64, 1_u64 << (self.depth % 64));
         self.depth += 1;
         if object {
             self.objects[word] |= bit;
-            Next::NameOrEnd
+            ScanState::NameOrEnd
         } else {
             self.objects[word] &= !bit;
-            Next::ValueOrEnd
+            ScanState::ValueOrEnd
         }
     }
 
@@ -599,14 +604,14 @@ impl JsonScanner {
         self.objects[level / 64] & (1 << (level % 64)) != 0
     }
 
-    fn close(&mut self, byte: u8) -> Next {
+    fn close(&mut self, byte: u8) -> ScanState {
         if self.in_object() != (byte == b'}') {
-            return Next::Broken;
+            return ScanState::Broken;
         }
         self.depth -= 1;
         match self.depth {
-            0 => Next::Done,
-            _ => Next::AfterValue,
+            0 => ScanState::Done,
+            _ => ScanState::AfterValue,
         }
     }
 }

@@ -77,7 +77,7 @@ pub enum ApiOperation {
     CountTokens,
     /// `POST /v1beta/models/{model}:generateContent`, and `:streamGenerateContent`
     GenerateContent,
-    /// `POST /model/{model}/converse`, and `/converse-stream`: only of providers
+    /// `POST /model/{model}/converse` and `/converse-stream`, which Tyr sends to Bedrock but does not serve
     Converse,
     /// `POST /v1/moderations`
     Moderations,
@@ -99,7 +99,7 @@ pub enum ApiOperation {
     InputTokens,
     /// `POST /v1/responses/compact`
     Compact,
-    /// Paths that name an object that the provider keeps, such as `GET /v1/responses/{id}`
+    /// Paths that name an object stored at the provider, such as `GET /v1/responses/{id}`
     StoredObjects,
     /// `/v1/files` and the paths below it
     Files,
@@ -169,8 +169,8 @@ impl ApiOperation {
         }
     }
 
-    /// Returns true if its requests continue a conversation, and so can be translated for providers
-    /// with another protocol.
+    /// Returns true if the endpoint's requests are conversations, which Tyr can translate for providers with
+    /// another protocol.
     pub fn is_translated(self) -> bool {
         matches!(
             self,
@@ -182,7 +182,7 @@ impl ApiOperation {
         )
     }
 
-    /// Returns true if some providers of another `kind` serve it.
+    /// Returns true if a provider with another protocol can serve the endpoint.
     pub fn crosses_protocols(self) -> bool {
         self.is_translated()
             || self.counts_tokens()
@@ -194,7 +194,7 @@ impl ApiOperation {
             )
     }
 
-    /// The endpoint whose prompts it counts, or else itself.
+    /// Maps a token-counting endpoint to the endpoint whose prompts it counts. Others map to themselves.
     pub fn counted(self) -> ApiOperation {
         match self {
             ApiOperation::CountTokens => ApiOperation::Messages,
@@ -204,7 +204,7 @@ impl ApiOperation {
         }
     }
 
-    /// Returns true if its requests only count the tokens of a prompt, which is free.
+    /// Returns true if the endpoint only counts the tokens of a prompt, which is free.
     pub fn counts_tokens(self) -> bool {
         matches!(
             self,
@@ -214,7 +214,7 @@ impl ApiOperation {
         )
     }
 
-    /// Returns true if only its prompts have tokens that count.
+    /// Returns true if the endpoint has no output tokens to bill.
     pub fn is_input_only(self) -> bool {
         self.counts_tokens()
             || matches!(
@@ -227,8 +227,8 @@ impl ApiOperation {
             )
     }
 
-    /// Returns true if every server responds with the same JSON object, or with its events. The
-    /// responses of other endpoints differ among servers, or are not JSON.
+    /// Returns true if all servers respond to the endpoint with the same JSON structure, which Tyr can
+    /// therefore validate. Responses of other endpoints differ among servers, or are not JSON.
     pub fn has_fixed_form(self) -> bool {
         self.is_translated()
             || matches!(
@@ -240,7 +240,7 @@ impl ApiOperation {
             )
     }
 
-    /// Returns true if its requests may refer to responses and conversations that OpenAI keeps.
+    /// Returns true if the endpoint's requests may refer to responses and conversations stored at OpenAI.
     pub(crate) fn refers_to_objects(self) -> bool {
         matches!(
             self,
@@ -248,7 +248,7 @@ impl ApiOperation {
         )
     }
 
-    /// What its requests are billed by if the provider reports no tokens.
+    /// Returns the unit by which the endpoint is billed if the provider reports no tokens.
     pub fn unit(self) -> BillingUnit {
         match self {
             ApiOperation::ImageGenerations
@@ -261,7 +261,7 @@ impl ApiOperation {
         }
     }
 
-    /// Returns true if its requests may be forms with files.
+    /// Returns true if the endpoint accepts multipart forms with files.
     pub fn takes_forms(self) -> bool {
         matches!(
             self,
@@ -273,12 +273,12 @@ impl ApiOperation {
         )
     }
 
-    /// Returns true if its requests may have many times the size of others.
+    /// Returns true if the endpoint accepts uploads, which may be far larger than other request bodies.
     pub fn takes_uploads(self) -> bool {
         matches!(self, ApiOperation::Files | ApiOperation::MessageBatches)
     }
 
-    /// The name in metrics, logs and usage records.
+    /// Returns the endpoint's name in metrics, logs and usage records.
     pub fn as_str(self) -> &'static str {
         match self {
             ApiOperation::ChatCompletions => "chat_completions",
@@ -334,7 +334,7 @@ impl ApiOperation {
             ApiOperation::InputTokens => "/responses/input_tokens",
             ApiOperation::Compact => "/responses/compact",
             ApiOperation::Realtime => "/realtime",
-            // These requests have paths of their own.
+            // These endpoints have no fixed path, so the caller builds it.
             ApiOperation::StoredObjects
             | ApiOperation::Files
             | ApiOperation::Batches
@@ -360,7 +360,7 @@ pub enum ClientProtocol {
     Gemini,
 }
 
-/// A name as one segment of a path (RFC 3986, unreserved characters stay).
+/// Percent-encodes a name as one path segment. Only RFC 3986's unreserved characters stay.
 pub fn percent_encoded(name: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
@@ -370,26 +370,26 @@ pub fn percent_encoded(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).collect()
 }
 
-/// An error for a client, before a protocol gives it its form.
+/// The parts of an error for a client, before they are written in the client's protocol.
 #[derive(Debug)]
 pub struct ErrorBody<'a> {
     pub status: u16,
     pub message: &'a str,
     pub kind: &'a str,
-    /// The body's field at fault.
+    /// The field of the request body that has caused the error.
     pub param: Option<&'a str>,
     pub code: Option<&'a str>,
     pub request_id: &'a str,
 }
 
-/// The units that limit headers exist for.
+/// The units for which the protocols define rate limit headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitUnit {
     Requests,
     Tokens,
 }
 
-/// What limit headers say.
+/// The state of one limit, as rate limit headers report it.
 #[derive(Clone, Copy, Debug)]
 pub struct LimitLevel {
     pub limit: u64,
@@ -398,7 +398,7 @@ pub struct LimitLevel {
     pub now: Timestamp,
 }
 
-/// The next number and the response's id of a Responses stream.
+/// The next `sequence_number` of a Responses stream, and the response's id if known.
 pub(crate) type StreamPosition<'a> = (u64, Option<&'a str>);
 
 impl ClientProtocol {
@@ -523,8 +523,8 @@ pub(crate) fn service_tier(dialect: Dialect, word: &str) -> Option<&str> {
     }
 }
 
-/// Returns the events that end an interrupted stream, so that the official SDKs raise an error.
-/// `position` is that of a Responses stream: the events continue its numbering and id.
+/// Returns the events that end an interrupted stream, so that the official SDKs raise an error. For a
+/// Responses stream, `position` gives the events their sequence number and response id.
 pub fn stream_error(
     endpoint: ApiOperation,
     request_id: &str,
@@ -561,8 +561,8 @@ pub fn stream_refusal(
     }
 }
 
-/// Returns what must follow the error among these events so that the official SDKs raise it. It is
-/// empty if they do so anyway. Returns `None` if the events have no error.
+/// Returns the text that must follow an error in `events` so that the official SDKs raise it. The text is
+/// empty if the SDKs raise the error anyway. Returns `None` if the events have no error.
 pub fn error_trailer(
     endpoint: ApiOperation,
     events: &[u8],

@@ -37,10 +37,10 @@ pub fn insert(
     Some(())
 }
 
-/// Names the limit that the numbers belong to.
+/// The response header that names the limit which the rate limit headers describe.
 pub const LIMIT: HeaderName = HeaderName::from_static("x-tyr-limit");
 
-/// `scope/name/unit/every`, as refusals write it.
+/// Returns the limit's label as refusals write it: `scope/name/unit/every`.
 fn label(standing: &Standing) -> String {
     let mut label = String::with_capacity(64);
     let scope = standing.scope.as_str();
@@ -84,8 +84,8 @@ fn of_status(
     protocol.limit_headers(unit, level).into_iter()
 }
 
-/// The headers of the tightest limits in the units that the limit which refused
-/// does not count.
+/// Returns the headers of the tightest request and token limits for a refused request. The unit of the
+/// refusing limit is left out, because `of_rejection` describes it.
 pub fn beside(
     rejection: &Rejection,
     judged: &[LimitCheck],
@@ -108,8 +108,8 @@ pub fn beside(
     headers
 }
 
-/// The headers of the limit that refused; none for money and concurrency, for
-/// which neither protocol has headers.
+/// Returns the headers of the limit that has refused a request. Limits on money and concurrency get none,
+/// because no protocol defines headers for them.
 pub fn of_rejection(
     rejection: &Rejection,
     protocol: ClientProtocol,

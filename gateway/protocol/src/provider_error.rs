@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::surrogates::to_unicode;
 use crate::vendor::{ErrorCause, ErrorFacts};
 
-/// Most characters of an error's text that are quoted.
+/// The maximum characters of a provider's error message that Tyr quotes.
 const TEXT_MAX: usize = 512;
 
 /// Claude Code compacts its conversation after an error with these words.
@@ -17,26 +17,26 @@ pub const TOO_LONG: &str = "prompt is too long";
 /// The fields of an error body that decide its category, in any protocol.
 #[derive(Debug, Default)]
 pub struct ProviderErrorBody {
-    /// The body is a JSON object, which clients of the API can read.
+    /// True if the body is a JSON object, which a client's SDK can parse.
     pub is_readable: bool,
-    /// Type, code and the codes of details, in lower case.
+    /// The error's `type`, `code`, `status` and `details.error_code`, in lower case.
     pub codes: Vec<String>,
-    /// The HTTP status that vLLM, OpenRouter and Google have as the code.
+    /// The HTTP status in the error's `code` field, where vLLM, OpenRouter and Google put it.
     stated_status: Option<StatusCode>,
     /// The status of the response that had the error.
     status: Option<StatusCode>,
     pub message: String,
     lowercase_message: String,
-    /// The message is that of a provider behind this one, so it is not about our account.
+    /// True if the message comes from a provider behind a reseller, and so is not about Tyr's account.
     is_relayed: bool,
-    /// The field at fault, if the provider states it.
+    /// The request field that caused the error, if the provider names it.
     param: Option<String>,
-    /// Google's place for `retry-after`.
+    /// The `retryDelay` in the error's details, which Google sends instead of `retry-after`.
     pub retry_delay: Option<Duration>,
 }
 
 impl ProviderErrorBody {
-    /// Reads a document, or the first event of an error in the form of a stream.
+    /// Reads an error body, which is a JSON document or a stream whose first event has the error.
     pub fn read(body: &[u8]) -> Self {
         let document = match memchr::memmem::find(body, b"data:") {
             Some(at) if !matches!(body.trim_ascii_start(), [b'{' | b'[', ..]) => {
@@ -46,7 +46,7 @@ impl ProviderErrorBody {
             _ => body,
         };
         let parsed: Value = serde_json::from_slice(&to_unicode(document)).unwrap_or_default();
-        // Google's compatible endpoint has it in an array.
+        // Google's OpenAI-compatible endpoint wraps the error in an array.
         let value @ Value::Object(_) = parsed.get(0).unwrap_or(&parsed) else {
             return ProviderErrorBody::default();
         };
@@ -77,7 +77,7 @@ impl ProviderErrorBody {
             codes: codes.into_iter().flatten().collect(),
             param: error["param"]
                 .as_str()
-                // Cerebras has this word for every field.
+                // Cerebras sends `validation_error` as `param`, whichever field is wrong.
                 .filter(|it| !matches!(*it, "" | "validation_error"))
                 .map(|it| short(Some(it.as_bytes()))),
             stated_status: error_status(&error["code"]),
@@ -98,7 +98,7 @@ impl ProviderErrorBody {
         self
     }
 
-    /// The status that goes with the codes, for an error without one.
+    /// Returns the HTTP status that the error's codes imply, for an error that arrived without a status.
     pub fn implied_status(&self) -> StatusCode {
         let implied = self.facts().implied_status();
         implied
@@ -129,7 +129,7 @@ impl ProviderErrorBody {
         if self.has(ErrorCause::InvalidOutput) {
             return false;
         }
-        // The message may name the model or the prompt, too.
+        // Prefer `param`, because the message may also mention the model or quote the prompt.
         let text = self.param.as_ref().unwrap_or(&self.message).to_lowercase();
         let is_of_name = |it: char| it.is_alphanumeric() || matches!(it, '_' | '-');
         let mut matches = names.iter().flat_map(|name| text.match_indices(name));
@@ -138,7 +138,8 @@ impl ProviderErrorBody {
         })
     }
 
-    /// Returns true if the error refuses this flag of the header `anthropic-beta`. Bedrock names none.
+    /// Returns true if the error refuses this flag of the header `anthropic-beta`. Bedrock's error names no
+    /// flag, so it matches every flag.
     pub fn is_about_beta_flag(&self, flag: &str) -> bool {
         let mut words = self
             .message
@@ -158,11 +159,12 @@ impl ProviderErrorBody {
 fn error_status(code: &Value) -> Option<StatusCode> {
     let number = code.as_u64().or_else(|| code.as_str()?.parse().ok())?;
     let status = StatusCode::from_u16(number.try_into().ok()?).ok()?;
-    // After any other, such as a timeout, the next choice may succeed.
+    // Other statuses, such as a timeout, are ignored, so that the request can fail over.
     matches!(number, 400..=402 | 413 | 422 | 429 | 500..=599).then_some(status)
 }
 
-/// OpenRouter says only "Provider returned error", and has that provider's body beside it.
+/// Returns the original error message of the provider behind OpenRouter, whose own message is only "Provider
+/// returned error".
 fn relayed_message(error: &Value) -> Option<String> {
     let raw = error.pointer("/metadata/raw")?.as_str()?;
     let body: Value = serde_json::from_str(raw).unwrap_or_default();
@@ -172,8 +174,8 @@ fn relayed_message(error: &Value) -> Option<String> {
     (!raw.is_empty()).then(|| message.unwrap_or(raw).to_owned())
 }
 
-/// Mistral and other servers on FastAPI have a text in `detail`, or a list of faults. These also quote
-/// the request, which is left out.
+/// Reads the `detail` of Mistral and other FastAPI servers: a string, or a list of validation errors. The
+/// part of a validation error that quotes the request is left out.
 fn validation_detail(detail: &Value) -> Option<String> {
     if let Some(text) = detail.as_str() {
         return Some(text.to_owned());
@@ -182,14 +184,14 @@ fn validation_detail(detail: &Value) -> Option<String> {
     Some(format!("{} at {}", first["msg"].as_str()?, first["loc"]))
 }
 
-/// The beginning of a text, without control characters.
+/// Returns at most `TEXT_MAX` characters of a text, without control characters.
 pub fn short(text: Option<&[u8]>) -> String {
     let text = String::from_utf8_lossy(text.unwrap_or_default());
     let shown = text.chars().filter(|c| !c.is_control()).take(TEXT_MAX);
     shown.collect::<String>().trim().to_owned()
 }
 
-/// Reads a number of seconds.
+/// Parses a decimal number of seconds, such as `1.5`.
 pub fn seconds(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(text.parse().ok()?).ok()
 }

@@ -7,14 +7,16 @@ use crate::json_view::Json;
 /// What a provider says that a response has cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportedCost {
-    /// All of it.
+    /// The whole cost of the response.
     Total(NanoUsd),
-    /// Only the reseller's fee. The model has run with the customer's own key, and its maker bills it.
+    /// Only the reseller's fee. The model ran with the customer's own key, so the model's vendor bills the
+    /// rest.
     Fee(NanoUsd),
 }
 
 impl ReportedCost {
-    /// Reads a usage object. A total of zero is no cost, because gateways write it for what they do not know.
+    /// Reads the cost in a usage object. A total of zero gives `None`, because gateways write zero for an
+    /// unknown cost.
     pub(crate) fn read(usage: &[u8]) -> Option<Self> {
         let [cost, is_byok, details] = Json(usage).pick(["cost", "is_byok", "cost_details"]);
         let own = dollars(cost).or_else(|| dollars(cost.at("total_cost")))?;
@@ -30,7 +32,7 @@ impl ReportedCost {
     }
 }
 
-/// Providers compute these numbers in floating point, so they have exponents and rounding errors.
+/// Parses US dollars as a float, because providers send costs with exponents and rounding errors.
 fn dollars(number: Json<'_>) -> Option<NanoUsd> {
     let dollars: f64 = serde_json::from_slice(number.0).ok()?;
     (dollars >= 0.0).then(|| NanoUsd((dollars * 1e9).round() as u64))

@@ -1,7 +1,7 @@
 //! Decides whether a file within a request is text.
 //!
-//! Translation and guardrails must agree on that, or a provider would read what no guardrail has. The
-//! content decides, because clients label any file as `application/octet-stream`.
+//! Translation and guardrails must reach the same decision, or a provider would read text that no guardrail
+//! has checked. The content decides, because clients label any file as `application/octet-stream`.
 
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
@@ -15,11 +15,12 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent)
         .with_decode_allow_trailing_bits(true),
 );
-/// This much base64 shows most binary files, so that a photo is not decoded.
+/// The number of base64 characters that are checked first, so that most binary files are not decoded in full.
 const HEAD_LENGTH: usize = 256;
 const SAMPLE_BYTES: usize = 16 * 1024;
 
-/// Returns the text of a file in base64: UTF-8, UTF-16 with a byte order mark, or a legacy encoding.
+/// Decodes a base64 file in UTF-8, UTF-16 with a byte order mark, or a legacy encoding. Returns `None` if the
+/// file is not text.
 pub fn decode(base64: &str) -> Option<String> {
     if is_binary(&bytes_of(base64, HEAD_LENGTH)?) {
         return None;
@@ -47,9 +48,9 @@ pub(crate) fn bytes_of(base64: &str, length: usize) -> Option<Vec<u8>> {
     )
 }
 
-/// The same for the content of a JSON string, in which slashes may be escaped.
+/// Decodes up to `length` characters of base64 from a JSON string, in which slashes may be escaped.
 pub(crate) fn bytes_in_json(base64: &[u8], length: usize) -> Option<Vec<u8>> {
-    // Most files need no conversion, which would take several times as long as decoding them.
+    // Try plain base64 first, because removing escapes takes several times as long as decoding.
     let plain = LENIENT.decode(&base64[..base64.len().min(length)]).ok();
     plain.or_else(|| bytes_of_letters(base64.iter().copied().filter(|it| *it != b'\\'), length))
 }
@@ -68,7 +69,8 @@ pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     bytes.starts_with(b"%PDF") || !is_utf16 && bytes.contains(&0)
 }
 
-/// Spreadsheets export such files. Any bytes are valid in some encoding, so they must also look like text.
+/// Decodes text in a legacy encoding, as spreadsheets export it. Any bytes are valid in some encoding, so
+/// this returns `None` unless the bytes also look like text.
 fn legacy_text(bytes: &[u8]) -> Option<String> {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     let has_layout = bytes.iter().any(|byte| b"\n ,;\t".contains(byte));

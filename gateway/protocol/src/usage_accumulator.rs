@@ -33,37 +33,37 @@ const MAX_REASON: usize = 64;
 pub(crate) struct UsageAccumulator {
     /// The last reported usage, final or not.
     pub(crate) usage: Option<Usage>,
-    /// `usage` covers the whole response.
+    /// True if `usage` covers the whole response, and is not a running count.
     pub(crate) usage_is_final: bool,
     pub(crate) missing: MissingCounts,
     pub(crate) terminal: bool,
     pub(crate) error: bool,
     /// The event or the field that has the error.
     pub(crate) error_data: Vec<u8>,
-    /// The response has failed without a reason, which a later event may have.
+    /// True if the response has failed without an error. A later event may still bring the error.
     pub(crate) awaits_reason: bool,
-    /// The document is not a response of its protocol.
+    /// True if the JSON document is not a valid response in the endpoint's protocol.
     pub(crate) is_invalid: bool,
     /// The arguments of the latest tool call.
     pub(crate) call: Option<Arguments>,
-    /// The text of the latest event belongs to those arguments.
+    /// True if the latest event carried a piece of a tool call's arguments.
     pub(crate) is_in_call: bool,
-    /// The text of the response is complete, in every choice seen so far.
+    /// True if every choice seen so far has finished.
     pub(crate) finish: bool,
     /// Bytes of generated text as written in the events, escapes included.
     pub(crate) output_bytes: u64,
-    /// Images or audio have passed.
+    /// True once images or audio have arrived.
     pub(crate) has_media: bool,
     pub(crate) model: Option<String>,
-    /// Why the model stopped, in the provider's word.
+    /// The finish reason exactly as the provider wrote it.
     pub(crate) finish_reason: Option<String>,
     pub(crate) finish_class: Option<FinishClass>,
     /// The position of a Responses stream; `None` before its first event.
     pub(crate) position: Option<Position>,
-    /// What decides the price besides tokens, as the provider reports it.
+    /// The service tier, speed and region that the provider reports, which affect the price.
     pub(crate) terms: PriceTerms,
     pub(crate) hosted: Hosted,
-    /// The items and the container that the response shows, which a later request can name.
+    /// The ids of the response's output items and container, which a later request can refer to.
     pub(crate) created: Vec<Reference>,
     pub(crate) cost: Option<ReportedCost>,
     pub(crate) message: AnthropicUsage,
@@ -71,7 +71,7 @@ pub(crate) struct UsageAccumulator {
     pub(crate) choices: Choices,
 }
 
-/// The counts that a provider has left out of its usage, where they stand as zero.
+/// Which token counts were absent from the provider's usage, and are therefore stored as zero.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MissingCounts {
     pub(crate) prompt: bool,
@@ -83,30 +83,29 @@ pub(crate) struct MissingCounts {
 pub(crate) struct Hosted {
     /// Web searches seen in the response.
     pub(crate) searches_seen: u64,
-    /// Web searches by the provider's count, which leaves out those that are
-    /// free.
+    /// The number of web searches that the provider reports as billed, which excludes free searches.
     pub(crate) searches_billed: Option<u64>,
     pub(crate) file_searches: u64,
     /// The id of the container in which OpenAI has run code, until its sessions are counted.
     pub(crate) container: Option<String>,
     /// The sessions of containers that this response pays for.
     pub(crate) container_sessions: u64,
-    /// What the image tool's own model used.
+    /// The usage of the model behind the hosted image tool.
     pub(crate) images: Usage,
-    /// What the authors of SVG used. It is no part of [`UsageAccumulator::total`].
+    /// The usage of the text models that have written SVG. [`UsageAccumulator::total`] excludes it.
     pub(crate) svg: SvgCalls,
-    /// Gemini's usage without the results of its tools, if there are any.
+    /// Gemini's usage less the tokens of its tools' results. `None` if the response has no tool results.
     pub(crate) without_results: Option<Box<Usage>>,
-    /// Gemini has run another tool than a search.
+    /// True if Gemini has run a tool other than search, whose results are billed as input.
     pub(crate) has_billed_results: bool,
 }
 
 /// The position of a Responses stream.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Position {
-    /// The `sequence_number` for an event after those seen.
+    /// The `sequence_number` that the next event of the stream should have.
     pub(crate) next: u64,
-    /// The id of the response.
+    /// The id of the response, once an event has named it.
     pub(crate) id: Option<String>,
 }
 
@@ -116,7 +115,7 @@ pub(crate) struct Position {
 pub(crate) struct Choices {
     seen: u128,
     finished: u128,
-    /// An index without a bit was seen, so it is not known when all are done.
+    /// True if a choice index above 127 was seen, so that the end of all choices cannot be detected.
     beyond: bool,
 }
 
@@ -140,7 +139,7 @@ impl Choices {
 }
 
 impl UsageAccumulator {
-    /// Keeps the first model named. Azure's first chunk names an empty one.
+    /// Records the first model name in the response. Empty names, as in Azure's first chunk, are skipped.
     pub(crate) fn serve_model(&mut self, value: &[u8]) {
         if self.model.is_some() || value.len() > MAX_MODEL {
             return;
@@ -164,7 +163,7 @@ impl UsageAccumulator {
         }
     }
 
-    /// Notes the id of an object that the response shows.
+    /// Records the id of an item or container in the response, unless it is known already.
     pub(crate) fn note_created(&mut self, kind: ReferenceKind, id: Option<&str>) {
         if let Some(id) = id.filter(|id| (1..=MAX_ID).contains(&id.len()))
             && self.created.len() <= ITEMS_MAX
@@ -184,7 +183,7 @@ impl UsageAccumulator {
         }
     }
 
-    /// Keeps a finish reason. The last one counts, unless another choice has failed.
+    /// Records a finish reason. A later reason replaces an earlier one, unless the earlier one is a failure.
     pub(crate) fn stop_for(&mut self, value: &[u8]) {
         if value.len() <= MAX_REASON {
             self.set_finish_reason(view::owned_text(value));
@@ -219,7 +218,7 @@ impl UsageAccumulator {
         }
     }
 
-    /// Reads `service_tier`.
+    /// Records the `service_tier` that the response reports, which affects the price.
     pub(crate) fn read_tier(&mut self, value: &[u8], dialect: Dialect) {
         if let Some(tier) = word(value) {
             self.terms.read_tier(tier, dialect);
@@ -239,7 +238,7 @@ impl UsageAccumulator {
             }
             ApiOperation::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
-            // OpenAI does not bill the responses.
+            // OpenAI bills only the input tokens of decisions.
             ApiOperation::Decisions => {
                 self.usage = openai::usage(usage).map(|usage| Usage {
                     output: 0,
@@ -266,7 +265,7 @@ impl UsageAccumulator {
                 self.usage = self
                     .openai_usage(usage)
                     .or_else(|| self.openai_usage(groq?));
-                // Some servers fill the field with zeros, because they do not count.
+                // Some servers send usage with all zeros because they do not count, so that usage is dropped.
                 let is_chat = matches!(
                     endpoint,
                     ApiOperation::ChatCompletions | ApiOperation::Completions
@@ -302,14 +301,14 @@ impl UsageAccumulator {
         self.validate(json, endpoint);
     }
 
-    /// A proxy may answer 200 with any JSON. Only output, a known finish reason or a count of tokens
-    /// shows that a model has responded.
+    /// Marks a document as invalid unless it has output, a known finish reason or a token count. A proxy may
+    /// respond with status 200 and any JSON.
     fn validate(&mut self, json: &JsonScanner, endpoint: ApiOperation) {
         let has_reason = self
             .finish_class
             .is_some_and(|it| it != FinishClass::Unknown);
         let has_finished = has_reason && self.finish_class != Some(FinishClass::Failure);
-        // Some servers have an empty error beside a response.
+        // Some servers send an empty `error` field beside a successful response.
         self.error &= !(json.has_items() && has_finished);
         if self.error {
             self.error_data = json.field(b"error").unwrap_or_default().to_vec();
@@ -321,7 +320,7 @@ impl UsageAccumulator {
         self.is_invalid = endpoint.has_fixed_form() && !is_response;
     }
 
-    /// All that was used, hosted tools included.
+    /// Returns the billed usage of the whole response, including hosted tools.
     pub(crate) fn total(&self) -> Option<Usage> {
         let usage = self.with_tools(self.billed()?);
         Some(usage.plus(&self.hosted.images))
@@ -335,7 +334,7 @@ impl UsageAccumulator {
         without_results.filter(|_| has_only_searched).or(self.usage)
     }
 
-    /// Usage of the model itself, with the tools that it ran for a fee.
+    /// Adds the response's searches, file searches and container sessions to the model's `usage`.
     pub(crate) fn with_tools(&self, usage: Usage) -> Usage {
         let seen = self
             .hosted
@@ -350,7 +349,7 @@ impl UsageAccumulator {
     }
 }
 
-/// A plain word between quotes.
+/// Returns the content of a JSON string without decoding its escapes.
 pub(crate) fn word(value: &[u8]) -> Option<&str> {
     std::str::from_utf8(view::text(value)?).ok()
 }

@@ -1,4 +1,4 @@
-//! Reads the events of a streamed message.
+//! Reads usage and progress from the events of an Anthropic Messages stream.
 
 use policy::Dialect;
 
@@ -8,7 +8,7 @@ use crate::request::ReferenceKind;
 use crate::usage_accumulator::{UsageAccumulator, word};
 
 impl UsageAccumulator {
-    /// One event of a streamed Anthropic message.
+    /// Reads one event of an Anthropic Messages stream.
     pub(crate) fn messages(&mut self, name: &[u8], data: &[u8]) {
         let mut kind = name;
         let (mut message, mut usage, mut delta, mut block) = (None, None, None, None);

@@ -19,10 +19,10 @@ use crate::{ErrorBody, ErrorReason, JsonObject};
 /// The header that every Anthropic client sends.
 pub const VERSION_HEADER: HeaderName = HeaderName::from_static("anthropic-version");
 
-/// Its value when the client sends none.
+/// The `anthropic-version` that Tyr sends if the client has sent none.
 pub const DEFAULT_VERSION: &str = "2023-06-01";
 
-/// From this version on, the API refuses `temperature`, `top_p` and `top_k` at every model.
+/// From this API version on, Anthropic refuses `temperature`, `top_p` and `top_k` for every model.
 const WITHOUT_SAMPLING_FROM: &str = "2026-10-21";
 
 /// Returns true if the API version in a request's headers has no sampling parameters.
@@ -31,13 +31,13 @@ pub fn refuses_sampling(headers: &http::HeaderMap) -> bool {
     version.is_some_and(|it| it.as_bytes() >= WITHOUT_SAMPLING_FROM.as_bytes())
 }
 
-/// The field by which a request has the provider keep its conversation.
+/// The request field that makes Anthropic store the conversation.
 pub const THREAD: &str = "thread";
 
-/// The field of a thread that names the message which a request continues.
+/// The field of `thread` with the id of the message that a request continues.
 const PREVIOUS_MESSAGE: &str = "previous_message_id";
 
-/// Status and type of an error.
+/// Returns the HTTP status and Anthropic's error `type` for an error of the gateway.
 #[rustfmt::skip]
 pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
     const BAD: &str = "invalid_request_error";
@@ -80,14 +80,14 @@ pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
         "request_id": error.request_id,
     });
     if error.param == Some(THREAD) {
-        // The SDKs then send the whole conversation, without a thread.
+        // This code makes Anthropic's SDKs resend the whole conversation without a thread.
         body["error"]["details"] = json!({"error_code": "thread_unsupported_request"});
     }
     body
 }
 
-/// Returns true if the provider has the earlier messages of a request with this `thread`. One that
-/// cannot be parsed may be accepted there, such as one with a field that is given twice.
+/// Returns true if the `thread` of a request continues messages that the provider has stored. A thread that
+/// Tyr cannot parse, for example with a duplicate field, counts too, because the provider may accept it.
 pub fn continues_thread(thread: Option<&str>) -> bool {
     let thread = thread.filter(|thread| thread.starts_with('{'));
     thread.is_some_and(|it| {
@@ -95,14 +95,14 @@ pub fn continues_thread(thread: Option<&str>) -> bool {
     })
 }
 
-/// The headers for the amount of a limit on requests, the rest and its reset.
+/// The headers for the size, the remainder and the reset time of a limit on requests.
 pub(crate) const REQUEST_LIMIT_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static("anthropic-ratelimit-requests-limit"),
     HeaderName::from_static("anthropic-ratelimit-requests-remaining"),
     HeaderName::from_static("anthropic-ratelimit-requests-reset"),
 ];
 
-/// The headers for the amount of a limit on tokens, the rest and its reset.
+/// The headers for the size, the remainder and the reset time of a limit on tokens.
 pub(crate) const TOKEN_LIMIT_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static("anthropic-ratelimit-tokens-limit"),
     HeaderName::from_static("anthropic-ratelimit-tokens-remaining"),
@@ -123,12 +123,12 @@ pub(crate) fn model(model: &VisibleModel, now: Timestamp) -> Value {
     })
 }
 
-/// Asks for a call of a tool, for the models that take no `tool_choice` which forces one.
+/// Returns a system instruction to call `tool`, for models that refuse a forced `tool_choice`.
 pub(crate) fn call_instruction(tool: &str) -> String {
     format!("Answer with a call of the tool `{tool}`.")
 }
 
-/// What is known of the capabilities by Anthropic's names; null if nothing is.
+/// Returns the known capabilities of a model under Anthropic's names, or null if none is known.
 fn capabilities(known: Capabilities) -> Value {
     let names = [
         ("image_input", Capability::Vision),
@@ -153,13 +153,13 @@ fn capabilities(known: Capabilities) -> Value {
 fn lifecycle(retires: Option<&str>, now: Timestamp) -> &'static str {
     match retires {
         None => "active",
-        // Both start with a date in the same format, so they compare as text.
+        // `day` and the RFC 3339 time both start with `YYYY-MM-DD`, so they compare as text.
         Some(day) if *day > *now.to_rfc3339() => "deprecated",
         Some(_) => "retired",
     }
 }
 
-/// The path prefix of a provider. The endpoints bring their version themselves.
+/// Returns the path prefix of a provider without `/v1`, which the path of each endpoint includes.
 pub(crate) fn base_path(path: &str, endpoint: Option<&str>) -> String {
     let base = endpoint.unwrap_or(path);
     base.strip_suffix("/v1").unwrap_or(base).to_owned()

@@ -2,23 +2,23 @@
 
 use crate::conversation::{Effort, Target};
 
-/// A model, as far as its name tells what it accepts.
+/// The facts about a Claude model that follow from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Model {
     is_claude: bool,
-    /// Haiku models keep what larger ones have lost.
+    /// Haiku models still accept a forced tool call in versions in which larger models refuse one.
     is_haiku: bool,
     is_opus: bool,
-    /// Fable and Mythos models have never been without thinking.
+    /// True for Fable and Mythos models, whose thinking cannot be turned off.
     is_fable: bool,
-    /// Bedrock serves it without the means to hold it to a JSON schema.
+    /// True if Bedrock offers no structured outputs for this model.
     lacks_schemas_at_bedrock: bool,
-    /// It has a name of Bedrock.
+    /// True if the model's name has Bedrock's form, `anthropic.claude-…`.
     is_at_bedrock: bool,
-    /// A model of another vendor that refuses a call without the thinking before it.
+    /// True for another vendor's model that refuses an earlier tool call without its thinking block.
     needs_thinking_back: bool,
-    /// Claude models without a version have the rules of the newest one, and other vendors' models
-    /// behind this protocol those of Claude 4.5, which most of them imitate.
+    /// The major and minor version. A Claude model without a version counts as the newest. Other vendors'
+    /// models count as Claude 4.5, which most of them imitate.
     version: (u8, u8),
 }
 
@@ -60,42 +60,42 @@ impl Model {
         }
     }
 
-    /// Its major and minor version.
+    /// Returns the major and minor version of the model.
     pub(crate) fn version(self) -> (u8, u8) {
         self.version
     }
 
-    /// Its name is that of Claude, with a version.
+    /// Returns true if the model's name contains `claude` and a version.
     pub(crate) fn is_known_claude(self) -> bool {
         self.is_claude && self.version.0 != u8::MAX
     }
 
-    /// It takes `thinking` with a number of tokens.
+    /// Returns true if the model accepts `thinking.budget_tokens`.
     pub(crate) fn takes_budget(self) -> bool {
         self.version < (4, 7)
     }
 
-    /// It takes `output_config.effort`.
+    /// Returns true if the model accepts `output_config.effort`.
     pub(crate) fn takes_effort(self) -> bool {
         self.is_adaptive() || self.is_opus && self.version == (4, 5)
     }
 
-    /// It can think before it answers.
+    /// Returns true if the model supports extended thinking.
     pub(crate) fn thinks(self) -> bool {
         self.version >= (3, 7)
     }
 
-    /// It takes `adaptive` thinking with an effort. Others take a budget.
+    /// Returns true if the model accepts `adaptive` thinking with an effort. Older models need a budget.
     pub(crate) fn is_adaptive(self) -> bool {
         self.version >= (4, 6)
     }
 
-    /// Its thinking cannot be turned off.
+    /// Returns true if the model's thinking cannot be turned off.
     pub(crate) fn thinks_always(self) -> bool {
         self.is_adaptive() && (self.is_fable || !self.takes_forced_tools())
     }
 
-    /// Returns the nearest effort that it knows, if it takes one.
+    /// Returns the supported effort nearest to `wanted`, or `None` if the model accepts no effort.
     pub(crate) fn effort(self, wanted: Effort) -> Option<Effort> {
         self.takes_effort().then_some(match wanted {
             Effort::None | Effort::Minimal => Effort::Low,
@@ -105,22 +105,22 @@ impl Model {
         })
     }
 
-    /// It takes a `tool_choice` that forces a call.
+    /// Returns true if the model accepts a `tool_choice` that forces a call.
     pub(crate) fn takes_forced_tools(self) -> bool {
         self.version < (5, 1) || self.is_haiku
     }
 
-    /// It takes `temperature`, `top_p` and `top_k`.
+    /// Returns true if the model accepts `temperature`, `top_p` and `top_k`.
     pub(crate) fn takes_sampling(self) -> bool {
         self.version < (4, 7)
     }
 
-    /// It continues a conversation that ends with its own message.
+    /// Returns true if the model can continue a conversation that ends with an assistant message.
     pub(crate) fn takes_prefill(self) -> bool {
         self.version < (4, 6)
     }
 
-    /// It can be held to a JSON schema.
+    /// Returns true if the model supports structured outputs with a JSON schema.
     pub(crate) fn takes_schemas(self) -> bool {
         if self.is_at_bedrock {
             self.takes_schemas_at_bedrock()
@@ -129,18 +129,18 @@ impl Model {
         }
     }
 
-    /// The same at Bedrock.
+    /// Returns true if Bedrock supports structured outputs for the model.
     pub(crate) fn takes_schemas_at_bedrock(self) -> bool {
         self.version >= (4, 5) && !self.lacks_schemas_at_bedrock
     }
 
-    /// It wants its earlier thinking back, also without a signature.
+    /// Returns true if requests must include the model's earlier thinking, even without a signature.
     pub(super) fn needs_thinking_back(self) -> bool {
         self.needs_thinking_back
     }
 
-    /// The longest output to ask for if the configuration does not know the model's maximum. Every
-    /// model of the generation accepts it.
+    /// Returns the `max_tokens` to send if neither the request nor the configuration has a maximum. Every
+    /// model of the same generation accepts this value.
     pub(super) fn default_max_tokens(self) -> u64 {
         if self.thinks() { 32_000 } else { 4_096 }
     }

@@ -1,15 +1,20 @@
 //! Converts Anthropic's usage objects into Tyr's disjoint buckets.
 //!
-//! No token is in two buckets. Absent, null and malformed numbers are not counted.
+//! No token is in two buckets. Absent, null and malformed numbers are not counted. A stream reports
+//! cumulative counts, so a later number replaces an earlier one.
+//!
+//! A response may list its model calls in `iterations`. The top-level counts cover only the calls that wrote
+//! the message, so other calls are added: 100 output tokens at the top level and a compaction with 500 are
+//! 600.
 
 use policy::Usage;
 
 use crate::json_view::{self as view, number, take};
 
-/// One model call within a response, billed by itself.
+/// One model call within a response. Each call is priced separately.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ModelCall {
-    /// The model that served it; `None`: the requested one.
+    /// The model that served the call, or `None` for the requested model.
     pub(crate) model: Option<Box<str>>,
     pub(crate) usage: Usage,
 }
@@ -18,25 +23,26 @@ pub(crate) struct ModelCall {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AnthropicUsage {
     counts: Counts,
-    /// Of the output tokens.
+    /// The part of the output tokens that was thinking.
     thinking: u64,
     searches: u64,
-    /// The response has run code, which is free beside a web search or fetch.
+    /// True if the response has run code and pays for it. Code is free beside a web search or fetch.
     pays_container: bool,
-    /// Calls that the counts cover, and their sum.
+    /// The total usage of the calls that the top-level counts include.
     covered: Usage,
-    /// Calls that the counts leave out: compactions, advisors.
+    /// The total usage of the calls that the top-level counts omit, such as compactions and advisors.
     beside: Usage,
-    /// The prompt of the first call, if it is one of those. A stream begins with its counts.
+    /// The prompt tokens of the first call, if that call is a compaction or an advisor. A stream reports
+    /// these tokens as its first top-level counts.
     first_prompt: Usage,
     calls: Vec<ModelCall>,
 }
 
-/// The numbers that a message and each call within it have.
+/// The token counts of a message, or of one model call within a message.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     input: Option<u64>,
-    /// The last number for `input` was 0.
+    /// True if the latest `input_tokens` was 0.
     is_input_zeroed: bool,
     cache_read: Option<u64>,
     cache_written: Option<u64>,
@@ -92,7 +98,7 @@ impl Counts {
 }
 
 impl AnthropicUsage {
-    /// Reads a usage object.
+    /// Merges a `usage` object of an event into the counts so far.
     pub(crate) fn merge(&mut self, usage: &[u8]) {
         for (name, value) in view::fields(usage) {
             self.merge_field(name, value);
@@ -117,7 +123,7 @@ impl AnthropicUsage {
         }
     }
 
-    /// All calls so far; a later list replaces an earlier one.
+    /// Reads `iterations`, which lists all model calls so far and so replaces an earlier list.
     fn read_calls(&mut self, iterations: &[u8]) {
         let mut calls = Vec::new();
         let (mut covered, mut beside) = (Usage::default(), Usage::default());
@@ -150,12 +156,12 @@ impl AnthropicUsage {
         }
     }
 
-    /// The calls that the response consists of, if it lists them.
+    /// Returns the model calls that the response lists in `iterations`, if any.
     pub(crate) fn calls(&self) -> &[ModelCall] {
         &self.calls
     }
 
-    /// The usage that is in none of `calls`.
+    /// Returns the usage that belongs to none of the listed model calls.
     pub(crate) fn rest(&self) -> Usage {
         let counted = self.counts.buckets();
         let listed = self.covered.plus(&self.first_prompt);

@@ -1,4 +1,4 @@
-//! Reads responses of Converse, complete or as a stream.
+//! Converts responses of Bedrock's Converse API, complete or streamed, to the neutral conversation model.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,10 +11,11 @@ use crate::conversation::{
 };
 use crate::json_view::{self as view, Json};
 
-/// Most bytes of encrypted reasoning in a block of a stream. Longer reasoning is left out.
+/// The maximum bytes of encrypted reasoning in one streamed block. Longer reasoning is left out.
 const REDACTED_MAX: usize = 4 * 1024 * 1024;
 
-/// Reads a complete response. `None` if it is none, or if the model's output was malformed.
+/// Reads a complete Converse response. Returns `None` if the body is invalid, or if the stop reason reports
+/// malformed output.
 pub fn read_response(body: &[u8]) -> Option<Response> {
     let [output, reason, usage, fields] = Json::validated(body)?.pick([
         "output",
@@ -26,7 +27,7 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
     if !blocks.is_list() || !reason.is_set() {
         return None;
     }
-    // Its id is in a header, `x-amzn-requestid`.
+    // The response's id stays empty, because Bedrock sends it only in the header `x-amzn-requestid`.
     let mut response = Response::default();
     let (mut cited, mut has_calls) = (BlockCitations::default(), false);
     for block in blocks.items() {
@@ -44,22 +45,22 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
     Some(response)
 }
 
-/// Why the model stopped; `None` if its output was malformed. `fields` are those of the model's own
-/// response that the request asked for.
+/// Returns why the model stopped, or `None` if its output was malformed. `fields` is the JSON of
+/// `additionalModelResponseFields`.
 fn stop_reason(reason: &str, fields: &[u8], has_calls: bool) -> Option<StopReason> {
     Some(match StopReason::read(reason)? {
         _ if reason == "stop_sequence" => {
             let text = view::field(fields, b"stop_sequence").and_then(view::owned_text);
             StopReason::StopSequence(text)
         }
-        // Some models end their turn although they call tools.
+        // Some models report `end_turn` although they have called tools.
         StopReason::End | StopReason::ToolCalls if has_calls => StopReason::ToolCalls,
         StopReason::ToolCalls => StopReason::End,
         stop => stop,
     })
 }
 
-/// Reads a whole block. Each field is read by itself, so that an empty one hides no other.
+/// Reads a complete content block. All fields are read, so that an empty field cannot hide another.
 fn contents(block: Json<'_>, cited: &mut BlockCitations) -> Vec<Content> {
     let [thought, text, quoted, image, tool] = block.pick([
         "reasoningContent",
@@ -84,7 +85,7 @@ fn contents(block: Json<'_>, cited: &mut BlockCitations) -> Vec<Content> {
     contents.into_iter().flatten().collect()
 }
 
-/// `None` if the provider runs the tool itself. A call of any other type is for the client.
+/// Reads a `toolUse` block as a call for the client. Returns `None` if the provider runs the tool itself.
 fn client_call(tool: Json<'_>) -> Option<ToolCall> {
     let [kind, id, name, input] = tool.pick(["type", "toolUseId", "name", "input"]);
     let name = name.text().filter(|_| kind.word() != "server_tool_use")?;
@@ -122,12 +123,12 @@ fn redacted(data: String) -> Signature {
     }
 }
 
-/// The part of a stream that is being written.
+/// The kind of content block that the stream is currently sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Open {
+enum BlockKind {
     Text,
     Reasoning,
-    /// Whether it has arguments so far.
+    /// A tool call. The flag is true once some of its arguments have arrived.
     ToolCall(bool),
 }
 
@@ -135,15 +136,15 @@ enum Open {
 /// `contentBlockStart`.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// The current block: its index and what it is.
-    open: Option<(usize, Open)>,
+    /// The index and the kind of the open content block.
+    open: Option<(usize, BlockKind)>,
     cited: BlockCitations,
-    /// The encrypted reasoning of the current block. Each of its pieces is encoded by itself.
+    /// The decoded bytes of the open block's encrypted reasoning. Each delta is separate base64.
     redacted: Vec<u8>,
     has_calls: bool,
-    /// From `messageStop`.
+    /// The stop reason and the number of reasoning tokens, once `messageStop` has arrived.
     stop: Option<(StopReason, u64)>,
-    /// From `metadata`, which follows `messageStop`.
+    /// The usage in the `metadata` event, which follows `messageStop`.
     usage: Option<Usage>,
     is_over: bool,
 }
@@ -193,7 +194,7 @@ impl Reader {
             if call.arguments == "{}" {
                 call.arguments.clear();
             }
-            self.open = Some((index, Open::ToolCall(!call.arguments.is_empty())));
+            self.open = Some((index, BlockKind::ToolCall(!call.arguments.is_empty())));
             self.has_calls = true;
             events.extend(Content::ToolCall(call).into_events());
         }
@@ -204,9 +205,9 @@ impl Reader {
         let index = index.index().unwrap_or(0);
         let [tool, text, reasoning, citation] =
             delta.pick(["toolUse", "text", "reasoningContent", "citation"]);
-        // Other indexes are those of tools that the provider runs itself.
+        // Input for another block index belongs to a tool that the provider runs itself, and is skipped.
         if let Some(input) = tool.at("input").arguments()
-            && let Some((open, Open::ToolCall(has_arguments))) = &mut self.open
+            && let Some((open, BlockKind::ToolCall(has_arguments))) = &mut self.open
             && *open == index
         {
             *has_arguments = true;
@@ -219,7 +220,7 @@ impl Reader {
 
     fn text(&mut self, index: usize, piece: Json<'_>, events: &mut Vec<StreamEvent>) {
         if let Some(text) = piece.text() {
-            self.continue_with(index, Open::Text, events);
+            self.continue_with(index, BlockKind::Text, events);
             self.cited.add_text(&text);
             events.push(StreamEvent::Append(text));
         }
@@ -228,46 +229,47 @@ impl Reader {
     fn reasoning(&mut self, index: usize, piece: Json<'_>, events: &mut Vec<StreamEvent>) {
         let [text, signed, hidden] = piece.pick(["text", "signature", "redactedContent"]);
         if let Some(text) = text.text() {
-            self.continue_with(index, Open::Reasoning, events);
+            self.continue_with(index, BlockKind::Reasoning, events);
             events.push(StreamEvent::Append(text));
         }
         if let Some(signed) = signed.text().map(signature) {
-            self.continue_with(index, Open::Reasoning, events);
+            self.continue_with(index, BlockKind::Reasoning, events);
             events.push(StreamEvent::Sign(signed));
         } else if let Some(Ok(bytes)) = hidden.text().map(|it| STANDARD.decode(it)) {
-            self.continue_with(index, Open::Reasoning, events);
+            self.continue_with(index, BlockKind::Reasoning, events);
             if self.redacted.len() <= REDACTED_MAX {
                 self.redacted.extend(bytes);
             }
         }
     }
 
-    /// Only now is the passage of a citation known, because that may arrive before its text.
+    /// Ends the open block and emits its citations. A citation may arrive before its text, so the cited
+    /// passage is known only at the end of the block.
     fn end_block(&mut self, events: &mut Vec<StreamEvent>) {
         self.close(events);
         events.extend(self.cited.end_block().map(StreamEvent::Cite));
     }
 
-    /// Begins a block of text or reasoning unless it is the current one.
-    fn continue_with(&mut self, index: usize, kind: Open, events: &mut Vec<StreamEvent>) {
+    /// Begins a block of text or reasoning, unless that block is already open.
+    fn continue_with(&mut self, index: usize, kind: BlockKind, events: &mut Vec<StreamEvent>) {
         if self.open == Some((index, kind)) {
             return;
         }
         self.close(events);
         self.open = Some((index, kind));
         events.push(StreamEvent::Begin(match kind {
-            Open::Reasoning => Content::Reasoning(ReasoningText::default()),
+            BlockKind::Reasoning => Content::Reasoning(ReasoningText::default()),
             _ => Content::Text("".into()),
         }));
     }
 
-    /// Ends the current part. A tool without arguments has no deltas.
+    /// Ends the open block. A tool call that had no deltas gets the arguments `{}`.
     fn close(&mut self, events: &mut Vec<StreamEvent>) {
         let bytes = std::mem::take(&mut self.redacted);
         if (1..=REDACTED_MAX).contains(&bytes.len()) {
             events.push(StreamEvent::Sign(redacted(STANDARD.encode(bytes))));
         }
-        if let Some((_, Open::ToolCall(false))) = self.open.take() {
+        if let Some((_, BlockKind::ToolCall(false))) = self.open.take() {
             events.push(StreamEvent::Append("{}".to_owned()));
         }
     }

@@ -176,6 +176,12 @@ impl<'a> Fields<'a> {
             .transpose()
     }
 
+    /// Takes a field that must be there, and must be an object.
+    pub(crate) fn require_object(&mut self, name: &str) -> Result<Fields<'a>, TranslationError> {
+        self.object(name)?
+            .ok_or_else(|| TranslationError::invalid(self.path(name), "it is required"))
+    }
+
     /// Takes a field that is a list of objects. An absent one is empty.
     pub(crate) fn objects(&mut self, name: &str) -> Result<Vec<Fields<'a>>, TranslationError> {
         let mut found = self.left.iter().filter(|(known, _)| known == name);

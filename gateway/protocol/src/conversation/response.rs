@@ -8,18 +8,17 @@ use super::{Citation, CitationsByPart, Content, Event, Part, Signature, ToolCall
 use crate::JsonObject;
 use crate::vendor::FinishClass;
 
-/// A complete response.
+/// A complete response of a model, independent of any protocol.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Response {
     /// The provider's id of the response; may be empty.
     pub(crate) id: String,
-    /// The message.
+    /// The text, reasoning, tool calls and media of the model's message, in order.
     pub parts: Vec<Part>,
-    /// The sources of its text.
+    /// The sources that the response's text cites.
     pub(crate) citations: Vec<Citation>,
-    /// Why the model stopped.
     pub(crate) stop: StopReason,
-    /// What was used.
+    /// The tokens that the provider has reported for the response.
     pub(crate) usage: Usage,
 }
 
@@ -29,15 +28,15 @@ pub enum StopReason {
     /// The response is complete.
     #[default]
     End,
-    /// One of the request's `stop` texts appeared; the text, if the provider reports it.
+    /// The output reached one of the request's stop sequences. Has the sequence if the provider reports it.
     StopSequence(Option<String>),
-    /// Its length reached the request's maximum.
+    /// The output reached the request's maximum of tokens.
     MaxTokens,
     /// The conversation fills the model's context window.
     ContextWindow,
-    /// It waits for the results of tools.
+    /// The model waits for the results of its tool calls.
     ToolCalls,
-    /// It refuses, or a filter of the provider stopped it.
+    /// The model refused to respond, or a content filter of the provider stopped it.
     Refusal,
 }
 
@@ -62,23 +61,22 @@ pub enum StreamEvent {
     Start {
         /// The provider's id of the response; may be empty.
         id: String,
-        /// What is known of the usage, such as the prompt's tokens.
+        /// The usage that is known at the start, such as the prompt's tokens.
         usage: Usage,
     },
-    /// A part begins. Its text, arguments or reasoning are empty and follow with `Append`, except for
-    /// media, which are complete.
+    /// A new part begins, with empty text, arguments or reasoning. `Append` events fill it. Media are
+    /// complete at once.
     Begin(Content),
     /// More text, arguments or reasoning of the current part.
     Append(String),
     /// The signature of the current part, which is reasoning.
     Sign(Signature),
-    /// The source of text that came before. It does not end the current part.
+    /// A citation for text that was already sent. A citation does not end the current part.
     Cite(Citation),
     /// The response is complete. Nothing follows.
     Finish {
-        /// Why the model stopped.
         stop: StopReason,
-        /// What was used in total.
+        /// The usage of the whole response.
         usage: Usage,
     },
     /// The provider reports an error in the middle of the response. Nothing follows.
@@ -88,45 +86,45 @@ pub enum StreamEvent {
 /// An error that a provider reports in a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamError {
-    /// The provider's text.
+    /// The provider's error message.
     pub(crate) message: String,
     /// The provider's type or code, such as `overloaded_error`.
     pub(crate) kind: String,
 }
 
-/// The request that a response answers, as far as the response repeats it.
+/// The facts of the client's request that are needed to write its response.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     /// The model's name as the client wrote it.
     pub model: String,
-    /// Tyr's id of the request: a unique part for ids in the response.
+    /// Tyr's id of the request. Ids that Tyr generates in the response contain it, to be unique.
     pub request_id: String,
-    /// Seconds since 1970.
+    /// The time of the request, in seconds since 1970.
     pub created: u64,
-    /// A stream of chat completions ends with the usage.
+    /// True if the client wants a chat completion stream to end with a usage chunk.
     pub include_usage: bool,
-    /// The text of the response has to be JSON.
+    /// True if the client has requested JSON output.
     pub wants_json: bool,
-    /// A chat completion has one `function_call` instead of `tool_calls`.
+    /// True if the client expects one legacy `function_call` instead of `tool_calls`.
     pub has_legacy_functions: bool,
     /// The names of custom tools. Their calls arrive as calls of a function with one string, `input`.
     pub custom_tools: BTreeSet<String>,
-    /// The client's names of the tools that the provider knows by another one.
+    /// Maps the name that the provider knows for a renamed tool to the client's name.
     pub tool_names: ToolNames,
 }
 
 /// Reads the events of a provider's stream.
 pub trait StreamReader: Send {
-    /// Reads one event and appends what it means to `events`.
+    /// Reads one provider event, and appends the resulting neutral events to `events`.
     fn read(&mut self, event: &Event<'_>, events: &mut Vec<StreamEvent>);
 
-    /// Reads an event that repeats the last one with another text, where the last one led to a single
-    /// `Append`. Returns false if the event has to be read in full.
+    /// Reads an event that differs from the previous event only in its text, if the previous event produced a
+    /// single `Append`. Returns false if the event must be parsed in full.
     fn read_repeated(&mut self, _text: String, _events: &mut Vec<StreamEvent>) -> bool {
         false
     }
 
-    /// The stream has ended. Appends what is missing, if the response is complete.
+    /// Handles the end of the provider's stream. Appends the final events if the response is complete.
     fn end(&mut self, events: &mut Vec<StreamEvent>);
 }
 
@@ -137,7 +135,7 @@ pub(crate) trait StreamWriter: Send {
 }
 
 impl Caller {
-    /// Gives a tool call the name that the client knows.
+    /// Restores the client's name of a tool that was renamed for the provider.
     pub(crate) fn restore_name(&self, content: &mut Content) {
         if let Content::ToolCall(call) = content
             && let Some(name) = self.tool_names.get(&call.name)
@@ -159,7 +157,8 @@ impl Caller {
     }
 }
 
-/// Returns the text in `input`, or in the only field: some models choose a name of their own.
+/// Returns the string in the arguments' field `input`, or in their only field, because some models choose
+/// another field name.
 fn wrapped_text(arguments: &str) -> Option<String> {
     let object = JsonObject::parse(arguments).ok()?;
     let names: Vec<&str> = object.iter().map(|(name, _)| name).collect();
@@ -170,7 +169,7 @@ fn wrapped_text(arguments: &str) -> Option<String> {
 }
 
 impl Response {
-    /// The same response as a stream.
+    /// Converts the response to the events that a stream of it would have.
     pub(crate) fn into_events(self) -> Vec<StreamEvent> {
         let mut events = vec![StreamEvent::Start {
             id: self.id,
@@ -193,7 +192,7 @@ impl Response {
         events
     }
 
-    /// Puts a stream together. `None` if it is not complete.
+    /// Assembles a response from the events of a stream. Returns `None` if the stream is incomplete.
     pub fn from_events(events: Vec<StreamEvent>) -> Option<Self> {
         let mut response = Response::default();
         let mut is_complete = false;
@@ -220,7 +219,7 @@ impl Response {
 }
 
 impl Content {
-    /// The events of a part, as far as it is known.
+    /// Converts a part to stream events: `Begin`, then its text and its signature, if any.
     pub(crate) fn into_events(self) -> impl Iterator<Item = StreamEvent> {
         let (begin, text, signature) = split(self);
         let text = text.filter(|text| !text.is_empty());
@@ -230,7 +229,7 @@ impl Content {
     }
 }
 
-/// Separates what a stream sends later from the beginning of a part.
+/// Splits a part into the empty content for `Begin`, the text for `Append` and the signature for `Sign`.
 fn split(content: Content) -> (Content, Option<String>, Option<Signature>) {
     match content {
         Content::Text(text) => (Content::Text("".into()), Some(text.into()), None),

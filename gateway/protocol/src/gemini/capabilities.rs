@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::conversation::{Effort, Reasoning};
 
-/// The rules of one model, by its name.
+/// The parameters that a Google model accepts, derived from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capabilities<'a> {
     name: &'a str,
@@ -12,7 +12,7 @@ pub(crate) struct Capabilities<'a> {
     version: Option<(u32, u32)>,
 }
 
-/// `thinkingConfig`.
+/// The JSON of `generationConfig.thinkingConfig` in a Gemini request.
 #[serde_with::skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -24,7 +24,7 @@ pub(super) struct Thinking {
 }
 
 impl<'a> Capabilities<'a> {
-    /// `model`: the name at the provider, such as `gemini-3.8-flash`.
+    /// Derives the capabilities from the provider's name of a model, such as `gemini-3.8-flash`.
     pub(crate) fn of(model: &'a str) -> Self {
         let name = model.rsplit('/').next().unwrap_or(model);
         let version = name.strip_prefix("gemini-").map(|rest| {
@@ -36,7 +36,7 @@ impl<'a> Capabilities<'a> {
         Capabilities { name, version }
     }
 
-    /// Its name is that of Gemini, with a version.
+    /// Returns true if the model's name begins with `gemini-` and a version.
     pub(crate) fn is_known(self) -> bool {
         self.version.is_some_and(|(major, _)| major != u32::MAX)
     }
@@ -54,23 +54,23 @@ impl<'a> Capabilities<'a> {
         self.name.contains(word)
     }
 
-    /// Function calls need a signature, function responses may contain media, and functions work
-    /// together with JSON output.
+    /// Returns true for Gemini 3 and later. Their function calls need a signature, their function responses
+    /// may contain media, and they accept functions together with JSON output.
     pub(super) fn is_third_generation(self) -> bool {
         self.is_since(3, 0)
     }
 
-    /// Sampling parameters have no effect, and later will be refused.
+    /// Returns true if the model ignores sampling parameters, which Google will later refuse.
     pub(super) fn has_fixed_sampling(self) -> bool {
         self.is_since(3, 6) || self.is_since(3, 5) && self.is("flash-lite")
     }
 
-    /// The conversation may end with a message of the model, which it continues.
+    /// Returns true if the model can continue a conversation that ends with its own message.
     pub(super) fn can_continue(self) -> bool {
         !self.has_fixed_sampling()
     }
 
-    /// The configuration for an amount of reasoning. `None`: the default.
+    /// Returns the `thinkingConfig` for the requested reasoning, or `None` to use the model's default.
     pub(super) fn thinking(self, reasoning: Reasoning) -> Option<Thinking> {
         let is_default = reasoning == Reasoning::default();
         if is_default || !self.thinks() {
@@ -102,24 +102,24 @@ impl<'a> Capabilities<'a> {
             return (effort.is_some() || Some(sent) != budget)
                 .then(|| ("thinkingBudget", sent.to_string()));
         }
-        // These models still take budgets, but only those with the level `MINIMAL` take a budget of 0.
+        // Gemini 3 still accepts budgets, but a budget of 0 only if the model has the level `MINIMAL`.
         let off = (budget == Some(0) && !self.has_minimal()).then_some(Effort::None);
         let sent = self.level(effort.or(off)?);
         (!level.is_some_and(|it| it.eq_ignore_ascii_case(sent)))
             .then(|| ("thinkingLevel", format!("\"{sent}\"")))
     }
 
-    /// The model has the thinking level `MINIMAL`.
+    /// Returns true if the model supports the thinking level `MINIMAL`.
     pub(super) fn has_minimal(self) -> bool {
         self.is("flash") && !self.is_since(3, 7)
     }
 
-    /// The nearest level that the model has. None of them turns reasoning off.
+    /// Returns the model's thinking level nearest to `effort`. No level turns reasoning off.
     fn level(self, effort: Effort) -> &'static str {
         match effort {
             Effort::None | Effort::Minimal if self.has_minimal() => "MINIMAL",
             Effort::None | Effort::Minimal | Effort::Low => "LOW",
-            // The first one of its kind had two levels.
+            // `gemini-3-pro` has only the levels `LOW` and `HIGH`.
             Effort::Medium if self.is("gemini-3-pro") => "HIGH",
             Effort::Medium => "MEDIUM",
             Effort::XHigh | Effort::Max if self.is("neon") || self.is("hydrogen") => "XHIGH",
@@ -127,7 +127,7 @@ impl<'a> Capabilities<'a> {
         }
     }
 
-    /// The nearest number of tokens that a model of version 2.5 takes.
+    /// Clamps a thinking budget to the range that this Gemini 2.5 model accepts.
     fn budget(self, tokens: u64) -> u64 {
         match tokens {
             _ if self.is("pro") => tokens.clamp(128, 32_768),

@@ -48,10 +48,10 @@ pub(crate) use write_response::{Writer, write_response};
 
 use crate::{ErrorBody, ErrorReason};
 
-/// The version that a base URL without one means.
+/// The API version that is used if a provider's base URL has no path.
 const VERSION: &str = "/v1beta";
 
-/// The path prefix of a provider. The address of its OpenAI-compatible API counts, too.
+/// Returns the path prefix of a provider. A trailing `/openai`, Google's compatible API, is removed.
 pub(crate) fn base_path(path: &str) -> String {
     let base = path.trim_end_matches('/');
     match base.strip_suffix("/openai").unwrap_or(base) {
@@ -60,7 +60,7 @@ pub(crate) fn base_path(path: &str) -> String {
     }
 }
 
-/// Status and RPC status of an error.
+/// Returns the HTTP status and Google's RPC status for an error of the gateway.
 #[rustfmt::skip]
 pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
     const BAD: &str = "INVALID_ARGUMENT";
@@ -96,7 +96,7 @@ pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str) {
     }
 }
 
-/// The body of an error. The SDKs read the status from it.
+/// Returns an error body in Google's format. Google's SDKs read the HTTP status from its `code`.
 pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
     json!({"error": {"code": error.status, "message": error.message, "status": error.kind}})
 }
@@ -117,7 +117,7 @@ pub fn stream_error(message: &str) -> String {
     format!("data: {}\n\n", failure("UNAVAILABLE", message))
 }
 
-/// An error within a stream. The SDKs raise it only if it has a numeric code.
+/// Returns the JSON of an error event. Google's SDKs raise the error only if it has a numeric code.
 fn failure(kind: &str, message: &str) -> Value {
     let kind = kind.to_ascii_lowercase();
     let (code, status) = match &*kind {
@@ -137,7 +137,7 @@ pub fn without_version(model: &str) -> &str {
     parts.map_or(model, |(name, _)| name)
 }
 
-/// Returns how many of a response's searches are billed. Gemini 2 bills one for all of them.
+/// Returns how many of a response's searches are billed. Gemini 2 bills at most one per response.
 pub fn billed_searches(model: &str, searches: u64) -> u64 {
     if searches > 1 && model.contains("gemini-2.") {
         1

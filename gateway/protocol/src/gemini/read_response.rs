@@ -1,5 +1,5 @@
-//! Reads responses: whole ones, and the events of a stream, which are partial responses of the same
-//! form.
+//! Converts Gemini responses to the neutral conversation model. Each event of a stream has the same form as a
+//! complete response.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -15,7 +15,7 @@ use crate::conversation::{
 use crate::json_view::Json;
 use crate::vendor::FinishClass;
 
-/// Reads a whole response. `None` if it is not one.
+/// Reads a complete Gemini response. Returns `None` if the body is invalid or unfinished.
 pub fn read_response(body: &[u8]) -> Option<Response> {
     let data = std::str::from_utf8(Json::validated(body)?.0).ok()?;
     let (mut reader, mut events) = (Reader::default(), Vec::new());
@@ -27,11 +27,11 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
 /// Reads the events of a stream.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// The part of the response that an event may continue.
+    /// The kind of the latest part, which the next event may continue.
     part: CurrentPart,
-    /// There is more than reasoning.
+    /// True once the response has any content other than reasoning.
     has_answer: bool,
-    /// Begins the ids of calls that have none.
+    /// The response's id. Tyr builds ids from it for tool calls that have none.
     id: String,
     calls: usize,
     grounding: Grounding,
@@ -46,7 +46,7 @@ enum CurrentPart {
     None,
     Text,
     Reasoning,
-    /// Reasoning that has its signature.
+    /// Reasoning that has received its signature, so further reasoning begins a new part.
     Signed,
     Other,
 }
@@ -94,7 +94,7 @@ impl StreamReader for Reader {
         }
     }
 
-    /// Only now is the response complete: some servers send more text after a finish reason.
+    /// Emits `Finish` only at the end of the stream, because some servers send text after a finish reason.
     fn end(&mut self, events: &mut Vec<StreamEvent>) {
         if let Some(stop) = self.stop.take() {
             self.state = State::Ended;
@@ -115,7 +115,7 @@ impl Reader {
             id: id.clone(),
             usage: self.usage,
         });
-        // Ids of calls have to differ from those of earlier responses.
+        // Without a response id, a random id keeps generated call ids distinct from earlier responses'.
         self.id = if id.is_empty() {
             format!("{:x}", RandomState::new().hash_one(0))
         } else {
@@ -151,7 +151,7 @@ impl Reader {
         self.begin(reasoning, CurrentPart::Reasoning, events);
     }
 
-    /// A signature belongs to the reasoning before its part.
+    /// Attaches a signature to the reasoning before the signed part, and adds empty reasoning if needed.
     fn sign(&mut self, signature: Signature, events: &mut Vec<StreamEvent>) {
         self.begin_reasoning(events);
         events.push(StreamEvent::Sign(signature));
@@ -192,8 +192,8 @@ impl Reader {
             events.push(StreamEvent::Append(thought));
         }
         let signature = signature.text().map(binary::from_field);
-        // The API signs a text at its end, where other protocols have no reasoning, and does not
-        // need that signature again.
+        // Gemini signs the end of a text, where other protocols allow no reasoning. That signature is
+        // dropped, because Gemini does not need it back.
         let is_text = !is_thought && name.is_none() && data.is_none();
         let is_of_text =
             |it: &Signature| is_text && self.has_answer && it.origin == SignatureOrigin::Gemini;
@@ -208,7 +208,7 @@ impl Reader {
         if let Some(name) = name {
             self.call(name, call, events);
         }
-        // An image in the reasoning is a draft.
+        // An image within a thought is only a draft, and is left out.
         if let Some(data) = data.filter(|_| !is_thought) {
             let medium =
                 media::inline(inline.at("mimeType").text().unwrap_or_default(), data, None);
@@ -232,7 +232,7 @@ impl Reader {
     }
 
     fn stop(&mut self, reason: String, message: Option<String>, events: &mut Vec<StreamEvent>) {
-        // Gemini has many reasons for giving up. A response before an unknown one is kept.
+        // Gemini has many reasons for giving up, so an unknown reason is a failure unless there is output.
         let has_given_up = !self.has_answer && FinishClass::of(&reason) == FinishClass::Unknown;
         let Some(stop) = StopReason::read(&reason).filter(|_| !has_given_up) else {
             let message = message.unwrap_or_else(|| format!("the model stopped: {reason}"));

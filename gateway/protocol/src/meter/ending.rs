@@ -1,33 +1,36 @@
-//! Says whether a response has ended as its protocol requires.
+//! Decides whether a response has ended as its protocol requires.
 //!
-//! A status of 200 proves nothing: providers and the proxies before them report failures in events,
-//! in finish reasons, or not at all. This is the only place that tells such a response from a
-//! complete one, whether it is translated or not.
+//! A status of 200 proves nothing: providers and their proxies report failures in events, in finish reasons,
+//! or not at all. Only this module distinguishes a broken response from a complete one, translated or not.
+//!
+//! An error takes precedence over a finish reason, and a finish reason over the closing event. A chat stream
+//! with 3 text chunks is `Open`. With `[DONE]` it is `Unexplained`, and with `finish_reason: stop` it is
+//! `Complete`.
 
 use super::Meter;
 use crate::ApiOperation;
 use crate::json_view::Json;
 use crate::vendor::FinishClass;
 
-/// How far a response has come, by its own content.
+/// Whether and how a response has ended, judged only by its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending<'a> {
-    /// More must follow.
+    /// The response has not ended yet.
     Open,
-    /// The model has said why it stopped, or a valid document is whole.
+    /// The response has a finish reason, or is a valid and complete JSON document.
     Complete,
-    /// The stream has its last event and output, but no finish reason. Some servers never send one,
-    /// and others add the last event to a stream that broke off.
+    /// The stream has output and its closing event, but no finish reason. Some servers never send a reason,
+    /// and others add the closing event to a stream that broke off.
     Unexplained,
-    /// It has an error, with this JSON.
+    /// The response contains an error. The variant has the error's JSON.
     Error(&'a [u8]),
-    /// This finish reason says that the provider has given up.
+    /// The provider has given up generating, with this finish reason.
     Stopped(&'a str),
     /// This finish reason says that the model's output could not be parsed.
     BadOutput(&'a str),
-    /// It has ended in the middle of a tool call, without a finish reason.
+    /// The stream has ended in the middle of a tool call, without a finish reason.
     UnfinishedCall,
-    /// It is not a response of its protocol.
+    /// The body is not a valid response in the endpoint's protocol.
     Invalid,
 }
 
@@ -35,7 +38,8 @@ impl Meter {
     /// Reads a document that has arrived completely.
     pub fn on_document(&mut self, document: &[u8]) {
         self.on_chunk(document);
-        // The scanner keeps no arguments, and few responses lack a finish reason.
+        // Without a finish reason, parse the tool calls to see if their arguments are complete. The scanner
+        // does not keep arguments, and this case is rare.
         if self.endpoint == ApiOperation::ChatCompletions && self.finish_reason().is_none() {
             for choice in Json(document).at("choices").items() {
                 for call in choice.at("message").at("tool_calls").items() {
@@ -69,7 +73,7 @@ impl Meter {
         self.tally.finish_class
     }
 
-    /// Returns true if a stream lacks nothing but perhaps its closing event, such as `[DONE]`.
+    /// Returns true if the stream has delivered everything, except perhaps a closing event such as `[DONE]`.
     pub fn has_all(&self) -> bool {
         // Some servers send a finish reason between the pieces of a call.
         let may_go_on = self.is_in_arguments() && self.finish_class() != Some(FinishClass::Length);
@@ -86,7 +90,8 @@ impl Meter {
         call.is_some_and(|call| call.has_begun && !call.is_complete)
     }
 
-    /// Returns true if the closing event would tell a client that a broken response is complete.
+    /// Returns true if the closing event must be withheld, because it would make a broken response look
+    /// complete to the client.
     pub(super) fn has_false_end(&self) -> bool {
         use ApiOperation::{ChatCompletions, Completions, Messages};
         matches!(self.endpoint, ChatCompletions | Completions | Messages)

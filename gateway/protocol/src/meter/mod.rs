@@ -4,6 +4,10 @@
 //! gateway asked for, and the closing event of a broken stream. Usage is reported in disjoint
 //! buckets. Memory is bounded, and no response causes a panic. If the usage
 //! cannot be read, `reported` returns `None` and `partial` returns an estimate.
+//!
+//! Most events of a stream differ from the previous event only in their text. The meter parses one such
+//! event, learns its pattern, and then only measures the text of those that match. If a stream breaks off
+//! after 1,000 bytes of text without any usage, `partial` estimates 250 output tokens.
 
 use std::borrow::Cow;
 
@@ -31,9 +35,8 @@ pub use whole_events::{EventTooLarge, WholeEvents};
 /// Bytes of output text that count as one token where no usage was reported.
 const BYTES_PER_TOKEN: u64 = 4;
 
-/// Most bytes of an unfinished event that a splitter should hold. Providers are
-/// read in pieces of this size, and larger events carry images or repeat a
-/// whole response.
+/// The maximum bytes of an unfinished event that a splitter buffers. Larger events, which carry images or
+/// repeat a whole response, pass in parts. Reads from providers have the same size.
 pub const EVENT_HELD_MAX: usize = 64 * 1024;
 
 /// Which model served a call within a response.
@@ -55,19 +58,19 @@ pub struct Meter {
     tally: UsageAccumulator,
     source: MeterInput,
     pattern: DeltaPattern,
-    /// The event that is currently passing in parts.
+    /// The state of an event that is too large to buffer and is being relayed in parts.
     large: Option<Box<LargeEvent>>,
-    /// The hidden chunk ended in CR: an LF that follows belongs to it.
+    /// True if the last hidden event ended in CR. An LF at the start of the next batch is hidden too.
     hidden_cr: bool,
     /// True after the first bytes of the stream.
     began: bool,
-    /// Bytes of a response that is no stream.
+    /// The bytes received so far of a response that is not a stream.
     body_bytes: u64,
-    /// The model that has written a transcript for the requested one.
+    /// The transcription model of a realtime session, if this meter measures a transcript.
     transcriber: Option<String>,
 }
 
-/// What `on_chunk` reads.
+/// The kind of body that `on_chunk` receives, with the parser for it.
 #[derive(Debug)]
 enum MeterInput {
     /// One JSON document.
@@ -79,8 +82,8 @@ enum MeterInput {
 }
 
 impl Meter {
-    /// For a stream of events. `hide_usage_chunk`: the client did not ask for
-    /// the usage chunk of chat and completions, the gateway did.
+    /// Returns a meter for an event stream. `hide_usage_chunk` removes the usage chunk of a chat or
+    /// completions stream, for the case that Tyr requested it and the client did not.
     pub fn for_stream(endpoint: ApiOperation, hide_usage_chunk: bool) -> Self {
         Self {
             endpoint,
@@ -96,8 +99,8 @@ impl Meter {
         }
     }
 
-    /// For a transcript that `model` has written in a realtime session. Without `is_reported`, the
-    /// usage is an estimate.
+    /// Returns a meter for a transcript that `model` has written in a realtime session. If `is_reported` is
+    /// false, `usage` is an estimate.
     pub fn for_transcript(model: String, usage: Usage, is_reported: bool) -> Self {
         let mut meter = Self::for_bytes(ApiOperation::Realtime);
         meter.transcriber = Some(model);
@@ -111,7 +114,7 @@ impl Meter {
         self.tally.terms.read_response_headers(headers);
     }
 
-    /// For a response that is one JSON document.
+    /// Returns a meter for a response that is one JSON document.
     pub fn for_json(endpoint: ApiOperation) -> Self {
         let scanner = match endpoint {
             ApiOperation::Responses | ApiOperation::Messages => JsonScanner::keeping_id(),
@@ -123,7 +126,7 @@ impl Meter {
         }
     }
 
-    /// For a response that is not streamed. Media and plain text are not read.
+    /// Returns a meter for a response that is not streamed. Media and plain text are not parsed.
     pub fn for_body(endpoint: ApiOperation, is_json: bool) -> Self {
         if is_json || endpoint.unit() == BillingUnit::Token {
             Self::for_json(endpoint)
@@ -132,7 +135,7 @@ impl Meter {
         }
     }
 
-    /// For a response that is neither JSON nor a stream of events.
+    /// Returns a meter that only counts bytes, for a response that is neither JSON nor an event stream.
     pub fn for_bytes(endpoint: ApiOperation) -> Self {
         Self {
             source: MeterInput::Unread,
@@ -209,7 +212,8 @@ impl Meter {
         Bytes::from(kept)
     }
 
-    /// Counts the deltas that fit the pattern, and returns the first other event.
+    /// Counts the text deltas that match the learned pattern without parsing them, and returns the first
+    /// event that does not match.
     fn next_to_parse<'a>(&mut self, events: &mut Events<'a>) -> Option<Event<'a>> {
         while let Some(delta) = self.pattern.read(events.rest()) {
             self.tally.output_bytes += json_view::text_len(delta.text);
@@ -224,7 +228,7 @@ impl Meter {
         events.next()
     }
 
-    /// Reads an event of `batch` in full. Returns true if the client must not get it.
+    /// Parses an event of `batch` in full. Returns true if the event must be hidden from the client.
     fn parse(&mut self, batch: &[u8], event: &Event<'_>) -> bool {
         let (before, had_ended) = (self.tally.output_bytes, self.tally.terminal);
         let is_usage = read(self.endpoint, &mut self.tally, event);
@@ -241,7 +245,7 @@ impl Meter {
             || self.tally.terminal && !had_ended && self.has_false_end()
     }
 
-    /// Reads a batch only until `is_enough`.
+    /// Reads the events of a batch one by one, and stops as soon as `is_enough` returns true.
     pub fn on_first_events(&mut self, batch: Batch, is_enough: impl Fn(&Self) -> bool) {
         let Batch::Events(events) = batch else {
             self.on_batch(batch);
@@ -274,7 +278,7 @@ impl Meter {
         }
     }
 
-    /// Reads an event of a realtime session, which is a message of its own.
+    /// Reads one WebSocket message of a realtime session, which contains exactly one event.
     pub fn on_message(&mut self, event: &[u8]) {
         self.tally.realtime(event);
     }
@@ -296,7 +300,7 @@ impl Meter {
         tally.error = json.has_error();
         tally.is_invalid = json.is_broken() && self.endpoint.has_fixed_form();
         if json.is_complete() {
-            // Space may follow a complete document, so this can be the second time.
+            // White space may follow in a later chunk, so the same document can be evaluated again.
             tally.document(json, self.endpoint);
         }
     }
@@ -337,9 +341,9 @@ impl Meter {
         usage.answer() == 0 && self.tally.output_bytes > 0 && is_missing()
     }
 
-    /// Returns true if a count of zero means that there is none. Google leaves out zeros, and gateways
-    /// write them for what they do not know. Only a refusal is really free, and in OpenAI's protocols
-    /// a response without output.
+    /// Returns true if a token count of zero means that the provider did not count. Google leaves out zeros,
+    /// and gateways write zero for unknown counts. Zero is believed only for a refusal and, in OpenAI's
+    /// protocols, for a response without output.
     fn is_zero_missing(&self) -> bool {
         use ApiOperation::{Converse, GenerateContent, Messages};
         let has_output = has_text(self.endpoint) && self.tally.output_bytes > 0;
@@ -355,15 +359,15 @@ impl Meter {
         self.tally.cost
     }
 
-    /// Replaces the one session that a container counts as by the result of `sessions` for its id.
-    /// Further calls change nothing.
+    /// Sets the number of container sessions that the response pays for, which is otherwise 1. `sessions`
+    /// gets the container's id and returns that number. Only the first call has an effect.
     pub fn count_container(&mut self, sessions: impl FnOnce(&str) -> u64) {
         if let Some(id) = self.tally.hosted.container.take() {
             self.tally.hosted.container_sessions = sessions(&id);
         }
     }
 
-    /// The tokens of reported reasoning that the response has not shown.
+    /// Returns how many of the reported reasoning tokens were not relayed as text.
     pub fn hidden_reasoning(&self, usage: &Usage) -> u64 {
         let shown = self.tally.output_bytes / BYTES_PER_TOKEN;
         usage.reasoning.min(usage.answer().saturating_sub(shown))
@@ -374,8 +378,8 @@ impl Meter {
         self.tally.usage_is_final && self.tally.usage.is_some_and(|it| it.answer() > 0)
     }
 
-    /// The model calls that make up [`Meter::reported`], and [`Meter::svg_calls`], each billed by
-    /// itself, and who served them. Refusals that are free are left out.
+    /// Returns each separately priced model call with the model that served it. Together they make up
+    /// [`Meter::reported`] and [`Meter::svg_calls`]. Refused calls that are free are left out.
     pub fn calls(&self) -> impl Iterator<Item = (ServedBy<'_>, Usage)> {
         let tally = &self.tally;
         let calls = tally.message.calls().iter().map(|call| match &call.model {
@@ -395,7 +399,7 @@ impl Meter {
             .chain(self.svg_calls())
     }
 
-    /// What the model of the image tool has used. [`Meter::partial`] includes it.
+    /// Returns the usage of the hosted image tool's model. [`Meter::partial`] includes that usage.
     pub fn image_tool_usage(&self) -> Usage {
         self.tally
             .usage
@@ -403,14 +407,14 @@ impl Meter {
             .unwrap_or_default()
     }
 
-    /// Who has served the usage that belongs to no call of its own.
+    /// Returns the model that is charged for the usage outside of the listed calls.
     pub fn served_by(&self) -> ServedBy<'_> {
         let transcriber = self.transcriber.as_deref();
         transcriber.map_or(ServedBy::Requested, ServedBy::Named)
     }
 
-    /// The calls of text models that have written SVG. They are known even if the usage of the
-    /// response is not.
+    /// Returns the calls of the text models that have written SVG images. Their usage is known even if the
+    /// response reports no usage of its own.
     pub fn svg_calls(&self) -> impl Iterator<Item = (ServedBy<'_>, Usage)> {
         let calls = self.tally.hosted.svg.iter();
         calls.map(|(model, usage)| (ServedBy::Named(model), usage))
@@ -421,7 +425,7 @@ impl Meter {
         self.tally.message.calls().len() > 1 || self.calls().count() > 1
     }
 
-    /// What decides the price besides usage, as the provider reports it.
+    /// Returns the service tier, speed and region that the provider reports, which affect the price.
     pub fn terms(&self) -> &PriceTerms {
         &self.tally.terms
     }
@@ -455,7 +459,7 @@ impl Meter {
         usage
     }
 
-    /// Bytes of generated text so far, half a large event included.
+    /// Returns the bytes of generated text so far, including the text of an unfinished large event.
     fn relayed_output_bytes(&self) -> u64 {
         let Some(half) = &self.large else {
             return self.tally.output_bytes;
@@ -469,17 +473,16 @@ impl Meter {
     /// Tokens of output so far: the provider's running count, or an estimate
     /// from the relayed text if that is larger.
     pub fn output_tokens(&self) -> u64 {
-        let told = self.tally.usage.map_or(0, |usage| usage.answer());
-        told.max(self.tally.output_bytes / BYTES_PER_TOKEN)
+        let reported = self.tally.usage.map_or(0, |usage| usage.answer());
+        reported.max(self.tally.output_bytes / BYTES_PER_TOKEN)
     }
 
-    /// Returns true if generated text, images or audio have passed. Roles and
-    /// empty deltas do not count.
+    /// Returns true if generated text, images or audio have arrived. Roles and empty deltas do not count.
     pub fn output_seen(&self) -> bool {
         self.tally.output_bytes > 0 || self.tally.has_media
     }
 
-    /// The length of the body, or of the text of a stream.
+    /// Returns the bytes of the response's body or, for a stream, of its generated text.
     pub fn response_bytes(&self) -> u64 {
         self.body_bytes.max(self.tally.output_bytes)
     }
@@ -492,17 +495,17 @@ impl Meter {
         Some((position.next, position.id.as_deref()))
     }
 
-    /// The id of a response that can be read again.
+    /// Returns the id under which the Responses API stores this response.
     pub fn response_id(&self) -> Option<&str> {
         self.tally.position.as_ref()?.id.as_deref()
     }
 
-    /// The items and the container that the response has shown so far.
+    /// Returns the ids of the output items and the container that the response has contained so far.
     pub fn created(&self) -> &[Reference] {
         &self.tally.created
     }
 
-    /// Why the model stopped, in the provider's word.
+    /// Returns the finish reason exactly as the provider wrote it.
     pub fn finish_reason(&self) -> Option<&str> {
         self.tally.finish_reason.as_deref()
     }
@@ -513,8 +516,7 @@ impl Meter {
     }
 }
 
-/// Returns true if `events` ends where an event may end, apart from the blank
-/// line.
+/// Returns true if `events` ends with a complete event, even if the final blank line is missing.
 pub fn is_whole(events: &[u8]) -> bool {
     let mut event = LargeEvent::default();
     event.push(events);
@@ -560,7 +562,7 @@ fn has_text(endpoint: ApiOperation) -> bool {
 fn read_large(endpoint: ApiOperation, tally: &mut UsageAccumulator, event: &LargeEvent) {
     let before = tally.output_bytes;
     read(endpoint, tally, &event.as_event());
-    // Only the protocol knows whether the text is output or repeats it.
+    // Count the text that was not kept only if the event is new output, and not a repetition of it.
     if tally.output_bytes > before {
         tally.output_bytes += event.text_left_out();
     }

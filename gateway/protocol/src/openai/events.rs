@@ -9,8 +9,8 @@ use crate::request::ReferenceKind;
 use crate::usage_accumulator::UsageAccumulator;
 
 impl UsageAccumulator {
-    /// One event of chat or completions; true when it is the usage chunk: no
-    /// choices, only usage.
+    /// Reads one chunk of a chat or completions stream. Returns true for the usage chunk, which has usage and
+    /// an empty list of choices.
     pub(crate) fn chat(&mut self, name: &[u8], data: &[u8]) -> bool {
         let data = data.trim_ascii();
         if data == b"[DONE]" {
@@ -35,7 +35,7 @@ impl UsageAccumulator {
                     }
                 }
                 b"usage" if view::is_set(value) => usage = self.openai_usage(value),
-                // Groq's place for it in a stream.
+                // Groq reports the usage of a stream in `x_groq`.
                 b"x_groq" => {
                     let value = view::field(value, b"usage");
                     usage = value.and_then(|it| self.openai_usage(it)).or(usage);
@@ -50,14 +50,14 @@ impl UsageAccumulator {
         let is_last = no_choices || self.finish;
         match usage {
             None => return false,
-            // Some servers fill the field with zeros while they do not count.
+            // Some servers send usage with all zeros in chunks for which they have not counted.
             Some(usage) if usage.is_zero() && (self.output_bytes > 0 || !is_last) => {
                 return no_choices;
             }
             Some(_) => {}
         }
         self.usage = match (self.usage, usage) {
-            // A later report without the prompt is only a part of one.
+            // A later report without prompt tokens is partial, so it only raises the output count.
             (Some(known), Some(part)) if part.prompt() == 0 && known.prompt() > 0 => {
                 let more = part.answer().saturating_sub(known.answer());
                 let output = known.output.saturating_add(more);
@@ -65,8 +65,7 @@ impl UsageAccumulator {
             }
             _ => usage,
         };
-        // Some servers count up in every chunk; only what comes with or after
-        // the finish is the whole.
+        // Some servers send running usage in every chunk. Usage is final only with or after the finish.
         self.usage_is_final = is_last;
         no_choices
     }
@@ -93,7 +92,7 @@ impl UsageAccumulator {
         Some(usage)
     }
 
-    /// Reads a choice; some servers put usage into the last one (Moonshot).
+    /// Reads one choice of a chunk. Returns the usage that Moonshot puts into the last choice.
     fn choice(&mut self, choice: &[u8]) -> Option<Usage> {
         let mut index = 0;
         let mut finished = false;
@@ -107,7 +106,7 @@ impl UsageAccumulator {
                 b"usage" => usage = self.openai_usage(value),
                 b"text" => self.output_bytes += view::text_len(value),
                 b"index" => index = view::count(value).unwrap_or(0),
-                // Some servers have an empty one in every chunk.
+                // Some servers send an empty `finish_reason` in every chunk.
                 b"finish_reason" if view::is_set(value) && value != b"\"\"" => {
                     finished = true;
                     self.stop_for(value);
@@ -126,7 +125,7 @@ impl UsageAccumulator {
         for (name, value) in view::fields(delta) {
             match name {
                 b"content" | b"refusal" => bytes += view::text_len(value),
-                // Two spellings of one text; some servers send both.
+                // Some servers send the same reasoning in both fields, so it is counted once.
                 b"reasoning_content" | b"reasoning" => {
                     reasoning = view::text_len(value).max(reasoning);
                 }
@@ -154,14 +153,14 @@ impl UsageAccumulator {
         name_bytes + view::text_len(arguments.0)
     }
 
-    /// Chat answers do not count searches: one that cites pages made one.
+    /// Counts one web search if the message has annotations, because chat completions report no count.
     fn cite(&mut self, message: &[u8]) {
         let cited = view::field(message, b"annotations")
             .is_some_and(|annotations| view::items(annotations).next().is_some());
         self.hosted.searches_seen |= u64::from(cited);
     }
 
-    /// One event of the Responses API.
+    /// Reads one event of a Responses stream.
     pub(crate) fn responses(&mut self, name: &[u8], data: &[u8]) {
         let (mut kind, mut delta, mut response) = (name, None, None);
         let (mut error, mut number) = (false, None);
@@ -201,7 +200,7 @@ impl UsageAccumulator {
                 self.hosted.svg.read_item(item);
                 self.read_tool_call(item);
             }
-            // Audio, not text.
+            // Audio deltas do not count as generated text.
             b"response.audio.delta" => {}
             _ if kind.ends_with(b".delta") => {
                 self.output_bytes += delta.map_or(0, view::text_len);
@@ -211,7 +210,7 @@ impl UsageAccumulator {
         }
     }
 
-    /// One event of a realtime session.
+    /// Reads one event of a realtime session.
     pub(crate) fn realtime(&mut self, data: &[u8]) {
         let (mut kind, mut delta, mut response): (&[u8], &[u8], &[u8]) = (b"", b"", b"");
         for (name, value) in view::fields(data) {
@@ -230,14 +229,14 @@ impl UsageAccumulator {
                 self.response(response);
                 self.error = self.finish_reason.as_deref() == Some("failed");
             }
-            // Audio, whose transcript is in other events.
+            // Audio deltas do not count as generated text. Their transcript arrives in other events.
             b"response.output_audio.delta" | b"response.audio.delta" => {}
             _ if kind.ends_with(b".delta") => self.output_bytes += view::text_len(delta),
             _ => {}
         }
     }
 
-    /// One more event of a Responses stream has passed.
+    /// Advances the stream's position past the Responses event with this `sequence_number`.
     pub(crate) fn advance(&mut self, number: u64) {
         let position = self.position.get_or_insert_default();
         // If a server does not number its events, they are counted here.
@@ -272,10 +271,11 @@ impl UsageAccumulator {
         }
     }
 
-    /// The last event of a stream repeats all output items. A resumed stream has skipped the first ones.
+    /// Reads the `output` of the final event, which repeats all items. A resumed stream needs that list,
+    /// because it has missed the first items.
     fn read_output(&mut self, output: &[u8]) {
         self.hosted.svg.read_output(output);
-        // Earlier events have shown the items, unless the stream was resumed after them.
+        // Item ids are already known from earlier events, unless the stream was resumed after those.
         if self.created.is_empty() {
             view::items(output)
                 .for_each(|item| self.note_created_object(ReferenceKind::Item, Some(item)));
@@ -297,7 +297,7 @@ impl UsageAccumulator {
         let container = |of: view::Json<'_>| view::owned_text(of.at("container_id").0);
         match view::text(item.at("type").0).unwrap_or_default() {
             b"web_search_call" => {
-                // Reading a page that was found is free.
+                // Opening or searching within a page is free. Only the web search itself has a fee.
                 let action = view::text(item.at("action").at("type").0);
                 let is_free = matches!(action, Some(b"open_page" | b"find_in_page"));
                 self.hosted.searches_seen += u64::from(!is_free);

@@ -40,7 +40,7 @@ const LOST: &str = "upstream_stream_lost";
 /// The usual path prefix of an OpenAI-compatible provider.
 const VERSION: &str = "/v1";
 
-/// Status, type and code of an error.
+/// Returns the HTTP status and OpenAI's error `type` and `code` for an error of the gateway.
 #[rustfmt::skip]
 pub(crate) fn error(reason: ErrorReason) -> (u16, &'static str, Option<&'static str>) {
     const BAD: &str = "invalid_request_error";
@@ -82,14 +82,14 @@ pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
     }})
 }
 
-/// The headers for the amount of a limit on requests, the rest and its reset.
+/// The headers for the size, the remainder and the reset time of a limit on requests.
 pub(crate) const REQUEST_LIMIT_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static("x-ratelimit-limit-requests"),
     HeaderName::from_static("x-ratelimit-remaining-requests"),
     HeaderName::from_static("x-ratelimit-reset-requests"),
 ];
 
-/// The headers for the amount of a limit on tokens, the rest and its reset.
+/// The headers for the size, the remainder and the reset time of a limit on tokens.
 pub(crate) const TOKEN_LIMIT_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static("x-ratelimit-limit-tokens"),
     HeaderName::from_static("x-ratelimit-remaining-tokens"),
@@ -108,8 +108,8 @@ pub(crate) fn duration(duration: Duration) -> String {
     }
 }
 
-/// Limits and capabilities have the names of OpenRouter's list, which many clients read.
-/// What is unknown is left out.
+/// Returns an entry of `GET /v1/models`. Limits and capabilities use OpenRouter's field names, which many
+/// clients read. Unknown values are left out.
 pub(crate) fn model(model: &VisibleModel) -> Value {
     let mut shown = json!({
         "id": model.name,
@@ -154,8 +154,8 @@ const PARAMETERS: [(&str, Capability); 5] = [
     ("structured_outputs", Capability::StructuredOutput),
 ];
 
-/// The path prefix of a provider, and an alternative if the URL is ambiguous. `endpoint` is the path
-/// before an endpoint's, if the URL ends with one.
+/// Returns the path prefix of a provider, and an alternative if it is unclear whether `/v1` is needed. If the
+/// base URL ends with an endpoint's path, `endpoint` is the prefix before that path.
 pub fn base_paths(path: &str, endpoint: Option<&str>) -> (String, Option<String>) {
     match endpoint {
         Some(base) => (base.to_owned(), None),
@@ -165,7 +165,7 @@ pub fn base_paths(path: &str, endpoint: Option<&str>) -> (String, Option<String>
     }
 }
 
-/// `v1`, `v1beta`, `v4`.
+/// Returns true if a path segment is an API version, such as `v1`, `v1beta` or `v4`.
 fn is_version(segment: &str) -> bool {
     let digit = segment
         .strip_prefix('v')
@@ -173,7 +173,7 @@ fn is_version(segment: &str) -> bool {
     digit.is_some_and(|byte| byte.is_ascii_digit())
 }
 
-/// The name under which a tier is priced, if it is another one.
+/// Returns the name under which the price list has a service tier.
 pub(crate) fn service_tier(word: &str) -> &str {
     match word {
         "fast" => "priority",
@@ -211,7 +211,8 @@ pub(crate) fn responses_stream_error(
     format!("event: response.failed\ndata: {data}\n\n{error}")
 }
 
-/// Has the documented fields, and the nested object that OpenAI sends.
+/// Returns an `error` event of the Responses API. It has both the documented top-level fields and the nested
+/// `error` object that OpenAI really sends.
 pub(crate) fn responses_error_event(error: &Value, number: u64) -> String {
     let data = json!({
         "type": "error",

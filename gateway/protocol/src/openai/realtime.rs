@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{ApiOperation, json_view as view, percent_encoded};
 
-/// What an event says about a response.
+/// Whether a realtime event begins, continues or ends a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseStage {
     Begins,
@@ -13,22 +13,22 @@ pub enum ResponseStage {
     Ends,
 }
 
-/// What an event says about transcripts of the user's speech, which another model writes.
+/// A realtime event about the transcription of the user's speech, which a separate model performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TranscriptEvent<'a> {
-    /// This model writes them from now on. `None`: there are no further ones.
+    /// The session sets this transcription model, or turns transcription off with `None`.
     Model(Option<String>),
     /// The speech of this item is complete, so a transcript may follow.
     Committed(&'a [u8]),
-    /// The transcript of this item has grown by so many bytes.
+    /// The id of an item, and the bytes that a delta has added to its transcript.
     Continues(&'a [u8], u64),
-    /// It is complete, with so many bytes.
+    /// The id of an item whose transcript is complete, the transcript's bytes, and the reported usage.
     Completed(&'a [u8], u64, Option<Usage>),
-    /// There will be none.
+    /// The transcription of the item with this id has failed.
     Failed(&'a [u8]),
 }
 
-/// The query of a session with `model`. `others`: the client's other parameters.
+/// Returns the URL query that opens a session with `model`. `others` has the client's other parameters.
 pub fn query(model: &str, others: Option<&str>) -> String {
     let model = percent_encoded(model);
     match others {
@@ -56,7 +56,7 @@ pub fn response_of_event(event: &[u8]) -> Option<(ResponseStage, &[u8])> {
     Some((stage, id?))
 }
 
-/// Returns true if an event of the client asks for a response, or has a type with escapes that may.
+/// Returns true if a client's event is `response.create`, or if escapes or a missing type leave that open.
 pub fn may_request_response(event: &[u8]) -> bool {
     let kind = view::field(event, b"type").and_then(view::text);
     kind.is_none_or(|kind| kind == b"response.create" || kind.contains(&b'\\'))
@@ -78,7 +78,7 @@ pub fn transcript_event(event: &[u8]) -> Option<TranscriptEvent<'_>> {
                 names.try_fold(event, |object, name| view::field(object, name.as_bytes()))
             };
             let model = at("session.audio.input.transcription.model")
-                // The beta version of the protocol.
+                // The beta version of the realtime protocol has the model at this path.
                 .or_else(|| at("session.input_audio_transcription.model"));
             Some(TranscriptEvent::Model(model.and_then(view::owned_text)))
         }
@@ -99,12 +99,12 @@ pub fn transcript_event(event: &[u8]) -> Option<TranscriptEvent<'_>> {
     }
 }
 
-/// The event that ends a response before it is complete. The provider answers with its usage.
+/// Returns the event that cancels a running response. The provider then reports the response's usage.
 pub fn cancel_event(response_id: &str) -> String {
     json!({"type": "response.cancel", "response_id": response_id}).to_string()
 }
 
-/// The event for an error with this body.
+/// Converts the JSON body of an error response to an `error` event of a realtime session.
 pub fn error_event(event_id: &str, body: &[u8]) -> String {
     let mut event: Value = serde_json::from_slice(body).unwrap_or_else(|_| json!({}));
     event["type"] = "error".into();

@@ -1,22 +1,26 @@
-//! Follows the transcripts of a session.
+//! Tracks the transcripts of a realtime session, so that each is charged.
 //!
-//! Their text arrives before their usage, so a session can end between the two.
+//! The text of a transcript arrives before its usage, and a session can end between the two. So the bytes of
+//! each unfinished transcript are counted, and returned for an estimate if no usage arrives.
+//!
+//! For example, a session that ends after deltas of 10 and 30 bytes yields one transcript of 40 bytes without
+//! usage.
 
 use std::collections::VecDeque;
 
 use crate::openai::realtime::TranscriptEvent;
 use policy::Usage;
 
-/// Most unfinished transcripts. With one more, the oldest counts as ended.
+/// The maximum number of unfinished transcripts. Beyond it, the oldest transcript counts as ended.
 const PENDING_MAX: usize = 256;
 
-/// Bytes of an item's id that are compared.
+/// Only this many leading bytes of an item's id are kept and compared.
 const ID_MAX: usize = 128;
 
 /// A transcript that is to be charged.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Transcript {
-    /// The length of its text.
+    /// The length of the transcript's text, for an estimate if no usage was reported.
     pub bytes: u64,
     pub reported: Option<Usage>,
 }
@@ -24,15 +28,16 @@ pub struct Transcript {
 /// The transcripts of one session.
 #[derive(Debug, Default)]
 pub struct Transcripts {
-    /// The last model that was set. It may finish transcripts after they are turned off.
+    /// The latest transcription model. It is kept after transcription is turned off, because pending
+    /// transcripts may still finish.
     model: Option<String>,
     is_on: bool,
-    /// The id and the bytes so far of each unfinished one, oldest first.
+    /// The item id and the bytes so far of each unfinished transcript, oldest first.
     pending: VecDeque<(Box<[u8]>, u64)>,
 }
 
 impl Transcripts {
-    /// The model that writes them.
+    /// Returns the latest transcription model, or `unknown` if none was set.
     pub fn model(&self) -> &str {
         self.model.as_deref().unwrap_or("unknown")
     }
@@ -42,7 +47,7 @@ impl Transcripts {
         self.model.as_deref().filter(|_| self.is_on)
     }
 
-    /// Returns true if the usage of one is still to come.
+    /// Returns true if the usage of any transcript has yet to arrive.
     pub fn are_pending(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -69,7 +74,7 @@ impl Transcripts {
         }
     }
 
-    /// Ends all. Returns those that have some text.
+    /// Ends all unfinished transcripts, and returns those that have any text.
     pub fn end(&mut self) -> Vec<Transcript> {
         let pending = self.pending.drain(..);
         pending.filter_map(|(_, bytes)| unfinished(bytes)).collect()
@@ -84,7 +89,7 @@ impl Transcripts {
         unfinished(self.pending.pop_front()?.1)
     }
 
-    /// Returns the bytes that it has had so far.
+    /// Removes an unfinished transcript, and returns the bytes that were counted for it.
     fn remove(&mut self, id: &[u8]) -> u64 {
         let place = self.pending.iter().position(|(it, _)| **it == *cut(id));
         let removed = place.and_then(|place| self.pending.remove(place));

@@ -8,7 +8,7 @@ use crate::openai::model::{
 use crate::vendor::{EffortRule, LeastReasoning, MaxTokensField, SeedField};
 use crate::{gemini, json_text};
 
-/// The first of OpenAI's models that a translation does not let reason beside tools.
+/// From this GPT version on, a translated chat completion with tools is sent with reasoning turned off.
 const REASONS_OR_CALLS: (u32, u32) = (5, 2);
 
 pub(super) fn name_output_bound(request: &mut Parameters<'_>) {
@@ -60,7 +60,8 @@ pub(super) fn fit(request: &mut Parameters<'_>) {
     if profile.needs_top_p_if_greedy && has_top_p && request.number("temperature") == Some(0.0) {
         request.fields.set("top_p", "1.0");
     }
-    // A client may have asked a self-hosted server of the same name for its usage.
+    // A client's own `stream_options` usually stay, because a self-hosted server with this vendor's name may
+    // need them to report usage.
     if profile.always_streams_usage || is_translated && !profile.takes_stream_options {
         request.fields.take("stream_options");
     }
@@ -100,7 +101,7 @@ fn fit_reasoning(request: &mut Parameters<'_>) {
             }
             None
         }
-        // Its models cannot all be kept from reasoning.
+        // Not every Gemini model can turn reasoning off, so the lowest effort depends on the model.
         (_, EffortRule::Gemini) => wanted.map(|it| {
             it.clamp(
                 gemini::lowest_effort(request.target.base_model),
@@ -120,7 +121,7 @@ fn fit_reasoning(request: &mut Parameters<'_>) {
 fn fit_openai(request: &mut Parameters<'_>) {
     let name = request.target.base_model;
     let model = ReasoningModel::of(name);
-    // Operators also name their own servers `openai`.
+    // Leave a client's request for an unknown model alone: operators also name their own servers `openai`.
     if model == ReasoningModel::Unknown && !request.is_translated() {
         return;
     }
@@ -136,7 +137,7 @@ fn fit_openai(request: &mut Parameters<'_>) {
         };
     let sent = match wanted {
         _ if must_not_reason => Some(Effort::None),
-        // Only GPT-5 itself knows `minimal`.
+        // Only GPT-5 itself supports the effort `minimal`, so an unknown model gets `low`.
         Some(Effort::Minimal) if !model.reasons() => model.effort(Effort::Low),
         wanted => wanted.and_then(|effort| model.effort(effort)),
     };

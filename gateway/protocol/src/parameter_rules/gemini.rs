@@ -28,12 +28,13 @@ pub(super) fn fit(request: &mut Parameters<'_>) {
     }
 }
 
-/// Version 2.5 refuses levels and has a range of budgets. Later models lack some levels, and cannot stop thinking.
+/// Replaces a thinking level or budget that the model would refuse. Gemini 2.5 accepts only budgets within a
+/// range. Later models lack some levels, and cannot turn thinking off.
 fn fit_thinking(config: &mut JsonObject<'_>, model: Capabilities<'_>) {
     const LEVELS: [&str; 2] = ["thinkingLevel", "thinking_level"];
     const BUDGETS: [&str; 2] = ["thinkingBudget", "thinking_budget"];
     let level = LEVELS.iter().find_map(|name| config.text(name));
-    // A budget of -1 leaves the amount to the model, which all of them accept.
+    // A budget of -1 lets the model decide, which every model accepts.
     let budget = BUDGETS.iter().find_map(|name| number(config, name));
     let budget = budget.filter(|it| *it >= 0.0).map(|it| it as u64);
     if let Some((name, value)) = model.replacement(level.as_deref(), budget) {

@@ -11,7 +11,7 @@ use crate::conversation::{Effort, OutputFormat};
 use crate::translation::tool_choice::end_forced_call;
 use crate::{ApiOperation, json_text};
 
-/// The first models that take only one of `temperature` and `top_p`.
+/// From this version on, Claude refuses a request with both `temperature` and `top_p`.
 const TAKES_ONE_OF_BOTH: (u8, u8) = (4, 1);
 
 pub(super) fn fit(request: &mut Parameters<'_>) {
@@ -27,7 +27,7 @@ pub(super) fn fit(request: &mut Parameters<'_>) {
     }
 }
 
-/// Removes what newer versions of the API refuse, even with its default value.
+/// Removes the sampling parameters, which newer API versions refuse even with their default values.
 pub(super) fn remove_sampling(request: &mut Parameters<'_>) {
     for name in ["temperature", "top_p", "top_k"] {
         request.remove(name);
@@ -41,7 +41,7 @@ fn is_forced(request: &Parameters<'_>) -> bool {
     )
 }
 
-/// A model that cannot be forced to call a tool is asked for the call in words.
+/// Turns a forced tool call into a system instruction, for models that refuse a forced `tool_choice`.
 fn fit_forced_call(request: &mut Parameters<'_>, model: Model) {
     if !model.takes_forced_tools() && is_forced(request) {
         if let Some(tool) = request.inner_text("tool_choice", "name") {
@@ -95,7 +95,7 @@ fn add_instruction(request: &mut Parameters<'_>, instruction: &str) {
     request.fields.set_items("system", &blocks);
 }
 
-/// Each generation refuses the way in which the others are asked to think.
+/// Converts `thinking` to the form that the model's generation accepts: a token budget, or adaptive.
 fn fit_thinking(request: &mut Parameters<'_>, model: Model) {
     let max_tokens = request.number("max_tokens").unwrap_or_default() as u64;
     match request.inner_text("thinking", "type").as_deref() {
@@ -114,7 +114,7 @@ fn fit_thinking(request: &mut Parameters<'_>, model: Model) {
             );
         }
         Some("enabled") if !model.thinks() => request.remove("thinking"),
-        // The budget must stay below a bound that was lowered to the model's maximum.
+        // `max_tokens` was lowered to the model's maximum, and the thinking budget must stay below it.
         Some("enabled") if request.lost.contains(&"max_tokens") => {
             let own = request
                 .inner("thinking", "budget_tokens")

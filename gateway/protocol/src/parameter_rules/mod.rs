@@ -1,11 +1,14 @@
 //! Fits the top-level parameters of a request to what a model accepts.
 //!
-//! Translated and untranslated requests pass the same rules. A translator hands over the few fields
-//! that it is about to write. Of a client's own body, they are picked with its index and spliced back,
-//! so the prompt is not read again.
+//! Translated and untranslated requests pass the same rules. A translator hands over the few fields that it
+//! is about to write. For a client's own body, the fields are found with the body's index and the changes are
+//! spliced back, so the prompt is not read again.
 //!
-//! A translation also leaves out what most servers refuse. A client's field changes only where the
-//! vendor is known to refuse it.
+//! A translation also leaves out what most servers refuse. A client's field changes only where the vendor is
+//! known to refuse it.
+//!
+//! For example, a client sends `max_tokens: 100000` and `temperature: 1.5` to a Claude 4.5 model with a
+//! maximum of 64,000 tokens. Two splices write 64000 and 1.0, and every other byte stays as it was.
 
 mod chat;
 mod gemini;
@@ -55,12 +58,12 @@ const FIELDS: [&str; 26] = [
     "user",
 ];
 
-/// Who has written a request.
+/// The origin of a request's body, which decides how freely its parameters are changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
     Translator,
     Client,
-    /// A client, to whose request a stored prompt may have added an output bound.
+    /// The client wrote the body, but a stored prompt may have added an output bound.
     ClientWithPrompt,
 }
 
@@ -70,14 +73,14 @@ pub(crate) struct Parameters<'a> {
     has_tools: bool,
     author: Author,
     target: Target<'a>,
-    /// Those that were removed although they had an effect.
+    /// The parameters that were removed or lowered although they had an effect.
     lost: Vec<&'static str>,
 }
 
 /// Changes to a client's body.
 #[derive(Debug, Default)]
 pub struct Splices {
-    /// The bytes to replace, and their new text.
+    /// The byte ranges of the body to replace, each with its new text.
     pub(crate) edits: Vec<(Range<usize>, Cow<'static, str>)>,
     /// The fields that are removed, renamed or replaced.
     pub fields: Vec<String>,
@@ -89,7 +92,7 @@ impl Splices {
         if self.edits.is_empty() {
             return body.clone();
         }
-        // Two insertions at one place keep their order.
+        // The sort is stable, so two insertions at the same offset keep their order.
         self.edits.sort_by_key(|(span, _)| (span.start, span.end));
         let added: usize = self.edits.iter().map(|edit| edit.1.len()).sum();
         let mut out = Vec::with_capacity(body.len() + added);
@@ -104,7 +107,8 @@ impl Splices {
     }
 }
 
-/// Fits a body that has no index yet, because Tyr has changed it. Returns it with the changed fields.
+/// Indexes and fits a body that Tyr has already changed. Returns the new body and the names of the changed
+/// fields.
 pub fn fitted(body: &Bytes, fitting: Fitting<'_>) -> (Bytes, Vec<String>) {
     let splices = JsonIndex::new(body).map(|index| splices(body, &index, fitting));
     let mut splices = splices.unwrap_or_default();
@@ -151,7 +155,7 @@ impl<'a> Parameters<'a> {
         if endpoint == ApiOperation::ChatCompletions {
             chat::name_output_bound(self);
         }
-        // Only Google has its protocol, and the rules for it know its models by their names.
+        // Only Google serves `generateContent`, so its rules need no vendor profile, only the model's name.
         let is_known = profile.name.is_some()
             || profile.uses_raw_predict
             || endpoint == ApiOperation::GenerateContent;
@@ -184,7 +188,7 @@ impl<'a> Parameters<'a> {
         json_view::owned_text(self.inner(name, inner)?.as_bytes())
     }
 
-    /// Lowers an output bound that was meant for a model with longer responses.
+    /// Lowers the output bound in the field `name` to the model's maximum, if it is higher.
     fn lower_to_maximum(&mut self, name: &'static str) {
         if let Some(most) = self.target.max_output_tokens
             && self.number(name).is_some_and(|asked| asked > most as f64)
@@ -209,25 +213,26 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// If the request has both names, the value of `to` stays.
+    /// Renames a field. If the request has both fields, the value of `to` is kept.
     fn rename(&mut self, from: &str, to: &'static str) {
         let value = self.fields.take(from);
         self.fields.set_default(to, value);
     }
 }
 
-/// What a complete body is fitted to.
+/// The endpoint and the model whose rules a complete request body must satisfy.
 #[derive(Clone, Copy, Debug)]
 pub struct Fitting<'a> {
     pub endpoint: ApiOperation,
-    /// Its `max_output_tokens` must be the vendor's own, because longer requests are lowered to it.
+    /// The model. Its `max_output_tokens` must be the vendor's real maximum, because higher output bounds are
+    /// lowered to that value.
     pub target: Target<'a>,
     pub author: Author,
     /// The request goes to a version of Anthropic's API that has no sampling parameters.
     pub refuses_sampling: bool,
 }
 
-/// Returns the changes that fit a complete body, which `index` was made of.
+/// Returns the edits that fit a complete body to its model. `index` must be the index of `body`.
 pub fn splices(body: &[u8], index: &JsonIndex, fitting: Fitting<'_>) -> Splices {
     use ApiOperation::{ChatCompletions, GenerateContent, Messages, Responses};
     let Fitting {
@@ -272,7 +277,7 @@ pub fn splices(body: &[u8], index: &JsonIndex, fitting: Fitting<'_>) -> Splices 
     }
 
     let mut fitted = parameters.fields;
-    // A field goes with the comma before it, and the first ones with the comma after them.
+    // A removed field takes the comma before it along. Removed leading fields take the comma after them.
     let (mut end, mut leading) = (None, None);
     for (name, start, value) in all() {
         let new = name.map_or(Some(value.get().into()), |name| fitted.take(name));
@@ -293,7 +298,7 @@ pub fn splices(body: &[u8], index: &JsonIndex, fitting: Fitting<'_>) -> Splices 
         }
         end = (new.is_some() || end.is_some()).then(|| value.range().end);
     }
-    // Without a field that stays, the body has no prompt, and the provider refuses it anyway.
+    // If every field was removed, the body has no prompt, and the provider refuses it anyway.
     let Some(end) = end else {
         return Splices::default();
     };

@@ -24,7 +24,8 @@ pub(super) fn fit(request: &mut Parameters<'_>) {
     fit_sampling(request, model, sent);
 }
 
-/// OpenAI's models refuse sampling parameters while they reason. Returns true if this one will.
+/// Removes sampling parameters if the model will reason, because OpenAI refuses them then. Returns true if
+/// the model will reason.
 pub(super) fn fit_sampling(
     request: &mut Parameters<'_>,
     model: ReasoningModel,

@@ -1,7 +1,10 @@
-//! Reads the requests of a batch, and writes the provider's names of their models.
+//! Reads the requests of a batch, and replaces their model names by the provider's.
 //!
-//! Each request is checked like one that is sent by itself. All that a batch keeps of it is where
-//! its model is named and what it will need, so a batch takes far less memory than its body.
+//! Each request is checked like a single request. Requests with the same model and parameters share one
+//! group. Of each request, only its sizes and the position of its model name are kept, so a batch takes far
+//! less memory than its body.
+//!
+//! For example, 10,000 requests for two models become 2 groups and 10,000 small items.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
@@ -19,7 +22,7 @@ use crate::request::{
 };
 use crate::{ApiOperation, OutputBound, anthropic, json_view, openai};
 
-/// Most combinations of a model and parameters in one batch.
+/// The maximum number of distinct combinations of model and parameters in one batch.
 const GROUPS_MAX: usize = 256;
 
 /// The longest name of a model, in bytes.
@@ -33,11 +36,11 @@ pub const TIER: &str = "batch";
 pub struct BatchRequests {
     pub groups: Vec<BatchGroup>,
     pub items: Vec<BatchItem>,
-    /// The byte order mark in the body.
+    /// The position of a byte order mark in the body, or an empty range.
     mark: Range<usize>,
     /// The files that the requests refer to.
     pub files: Vec<Box<str>>,
-    /// The items, containers and vector stores that they name.
+    /// The stored items, containers and vector stores that the batch's requests name.
     pub references: BTreeSet<Reference>,
     known_files: HashSet<Box<str>>,
 }
@@ -46,30 +49,30 @@ pub struct BatchRequests {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchGroup {
     endpoint: ApiOperation,
-    /// The first of them, with the service tier of batches.
+    /// The facts of the group's first request, with the service tier `batch`.
     pub facts: RequestFacts,
 }
 
 /// One request of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchItem {
-    /// Its index in [`BatchRequests::groups`].
+    /// The index of the request's group in [`BatchRequests::groups`].
     pub group: usize,
     pub prompt_bytes: u64,
     pub media: super::MediaSize,
     pub max_output_tokens: Option<u64>,
-    /// Its body within that of the batch.
+    /// The position of this request's body in the body of the batch.
     body: Range<usize>,
-    /// The name of the model within that of the batch.
+    /// The position of this request's model name in the body of the batch.
     model_span: Range<usize>,
     model_text: ModelText,
 }
 
-/// An uploaded file and what it is for.
+/// The file and the `purpose` field of an upload form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload<'a> {
     pub purpose: &'a str,
-    /// Its content in the form.
+    /// The position of the file's content in the form's body.
     pub content: Range<usize>,
 }
 
@@ -82,7 +85,9 @@ impl<'a> Upload<'a> {
                 "file" if field.is_file => content.replace(field.value).is_some(),
                 "purpose" if !field.is_file => purpose.replace(field.value).is_some(),
                 "file" => return Err(of_field("file", "it must be a file with a name")),
-                "purpose" => return Err(of_field("purpose", "it must be a text")),
+                "purpose" => {
+                    return Err(of_field("purpose", "it must be a text field, not a file"));
+                }
                 _ => false,
             };
             if is_second {
@@ -117,19 +122,18 @@ impl BatchRequests {
         max_depth: usize,
     ) -> Result<Self, RequestBodyError> {
         let mut read = Self::default();
-        // Some editors write the mark. Not every provider accepts it.
+        // Some editors write a byte order mark. Not every provider accepts one, so it is removed later.
         if body[content.clone()].starts_with(BYTE_ORDER_MARK) {
             read.mark = content.start..content.start + BYTE_ORDER_MARK.len();
         }
         let lines = || openai::batch::lines(&body[content.clone()]);
-        // Counting is much faster than reading.
+        // Count the lines first, so that an oversized batch is refused without parsing it.
         if lines().nth(openai::batch::REQUESTS_MAX).is_some() {
             return Err(too_many(openai::batch::REQUESTS_MAX));
         }
         for (number, line) in lines() {
             let place = || format!("line {number} of the file");
-            let request = read_line(line).map_err(|error| error.within(place()))?;
-            let (endpoint, text) = request;
+            let (endpoint, text) = read_line(line).map_err(|error| error.within(place()))?;
             read.add(body, text, endpoint, max_depth)
                 .map_err(|error| error.within(place()))?;
         }
@@ -144,7 +148,7 @@ impl BatchRequests {
             let (field, expected) = ("requests", "an array");
             return Err(RequestBodyError::WrongType { field, expected });
         }
-        // Counting is much faster than reading.
+        // Count the requests first, so that an oversized batch is refused without parsing it.
         if json_view::items(list)
             .nth(anthropic::batch::REQUESTS_MAX)
             .is_some()
@@ -176,7 +180,7 @@ impl BatchRequests {
         }
     }
 
-    /// Adds the request with the body `text`, which is a part of `whole`.
+    /// Checks and adds one request. Its body `text` must be a slice of the batch's body `whole`.
     fn add(
         &mut self,
         whole: &[u8],
@@ -185,7 +189,7 @@ impl BatchRequests {
         max_depth: usize,
     ) -> Result<(), RequestBodyError> {
         let facts = read_facts(text.as_bytes(), endpoint, max_depth)?;
-        // They may belong to another virtual key, or be in another account.
+        // A stored response or conversation may belong to another virtual key, or to another account.
         if facts.stored.previous_response.is_some() || facts.stored.conversation.is_some() {
             return Err(RequestBodyError::Unsupported {
                 field: "previous_response_id",
@@ -265,7 +269,7 @@ impl BatchRequests {
                 && first.units == facts.units
                 && first.terms == terms
         };
-        // Most requests are like the one before.
+        // Most requests belong to the same group as the previous request, so that group is tried first.
         let last = self.items.last().map(|item| item.group);
         if let Some(last) = last.filter(|last| is_same(&self.groups[*last])) {
             return Ok(last);
@@ -313,9 +317,9 @@ impl BatchRequests {
         Ok((batch, out.into()))
     }
 
-    /// Returns the body with the provider's names of the models and without a byte order mark.
-    /// `names`: one for each group. Without a change they are the same `Bytes`. `bound_of` returns
-    /// the output bound for a request, if it needs one.
+    /// Returns the batch's body with the provider's model names and without a byte order mark. `names` has
+    /// one name for each group. `bound_of` returns the output bound to add to a request, if any. A body that
+    /// needs no change is not copied.
     pub fn written(
         &self,
         body: &Bytes,
@@ -385,7 +389,7 @@ impl BatchItem {
     }
 }
 
-/// The endpoint and the body of a line.
+/// Returns the endpoint and the request body in one line of OpenAI's batch file.
 fn read_line(line: &[u8]) -> Result<(ApiOperation, &str), RequestBodyError> {
     let line: openai::batch::BatchLine<'_> = read_object(line, &["url", "body"])?;
     let endpoint = openai::batch::endpoint(&line.url).ok_or(RequestBodyError::Unsupported {
@@ -395,7 +399,7 @@ fn read_line(line: &[u8]) -> Result<(ApiOperation, &str), RequestBodyError> {
     Ok((endpoint, line.body.get()))
 }
 
-/// Parses an object that has each of `names` in no other letter case.
+/// Parses a JSON object. Fails if the object spells one of `names` in another letter case.
 fn read_object<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
     names: &[&'static str],

@@ -2,25 +2,29 @@
 //!
 //! A string counts as media only if all of it is base64 of a binary file. Everything else is text and
 //! counts in full.
+//!
+//! The first bytes identify the format. Audio and video then count by their seconds, documents by their
+//! pages, and an image as a fixed size. For example, a PNG of 3 MB counts as 6,400 bytes of prompt, about
+//! 1,600 tokens.
 
 use memchr::memmem;
 
 use super::INLINE_MEDIA_BYTES;
 use crate::text_file;
 
-/// This much base64 shows the kind of a file.
+/// The number of base64 characters that are decoded to identify a file's format.
 const HEAD_LENGTH: usize = 256;
 
-/// A file states its tracks, and a PDF its pages, within so many bytes of either end.
+/// A media file's tracks and a PDF's page count are searched within this many bytes of either end.
 const HEADER_BYTES: usize = 64 * 1024;
 
-/// The rate of a video that does not state its length: 1 Mbit/s.
+/// The assumed bit rate of a video that does not state its duration: 1 Mbit/s.
 const VIDEO_BYTES_PER_SECOND: u64 = 125_000;
 
-/// The size of a page, in a document that does not state their number.
+/// The assumed size of a page, for a document that does not state its page count.
 const PAGE_BYTES: u64 = 64 * 1024;
 
-/// No provider reads more pages of one document.
+/// The most pages that a document counts as, because no provider reads more.
 const PAGES_MAX: u64 = 1_000;
 
 /// The audio, video and documents in a prompt.
@@ -31,9 +35,9 @@ pub struct MediaSize {
     pub pages: u64,
 }
 
-/// What one file counts as.
+/// The size of one inlined file, for the estimate of the prompt's tokens.
 pub(super) struct InlineFile {
-    /// Its part of `RequestFacts::prompt_bytes`.
+    /// The bytes that the file adds to `RequestFacts::prompt_bytes`.
     pub(super) prompt_bytes: u64,
     pub(super) size: MediaSize,
 }
@@ -43,7 +47,7 @@ enum MediaKind {
     Image,
     Audio,
     Video,
-    /// A container for both audio and video.
+    /// An MP4 or WebM container, whose tracks decide whether it is audio or video.
     Tracks,
     Pdf,
     /// Any other binary file, such as a spreadsheet.
@@ -58,7 +62,7 @@ impl MediaSize {
     }
 }
 
-/// The kind by the file's first bytes; `None` for text.
+/// Identifies the kind of media by the file's first bytes. Returns `None` for text.
 fn kind(head: &[u8]) -> Option<MediaKind> {
     let has = |at: usize, marks: &[&[u8]]| {
         let rest = head.get(at..).unwrap_or_default();
@@ -89,8 +93,8 @@ fn kind(head: &[u8]) -> Option<MediaKind> {
     })
 }
 
-/// Measures a string's content if it is media, bare or as a `data:` URL. Of escapes it may have only
-/// those of slashes.
+/// Measures a JSON string's content if it is a base64 file, bare or as a `data:` URL. The only escape that
+/// the content may have is the escaped slash.
 pub(super) fn measure(content: &[u8]) -> Option<InlineFile> {
     let encoded = if content.starts_with(b"data:") {
         let head = &content[..content.len().min(256)];
@@ -135,7 +139,7 @@ fn both_ends(file: &[u8]) -> [&[u8]; 2] {
     [&file[..length], &file[file.len() - length..]]
 }
 
-/// Looks for the handlers of MP4's tracks, and for the codecs of WebM's.
+/// Returns true if an MP4 or WebM file has an audio track and no video track.
 fn has_only_audio(file: &[u8]) -> bool {
     let has = |marks: &[&[u8]]| {
         let is_in = |part| marks.iter().any(|mark| memmem::find(part, mark).is_some());
@@ -145,8 +149,8 @@ fn has_only_audio(file: &[u8]) -> bool {
         && !has(&[b"\0\0\0\0vide", b"V_VP8", b"V_VP9", b"V_AV1", b"V_MPEG"])
 }
 
-/// Reads the pages of a PDF from its linearization header, or else from the root of its page tree,
-/// unless that is compressed.
+/// Reads a PDF's page count from its linearization header, or else from the root of its page tree. Returns
+/// `None` if neither is found, as when the tree is compressed.
 fn stated_pages(file: &[u8]) -> Option<u64> {
     let number_in_object = |part: &[u8], mark: &str, name: &str| {
         let numbers = memmem::find_iter(part, mark).take(64).filter_map(|at| {
@@ -166,8 +170,8 @@ fn stated_pages(file: &[u8]) -> Option<u64> {
         .filter(|pages| *pages > 0)
 }
 
-/// Either alphabet, padding, and the backslash of an escaped slash. Without a
-/// branch in the loop, so that it compiles to vectors.
+/// Returns true if all bytes are base64 in either alphabet, padding, or the backslash of an escaped slash.
+/// The loop has no branch, so that it compiles to vector instructions.
 fn is_base64(block: &[u8]) -> bool {
     let bad = block.iter().fold(0_u8, |bad, byte| {
         let letter = (byte | 0x20).wrapping_sub(b'a') < 26;

@@ -49,7 +49,7 @@ pub use stored::StoredState;
 pub struct RequestFacts {
     /// The top-level `model`, escapes resolved; never empty.
     pub model: String,
-    /// The client asked for server-sent events.
+    /// True if the client has requested server-sent events.
     pub stream: bool,
     /// Bound on the output of one choice in tokens: the largest that the
     /// endpoint's fields state. `None` when absent, null or negative (some
@@ -58,14 +58,14 @@ pub struct RequestFacts {
     /// How many choices the upstream will generate: the larger of `n` and
     /// `best_of` for each prompt, at least 1.
     pub choices_n: u64,
-    /// The client itself asked for the usage chunk of a stream.
+    /// True if the client itself has requested the usage chunk of a stream.
     pub include_usage: bool,
     /// Bytes that stand for the prompt when its tokens are estimated: the text
     /// of all strings with runs of spaces merged, and four bytes for each
     /// number or word, but neither white space nor punctuation of the JSON.
     /// An inlined image in a message counts as `INLINE_MEDIA_BYTES`.
     pub prompt_bytes: u64,
-    /// The other inlined files, which `prompt_bytes` leaves out.
+    /// The inlined audio, video and documents, which `prompt_bytes` leaves out.
     pub media: MediaSize,
     /// The prompt contains inlined media, whose bytes say little about its
     /// tokens.
@@ -76,15 +76,15 @@ pub struct RequestFacts {
     pub terms: PriceTerms,
     /// Additional models that the provider runs for this request.
     pub named_models: Vec<Box<str>>,
-    /// What it states for them.
+    /// The output bounds, speeds and tool limits that the request sets for its additional models.
     pub named_terms: NamedTerms,
-    /// The images, seconds, characters and searches that it asks for.
+    /// The images, seconds of audio, characters and rerank searches that the request is billed for.
     pub units: Usage,
-    /// What it says about objects that the provider keeps.
+    /// The request's references to objects stored at the provider, and whether it creates any.
     pub stored: StoredState,
-    /// False if it has no signature or citation of another provider.
+    /// False if the body certainly has no signature or citation from another provider.
     pub may_have_marks: bool,
-    /// Lets later steps read the body without scanning it again. Empty for a form.
+    /// The index of the JSON body, which lets later steps read it without another scan. Empty for a form.
     pub index: JsonIndex,
     model_span: Range<usize>,
     model_text: ModelText,
@@ -98,17 +98,17 @@ pub(crate) const INLINE_MEDIA_BYTES: u64 = 6_400;
 /// The kind of output, as far as its price depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OutputModality {
-    /// Text, and whatever costs the same.
+    /// Text, and any other output that is priced like text.
     #[default]
     Text,
-    /// Speech.
+    /// Spoken audio, which has its own price per token.
     Audio,
-    /// Images.
+    /// Generated images, which have their own price per token.
     Image,
 }
 
 impl OutputModality {
-    /// A prompt and a response of this kind, in tokens.
+    /// Returns usage with `input` prompt tokens, and `output` tokens in the bucket of this modality.
     pub fn usage(self, input: u64, output: u64) -> Usage {
         let mut usage = Usage {
             input,
@@ -126,27 +126,27 @@ impl OutputModality {
 /// How a body spells the model's name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ModelText {
-    /// As a JSON string.
+    /// The model's name is a JSON string.
     #[default]
     Json,
-    /// As it is.
+    /// The model's name is the unescaped text of a form field.
     Form,
-    /// Not at all: the provider has a default.
+    /// The body names no model, because the endpoint has a default.
     Missing,
 }
 
 /// What must change in a body so that its stream ends with usage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum UsageSplice {
-    /// The client asked already, or the endpoint or request has no such field.
+    /// No change: the client has requested usage itself, or the request has no `stream_options` to set.
     Nothing,
-    /// A new last field of the body, before the closing brace at this offset.
+    /// Insert `stream_options` before the body's closing brace, which is at this offset.
     Field(usize),
-    /// `null` in place of the options object.
+    /// Replace the `null` value of `stream_options`, which is at this range.
     Options(Range<usize>),
-    /// A new last field of the options, before the closing brace at `at`.
+    /// Insert `include_usage` before the closing brace of `stream_options`, which is at `at`.
     OptionsField { at: usize, first: bool },
-    /// `false` or `null` in place of the flag.
+    /// Replace the `false` or `null` value of `include_usage`, which is at this range.
     Flag(Range<usize>),
 }
 
@@ -255,7 +255,7 @@ pub fn read_facts(
 
 /// The most expensive of the requested kinds of output.
 fn answer_kind(modalities: Option<RawJson<'_>>) -> OutputModality {
-    /// A longer list is not searched for escapes, which would take long.
+    /// A longer `modalities` list counts as audio without a search, because decoding it would be slow.
     const LIST_MAX: usize = 1_024;
     let list = modalities.map_or("", RawJson::get);
     let escaped = || {
@@ -273,7 +273,7 @@ fn answer_kind(modalities: Option<RawJson<'_>>) -> OutputModality {
     }
 }
 
-/// The requested terms; a value that is not a string is left to the provider.
+/// Returns the requested service tier, speed and region. A value that is not a string is ignored.
 fn terms(known: &KnownFields<'_>, dialect: Dialect) -> PriceTerms {
     let word = |value: Option<RawJson<'_>>| {
         value.and_then(|value| serde_json::from_str::<String>(value.get()).ok())
@@ -291,7 +291,7 @@ fn terms(known: &KnownFields<'_>, dialect: Dialect) -> PriceTerms {
     terms
 }
 
-/// Chat and completions: the endpoints with `n` and `stream_options`.
+/// Returns true for chat and completions, the endpoints with `n` and `stream_options`.
 fn has_choices(endpoint: ApiOperation) -> bool {
     matches!(
         endpoint,
@@ -316,8 +316,7 @@ fn not_json(error: &serde_json::Error) -> RequestBodyError {
     }
 }
 
-/// Returns whether the client asked for usage, and the splice that asks for it
-/// if not.
+/// Returns whether the client has requested usage, and otherwise the splice that requests it.
 fn usage_request(
     body: &[u8],
     options: Option<RawJson<'_>>,
@@ -361,7 +360,7 @@ fn usage_request(
 }
 
 impl RequestFacts {
-    /// The edit that names another model.
+    /// Returns the edit that replaces the body's model name by `model`.
     fn model_edit(&self, body: &[u8], model: &str) -> Option<Edit> {
         let span = self.model_span.clone();
         match self.model_text {
@@ -370,7 +369,7 @@ impl RequestFacts {
                 let (at, field) = units::missing_model(text, model);
                 Some((at..at, field.into()))
             }
-            // The path names the model if the body does not.
+            // An empty span means that the URL path names the model, so the body needs no edit.
             _ if span.is_empty() => None,
             ModelText::Json => Some((span, crate::json_text(model).into())),
             ModelText::Form => Some((span, model.to_owned().into())),
@@ -400,7 +399,7 @@ pub fn upstream_body(
     upstream_body_with(body, facts, upstream_model, ask_usage, Splices::default())
 }
 
-/// The same, with the changes that fit the body to its model.
+/// Like [`upstream_body`], but also applies `splices`, which fit the body's parameters to its model.
 pub fn upstream_body_with(
     body: &Bytes,
     facts: &RequestFacts,
@@ -416,11 +415,11 @@ pub fn upstream_body_with(
     splices.apply(body)
 }
 
-/// The bytes to replace, none where the span is empty, and their text.
+/// A byte range of a body and its replacement. An empty range is an insertion.
 type Edit = (Range<usize>, Cow<'static, str>);
 
 impl UsageSplice {
-    /// The bytes to replace (none where the span is empty) and their text.
+    /// Returns the byte range to replace and its new text. An empty range is an insertion.
     fn as_edit(&self) -> Option<(Range<usize>, &'static str)> {
         Some(match self {
             UsageSplice::Nothing => return None,

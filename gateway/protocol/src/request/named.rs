@@ -16,25 +16,25 @@ use super::{RequestBodyError, RequestFacts, fields};
 use crate::json_index::RawJson;
 use crate::{ApiOperation, PriceTerms, json_view};
 
-/// Most additional models that a request may name.
+/// The maximum number of additional models that a request may name.
 const NAMES_MAX: usize = 16;
 
-/// Most different values of `model` in unknown fields.
+/// The maximum number of distinct values of `model` in unknown fields.
 const MENTIONS_MAX: usize = 1_024;
 
-/// Longest name of a model, in bytes. Of a longer one, only so much is checked.
+/// A model's name is cut after this many bytes before it is checked.
 const NAME_MAX: usize = 256;
 
-/// Stands for a model that the provider chooses. It is Anthropic's value of `fallbacks` for that.
+/// The placeholder name for a model that the provider chooses. Anthropic uses this word in `fallbacks`.
 pub const ANY_MODEL: &str = "default";
 
 /// The type of OpenAI's image tool.
 const IMAGE_TOOL: &str = "image_generation";
 
-/// The model of that tool where the request names none.
+/// The model that OpenAI's image tool runs if the request names none.
 pub const DEFAULT_IMAGE_MODEL: &str = "gpt-image-2.6-sunburst";
 
-/// Fields whose values are content or schemas.
+/// Fields with content or schemas, which are not searched for model names.
 const CONTENT: [&str; 19] = [
     "annotations",
     "arguments",
@@ -60,17 +60,17 @@ const CONTENT: [&str; 19] = [
 /// What a request states for its additional models and for the tools of the provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedTerms {
-    /// The largest output bound, or zero.
+    /// The largest `max_tokens` for an additional model, or zero if the request sets none.
     pub max_tokens: u64,
-    /// The models for which it states a speed, and that speed. `None` is the standard one.
+    /// Each additional model with a requested speed. A speed of `None` is the standard speed.
     pub speeds: Vec<(Box<str>, Option<Box<str>>)>,
-    /// Most web searches, or zero if there is no search tool or no bound.
+    /// The maximum number of web searches, or zero if there is no search tool or no bound.
     pub searches: u64,
-    /// The memory that it asks for a container, in GB, or zero.
+    /// The container memory that the request asks for in GB, or zero.
     pub container_gb: u64,
-    /// The models that OpenAI's image tool may run: named ones, and its default.
+    /// The models that OpenAI's image tool may run: those that the request names, or the default.
     pub image_models: Vec<Box<str>>,
-    /// The values of `model` in fields that are not known to run one.
+    /// The values of `model` in unknown fields, which may or may not make the provider run a model.
     pub mentioned: BTreeSet<Box<str>>,
 }
 
@@ -78,7 +78,7 @@ impl NamedTerms {
     /// Keeps only the mentioned values that are names of models.
     ///
     /// # Errors
-    /// There are too many.
+    /// More than `NAMES_MAX` models remain.
     pub fn retain_mentioned(
         &mut self,
         is_model: impl Fn(&str) -> bool,
@@ -87,7 +87,7 @@ impl NamedTerms {
         check_count(self.mentioned.len(), NAMES_MAX)
     }
 
-    /// Keeps one value more than allowed, for [`check_count`].
+    /// Records a mentioned value. One value beyond the limit is kept, so that [`check_count`] fails.
     fn mention(&mut self, name: &str) {
         if self.mentioned.len() <= MENTIONS_MAX {
             self.mentioned.insert(cut(name).into());
@@ -101,22 +101,22 @@ pub(super) struct NamedModels {
     pub(super) names: Vec<Box<str>>,
     pub(super) terms: NamedTerms,
     has_search_tool: bool,
-    /// The tool that is being read.
+    /// The fields seen so far of the tool definition that is being read.
     tool: ToolFields,
-    /// The last name that was read.
+    /// The model name that was read last, which a `speed` in the same object refers to.
     last_name: Option<Box<str>>,
 }
 
 #[derive(Debug, Default)]
 struct ToolFields {
     makes_images: bool,
-    /// The client runs it, not the provider.
+    /// True if the client runs the tool, and not the provider.
     is_of_client: bool,
     models: Vec<Box<str>>,
 }
 
-/// The models named in a body, without its top-level `model`. `names`: what its fields may be.
-/// `has_model`: it has that one.
+/// Returns the models that a body names besides its top-level `model`. `names` shows whether a search is
+/// needed at all. `has_model` is true if the body has a top-level `model`.
 ///
 /// `body` must be a JSON object.
 pub(super) fn models(
@@ -134,7 +134,7 @@ pub(super) fn models(
     }
 }
 
-/// Returns true if the body has the type of the tool, or an escape of one of its characters.
+/// Returns true if the body contains `image_generation`, or a Unicode escape that could hide that word.
 fn may_have_image_tool(body: &[u8]) -> bool {
     let mut escapes = memmem::find_iter(body, br"\u00");
     memmem::find(body, IMAGE_TOOL.as_bytes()).is_some()
@@ -160,10 +160,11 @@ fn search_from(body: RawJson<'_>, place: FieldRole) -> Result<NamedModels, Reque
 }
 
 impl RequestFacts {
-    /// Adds the models that the request names for its image tool outside its body, if it has that tool.
+    /// Adds image tool models that are named outside the request's body. Does nothing if the request has no
+    /// image tool.
     ///
     /// # Errors
-    /// There are too many.
+    /// The request then names more than `NAMES_MAX` models.
     pub fn add_image_models(
         &mut self,
         names: impl Iterator<Item = impl AsRef<str>>,
@@ -183,7 +184,7 @@ fn cut(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAME_MAX)]
 }
 
-/// Keeps one name more than allowed, for [`check_count`].
+/// Adds a name unless it is known. One name beyond the limit is kept, so that [`check_count`] fails.
 pub(super) fn add_name(names: &mut Vec<Box<str>>, name: &str) {
     let name = cut(name);
     let known = names.iter().any(|found| **found == *name);
@@ -200,16 +201,16 @@ fn check_count(count: usize, limit: usize) -> Result<(), RequestBodyError> {
     }
 }
 
-/// The role of a value.
+/// What a JSON value means for the search for models, given its place in the body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldRole {
-    /// The body itself, whose `model` is the one asked for.
+    /// The top-level object, whose `model` is the requested model and not an additional one.
     Top,
     /// The body of a request that adds `items` to a conversation.
     Conversation,
     /// The value of `model`, or an item of a list of models.
     Name,
-    /// The same in an unknown field.
+    /// The value of `model` in an unknown field, which may be only data of the application.
     Mention,
     /// A part of a tool, whose `model` the provider runs.
     ToolPart,
@@ -223,7 +224,7 @@ enum FieldRole {
     Tool,
     /// The value of `type` of a tool.
     ToolType,
-    /// The value of its `model`.
+    /// The value of a tool's `model`.
     ToolModel,
     /// A bound on the calls of the provider's tools.
     MaxCalls,
@@ -231,14 +232,14 @@ enum FieldRole {
     Memory,
     /// A message, or an item of `input`.
     Message,
-    /// A block of its content.
+    /// A block in the `content` of a message.
     Block,
     /// Anything else that configures the request.
     Inside,
 }
 
 impl FieldRole {
-    /// The role of a field of this value; `None` if it is not searched.
+    /// Returns the role of the field `name` within a value of this role, or `None` to skip the field.
     fn of_field(self, name: &str) -> Option<Self> {
         let top = self == FieldRole::Top;
         let is_tool = self == FieldRole::Tool;
@@ -305,7 +306,8 @@ impl NamedModels {
         for (name, value) in object.fields() {
             let name = fields::text(name)?;
             match role.of_field(&name) {
-                // Texts are not decoded here: they may be long, or have half a surrogate pair.
+                // Only the objects in a message list are searched. Strings are not decoded, because they may
+                // be long or have half a surrogate pair.
                 Some(place @ (FieldRole::Message | FieldRole::Block)) => {
                     value
                         .items()
@@ -355,7 +357,7 @@ impl NamedModels {
         }
     }
 
-    /// Of two speeds for one model, the one that costs extra counts.
+    /// Records the speed of a model. If the model is named twice, a speed that costs extra wins.
     fn add_speed(&mut self, model: Box<str>, speed: RawJson<'_>) {
         let mut terms = PriceTerms::default();
         terms.read_speed(&json_view::owned_text(speed.get().as_bytes()).unwrap_or_default());
@@ -371,7 +373,7 @@ impl NamedModels {
     fn end_tool(&mut self) {
         let tool = std::mem::take(&mut self.tool);
         for name in &tool.models {
-            // A list that was cut off must fail the count.
+            // A tool's model list that was truncated counts as named models, so that the limit check fails.
             if tool.is_of_client && tool.models.len() <= NAMES_MAX {
                 self.terms.mention(name)
             } else {

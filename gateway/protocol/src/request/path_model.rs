@@ -13,16 +13,16 @@ use super::{
 };
 use crate::{ApiOperation, JsonObject, PriceTerms, json_view};
 
-/// What the path of a request says about it.
+/// The model and the streaming mode that a request's URL path selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathModel {
-    /// The model.
+    /// The model's name as the client wrote it in the path.
     pub name: String,
-    /// The response is to be streamed. Only Google's paths say so.
+    /// True if the path requests a stream, which only Google's paths can do.
     pub stream: bool,
 }
 
-/// Returns the same body with the path's model in its field `model`.
+/// Returns the body with its `model` field set to the model that the path names.
 pub(super) fn with_model(
     body: &Bytes,
     endpoint: ApiOperation,
@@ -33,7 +33,7 @@ pub(super) fn with_model(
         Ok(facts) => Ok(upstream_body(body, &facts, model, false)),
         Err(RequestBodyError::MissingModel) => {
             let text = std::str::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
-            // The field may be empty.
+            // The body may have an empty `model` field, which is removed to avoid a duplicate.
             let without = JsonObject::edited(text, |object| drop(object.take("model")));
             let text = without.as_deref().unwrap_or(text);
             let (at, field) = units::missing_model(text, model);
@@ -43,8 +43,8 @@ pub(super) fn with_model(
     }
 }
 
-/// Google's API takes both spellings of each name. Values stay text: parsed or quoted in an error,
-/// they can take many times their size.
+/// The fields of Gemini's `generationConfig` that Tyr reads, in both spellings that Google accepts. Values
+/// stay raw JSON, because parsing or quoting them can take many times their size in memory.
 #[derive(Default, Deserialize)]
 struct GenerationConfig<'a> {
     #[serde(borrow, alias = "max_output_tokens", rename = "maxOutputTokens")]
@@ -57,7 +57,7 @@ struct GenerationConfig<'a> {
     routing: Option<&'a RawValue>,
 }
 
-/// Lets Vertex AI answer with another model than that of the path.
+/// Gemini's `routingConfig`, which lets Vertex AI respond with a model other than the path's model.
 #[derive(Deserialize)]
 struct RoutingConfig {
     #[serde(default, alias = "manual_mode", rename = "manualMode")]
@@ -74,13 +74,14 @@ struct ManualRouting {
 
 impl GenerationConfig<'_> {
     fn named_models(&self) -> Result<Vec<Box<str>>, RequestBodyError> {
-        let routing: Option<RoutingConfig> = short("routingConfig", "an object", self.routing)?;
+        let routing: Option<RoutingConfig> =
+            parse_short("routingConfig", "an object", self.routing)?;
         let mut names = Vec::new();
         let Some(routing) = routing else {
             return Ok(names);
         };
         let model = routing.manual.and_then(|manual| manual.model);
-        // It may be the name of a resource.
+        // The model may be a full resource name, whose last segment is the model's name.
         if let Some(name) = model.as_deref().and_then(|it| it.rsplit('/').next()) {
             named::add_name(&mut names, name);
         }
@@ -115,14 +116,14 @@ pub(crate) fn generate_content_facts(
         None => GenerationConfig::default(),
     };
     let kinds: Option<Vec<String>> =
-        short("responseModalities", "a list of names", config.modalities)?;
+        parse_short("responseModalities", "a list of names", config.modalities)?;
     let asks_for = |kind: &str| {
         kinds
             .iter()
             .flatten()
             .any(|it| it.eq_ignore_ascii_case(kind))
     };
-    let most: Option<i64> = short("maxOutputTokens", "an integer", config.max_output_tokens)?;
+    let most: Option<i64> = parse_short("maxOutputTokens", "an integer", config.max_output_tokens)?;
     let mut terms = PriceTerms::default();
     if let Some(tier) = tier.and_then(|tier| json_view::owned_text(tier.get().as_bytes())) {
         terms.read_requested_tier(&tier.to_ascii_lowercase(), Dialect::Gemini);
@@ -131,7 +132,7 @@ pub(crate) fn generate_content_facts(
         model: path.name.to_string(),
         stream: path.stream,
         max_output_tokens: most.and_then(|it| u64::try_from(it).ok()),
-        choices_n: short("candidateCount", "an integer", config.candidates)?
+        choices_n: parse_short("candidateCount", "an integer", config.candidates)?
             .unwrap_or(1)
             .max(1),
         include_usage: true,
@@ -156,8 +157,8 @@ pub(crate) fn generate_content_facts(
     })
 }
 
-/// Parses a value that has no reason to be long.
-fn short<T: DeserializeOwned>(
+/// Parses a JSON value of at most 1,024 bytes. A longer value is refused as having the wrong type.
+fn parse_short<T: DeserializeOwned>(
     field: &'static str,
     expected: &'static str,
     value: Option<&RawValue>,

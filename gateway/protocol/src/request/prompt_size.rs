@@ -7,6 +7,9 @@
 //! token numbers. White space and punctuation of the JSON do not count, so
 //! padding there cannot distort the learned ratio of bytes to tokens. Inlined
 //! media counts by its kind.
+//!
+//! For example, `{"input":[17,42,"hello"]}` counts 5 bytes for the name, 4 for each number and 5 for the
+//! string: 18 bytes.
 
 use std::ops::ControlFlow;
 
@@ -17,35 +20,36 @@ use crate::FIELDS_MAX;
 use crate::json_index::{JsonIndex, StringInfo, Token, syntax_error};
 use crate::translation::may_be_marked;
 
-/// The size of a prompt.
+/// The results of the pass that validates a body: the size of its prompt, and its index.
 pub(super) struct PromptSize {
-    /// See `RequestFacts::prompt_bytes`.
+    /// The bytes from which the prompt's tokens are estimated.
     pub(super) prompt_bytes: u64,
-    /// See `RequestFacts::has_media`.
+    /// True if the prompt contains inlined media.
     pub(super) has_media: bool,
     pub(super) media: MediaSize,
-    /// The names that were passed.
+    /// Which notable field names occur anywhere in the body.
     pub(super) names: FieldNames,
-    /// See `RequestFacts::may_have_marks`.
+    /// False if the body certainly has no signature or citation from another provider.
     pub(super) may_have_marks: bool,
     pub(super) index: JsonIndex,
 }
 
-/// What the names of fields say about a body, at any depth. Most bodies need no further search.
+/// Records which notable field names occur in a body at any depth, so that most bodies need no further
+/// search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct FieldNames {
-    /// How many can name models or change the fees of tools.
+    /// The number of fields that can name a model or change the fees of tools.
     models: u32,
-    /// One can name files.
+    /// True if the body has a `file_id` or `file_ids` field.
     files: bool,
     references: bool,
-    /// One is spelled with escapes, so it can be any.
+    /// True if a field name contains escapes, and so could be any name.
     escaped: bool,
 }
 
 impl FieldNames {
-    /// Returns true if a field besides the top-level `model` can name models. `has_model`: the
-    /// body has one.
+    /// Returns true if a field besides the top-level `model` can name models. `has_model` is true if the body
+    /// has a top-level `model`.
     pub(super) fn may_name_models(self, has_model: bool) -> bool {
         self.models > u32::from(has_model) || self.escaped
     }
@@ -64,7 +68,7 @@ impl FieldNames {
         self.escaped |= escaped;
         match name {
             b"model" | b"models" => self.models += 1,
-            // More than the model that every request has.
+            // These fields count twice, so that even one exceeds the count of the top-level `model`.
             b"fallbacks" | b"max_uses" | b"max_tool_calls" | b"memory_limit" => self.models += 2,
             b"file_id" | b"file_ids" => self.files = true,
             b"id" | b"container" | b"container_id" | b"vector_store_ids" => self.references = true,
@@ -73,10 +77,10 @@ impl FieldNames {
     }
 }
 
-/// What a number, `true`, `false` or `null` counts as: one token.
+/// The bytes that a number, `true`, `false` or `null` counts as, which is about one token.
 const SCALAR_BYTES: u64 = 4;
 
-/// In a run of spaces, one in this many counts.
+/// This many spaces in a run count as one byte, because tokenizers merge them.
 const MERGED_SPACES: u64 = 16;
 
 /// Names of fields that carry media rather than prompt text.
@@ -101,8 +105,8 @@ const ROOT_NAMES: [&[u8]; 6] = [
     b"requests",
 ];
 
-/// The fields of a message that lead to its media. What is below other fields
-/// (arguments of tools, their schemas) is text to the model.
+/// The fields of a message that can contain media. Strings below other fields, such as tool arguments and
+/// schemas, always count as text.
 const PART_NAMES: [&[u8]; 13] = [
     b"content",
     b"output",
@@ -151,39 +155,38 @@ struct PromptScanner<'a> {
     max_depth: usize,
     refusal: Option<RequestBodyError>,
     depth: usize,
-    /// The top-level names so far.
+    /// The number of top-level fields so far.
     fields: usize,
-    /// The name whose value comes next, as it is written.
+    /// The field name whose value is the next token, with its escapes undecoded.
     name: Option<&'a [u8]>,
     names: FieldNames,
-    /// The depth of the outermost value that is not part of a message.
+    /// The depth of the outermost open value that cannot contain media. Strings below it count as text.
     opaque: Option<usize>,
-    object: Object,
+    object: InnermostObject,
     bytes: u64,
     padding: u64,
-    /// How many of `bytes` are media that counts as less.
+    /// The part of `bytes` that is deducted, because inlined media count as less than their length.
     media: u64,
     media_size: MediaSize,
-    /// The size of the media in `object`.
+    /// The seconds and pages of the media in the innermost object, which count once that object closes.
     object_media: MediaSize,
 }
 
-/// The innermost object, as far as nothing is nested in it.
+/// The media and type markers seen in the innermost JSON object since its last nested value.
 #[derive(Default)]
-struct Object {
-    /// By how many bytes its media is longer than what it counts as.
+struct InnermostObject {
+    /// The bytes by which the object's media are longer than the size that they count as.
     excess: u64,
-    /// It may hold text in a field that carries media elsewhere, like a
-    /// document's source of the type `text`.
+    /// True if the object's `data` may be text and not media, as in a document source of the type `text`.
     text: bool,
 }
 
-impl Object {
+impl InnermostObject {
     const EMPTY: Self = Self {
         excess: 0,
         text: false,
     };
-    /// Another value ended within it, so not all of it is known.
+    /// The state after a nested value has ended. The object's earlier fields are unknown, so it may be text.
     const MIXED: Self = Self {
         excess: 0,
         text: true,
@@ -191,7 +194,7 @@ impl Object {
 }
 
 impl<'a> PromptScanner<'a> {
-    /// Inlined, so that each call keeps only the branch of its token.
+    /// Handles one token of the body. Inlined, so that each call site keeps only the branch of its token.
     #[inline(always)]
     fn token(&mut self, token: Token<'a>) -> ControlFlow<()> {
         let name = self.name.take();
@@ -238,13 +241,13 @@ impl<'a> PromptScanner<'a> {
         let content = &literal[1..=info.length];
         self.bytes += info.text_bytes as u64;
         self.padding += info.padding as u64;
-        // An escaped string could be "text" without looking like it.
+        // The type `text` marks the object's data as text. A string with escapes could hide that word.
         self.object.text |= info.has_escapes || content == b"text" || content.starts_with(b"text/");
         content
     }
 
     fn top_level_name(&mut self, literal: &[u8]) -> ControlFlow<()> {
-        // The fields of a longer object could not be read or changed later.
+        // `JsonObject` holds at most `FIELDS_MAX` fields, so later steps could not edit a larger body.
         self.fields += 1;
         if self.fields > FIELDS_MAX {
             return self.refuse(RequestBodyError::TooManyFields { limit: FIELDS_MAX });
@@ -271,7 +274,7 @@ impl<'a> PromptScanner<'a> {
             }
         }
         self.depth += 1;
-        self.object = Object::EMPTY;
+        self.object = InnermostObject::EMPTY;
     }
 
     fn close(&mut self) {
@@ -279,7 +282,7 @@ impl<'a> PromptScanner<'a> {
             self.media += self.object.excess;
             self.media_size.add(self.object_media);
         }
-        self.object = Object::MIXED;
+        self.object = InnermostObject::MIXED;
         self.depth = self.depth.saturating_sub(1);
         if self.opaque == Some(self.depth) {
             self.opaque = None;

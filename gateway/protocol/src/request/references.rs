@@ -7,14 +7,14 @@
 use super::{RequestBodyError, fields};
 use crate::json_index::RawJson;
 
-/// The most references of a request.
+/// The maximum number of stored objects that one request may name.
 pub(super) const REFERENCES_MAX: usize = 10_000;
 
-/// An object that a provider keeps, and that has no path of its own at the gateway.
+/// The id of an object stored at a provider, for which the gateway has no endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
     pub kind: ReferenceKind,
-    /// The provider's id.
+    /// The id that the provider has assigned to the object.
     pub id: Box<str>,
 }
 
@@ -40,10 +40,10 @@ impl ReferenceKind {
     }
 }
 
-/// Returns the references of a request, each once.
+/// Returns the stored objects that a request names, without duplicates.
 ///
 /// # Errors
-/// There are too many, or an id cannot be read.
+/// The request names more than `REFERENCES_MAX` objects, or an id cannot be read.
 pub(super) fn find(body: RawJson<'_>) -> Result<Vec<Reference>, RequestBodyError> {
     let mut found = Vec::new();
     search(body, false, 0, &mut found)?;
@@ -66,7 +66,8 @@ fn distinct(mut all: Vec<Reference>) -> Result<Vec<Reference>, RequestBodyError>
     Ok(all)
 }
 
-/// Reads every occurrence of a field, because providers differ in which of two they use.
+/// Collects the references in an object. A duplicate field is read both times, because providers differ in
+/// which of the two they use.
 fn search(
     object: RawJson<'_>,
     is_item: bool,

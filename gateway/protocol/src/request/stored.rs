@@ -10,28 +10,28 @@ use super::{KnownFields, RequestBodyError, fields, named};
 use crate::json_index::RawJson;
 use crate::{ApiOperation, anthropic};
 
-/// See the module.
+/// A request's references to objects stored at the provider, and whether it stores its own response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredState {
     /// The response that the request continues.
     pub previous_response: Option<Box<str>>,
     /// The response with which the provider compares the prompt, to explain a cache miss.
     pub compared_response: Option<Box<str>>,
-    /// The conversation that it belongs to.
+    /// The id of the stored conversation that the request belongs to.
     pub conversation: Option<Box<str>>,
-    /// The files that it contains.
+    /// The ids of the uploaded files that the request refers to.
     pub files: Vec<Box<str>>,
-    /// The items, containers and vector stores that it names.
+    /// The stored items, containers and vector stores that the request names.
     pub references: Vec<Reference>,
-    /// The provider keeps the response, so that it can be read again.
+    /// True if the provider stores the response, so that it can be retrieved later.
     pub is_kept: bool,
-    /// The provider answers at once and generates the response afterwards.
+    /// True for a background request: the provider responds at once, and generates the output afterwards.
     pub is_background: bool,
-    /// The price tier of its completion window.
+    /// The price tier that follows from the completion window of a background request.
     pub completion_window: Option<Box<str>>,
-    /// Anthropic has the earlier messages.
+    /// True if the request continues a thread whose earlier messages Anthropic has stored.
     pub continues_thread: bool,
-    /// Anthropic keeps the message, so that a later request can continue it.
+    /// True if Anthropic stores the message in a thread, so that a later request can continue it.
     pub has_thread: bool,
 }
 
@@ -45,7 +45,7 @@ impl StoredState {
             || !self.references.is_empty()
     }
 
-    /// The files in the body of a request that creates or changes an object.
+    /// Finds the files and references in the body of a request that creates or changes a stored object.
     ///
     /// # Errors
     /// The body is not JSON, or refers to too many files, or names a model.
@@ -56,7 +56,7 @@ impl StoredState {
         }
         let size = prompt_size::measure(text, fields::SEARCH_DEPTH)?;
         let root = size.index.root_of_text(text);
-        // The requests that run it later would be neither checked nor charged for it.
+        // Later requests would run the stored tool's model without a permission check or a charge.
         if named::is_in_items(root)? {
             return Err(RequestBodyError::Unsupported {
                 field: "items",
@@ -76,13 +76,13 @@ struct ObjectWithId {
     id: Box<str>,
 }
 
-/// Ids are kept until the response ends. No object has one of this length, so the rest does not matter.
+/// Truncates an id to 4,096 bytes to bound memory. No real id is that long, so no match is lost.
 pub(super) fn cut(id: &str) -> &str {
     &id[..id.floor_char_boundary(4_096)]
 }
 
-/// Reads an id, or an object with one. One that Tyr cannot read is refused: the provider might find
-/// an object of another virtual key in it.
+/// Reads an id, given as a string or as an object with `id`. An unreadable value is refused, because the
+/// provider might still find another virtual key's object in it.
 fn id(
     field: &'static str,
     value: Option<RawJson<'_>>,
@@ -92,7 +92,7 @@ fn id(
             serde_json::from_str(text).map(|it: ObjectWithId| it.id)
         }
         Some(text) if text.starts_with('"') => serde_json::from_str(text),
-        // The provider refuses other types.
+        // The provider itself refuses a value that is neither a string nor an object.
         _ => return Ok(None),
     };
     let expected = "an id, or an object with one";
@@ -192,7 +192,7 @@ fn completion_window(options: Option<RawJson<'_>>) -> Option<Box<str>> {
     policy::is_completion_window(&tier).then(|| tier.into())
 }
 
-/// Most files that a request may refer to.
+/// The maximum number of files that a request may refer to.
 pub(super) const FILES_MAX: usize = 500;
 
 /// Returns the ids of the files that a request refers to.
@@ -210,7 +210,7 @@ fn files(body: RawJson<'_>) -> Result<Vec<Box<str>>, RequestBodyError> {
     }
 }
 
-/// The ids in their order, each once.
+/// The distinct file ids of a request, in the order in which they occur.
 #[derive(Default)]
 struct FoundFiles {
     ids: Vec<Box<str>>,

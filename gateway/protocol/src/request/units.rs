@@ -1,4 +1,4 @@
-//! Reads what requests for images, audio and rankings ask for, from JSON and from forms.
+//! Reads the billable units of image, audio and rerank requests, from JSON bodies and from forms.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{ApiOperation, PriceTerms, json_view};
 
-/// Documents that one search ranks at Cohere.
+/// Cohere bills one rerank search for each started batch of this many documents.
 const DOCUMENTS_PER_SEARCH: u64 = 100;
 
 /// The fields that decide what a request costs.
@@ -37,7 +37,7 @@ struct Fields<'a> {
     stream_format: Option<&'a RawValue>,
 }
 
-/// Adds to `facts` what a JSON request asks for. `n`: the number of images.
+/// Adds the billable units of a JSON request to `facts`. `n` is the number of requested images.
 pub(super) fn read(
     text: &str,
     endpoint: ApiOperation,
@@ -58,7 +58,7 @@ pub(super) fn read(
             facts.prompt_bytes = word(asked.prompt).map_or(0, |prompt| prompt.len() as u64);
         }
         ApiOperation::Speech => {
-            // A server may speak other types, too.
+            // A server may accept an `input` that is not a string, so its raw JSON counts as the spoken text.
             let other = asked
                 .input
                 .map(RawValue::get)
@@ -79,7 +79,7 @@ pub(super) fn read(
     Ok(())
 }
 
-/// The form with `model` in its field `model`.
+/// Returns the multipart form with its `model` field set to `model`.
 pub(super) fn form_with_model(
     body: &Bytes,
     form: &Separator,
@@ -125,7 +125,10 @@ impl<'a> KnownFormFields<'a> {
         }
         let text = std::str::from_utf8(&body[field.value.clone()]).ok();
         let Some(text) = text.filter(|_| !field.is_file) else {
-            return Err(of_field(field.name, "it must be a text"));
+            return Err(of_field(
+                field.name,
+                "it must be a text field in UTF-8, not a file",
+            ));
         };
         *place = Some(text);
         if field.name == "model" {
@@ -212,7 +215,7 @@ pub(super) fn default_model(endpoint: ApiOperation) -> Option<&'static str> {
     (endpoint == ApiOperation::Moderations).then_some("omni-moderation-latest")
 }
 
-/// The text that names the model in a body without one, and its place.
+/// Returns the offset and the text to insert, to add a `model` field to a JSON body that has none.
 pub(super) fn missing_model(text: &str, model: &str) -> (usize, String) {
     let start = text.find('{').map_or(0, |at| at + 1);
     let is_empty = text[start..].trim_ascii_start().starts_with('}');

@@ -16,22 +16,22 @@ use crate::conversation::{
 pub struct ResponseTranslation {
     /// The provider's endpoint.
     pub from: ApiOperation,
-    /// The caller's.
+    /// The endpoint that the client has called.
     pub to: ApiOperation,
-    /// The request, as far as the response repeats it.
+    /// The facts of the client's request that are needed to write its response.
     pub caller: Caller,
-    /// The ids of the calls in the request.
+    /// The ids of the tool calls in the request's history, which new calls must not repeat.
     pub past_calls: PastCalls,
     /// The stop sequences that the provider does not apply.
     pub stop: StopFilter,
-    /// What was left out of the request.
+    /// The parameters that the translation has left out of the request.
     pub notes: Notes,
-    /// What the client gets in place of the provider's usage, if that lacks a count.
+    /// The estimated usage that the client gets if the provider's usage lacks a count.
     pub estimate: Option<Usage>,
 }
 
 impl ResponseTranslation {
-    /// The bytes of the names and ids that it keeps of the request.
+    /// Returns the bytes of the tool names and call ids that this translation keeps in memory.
     pub fn kept_bytes(&self) -> usize {
         let Caller {
             custom_tools,
@@ -42,7 +42,7 @@ impl ResponseTranslation {
         names.map(String::len).sum::<usize>() + self.past_calls.bytes()
     }
 
-    /// Translates a complete response. `None`: the provider's is not valid.
+    /// Translates a complete response. Returns `None` if the provider's response is invalid.
     pub fn document(&self, body: &[u8]) -> Option<String> {
         let response = self.read(body)?;
         Some(write_response(self.to, response, &self.caller))
@@ -93,9 +93,9 @@ pub struct StreamTranslator {
     reader: Box<dyn StreamReader>,
     writer: Box<dyn StreamWriter>,
     editor: ResponseEditor,
-    /// What the reader has found in the current event. Its room is kept for the next one.
+    /// The neutral events read from the current provider event. The buffer is reused between events.
     events: Vec<StreamEvent>,
-    /// The client has the end of the response or an error.
+    /// True once the final event or an error has been written for the client.
     has_ended: bool,
     has_failed: bool,
 }
@@ -115,7 +115,7 @@ impl StreamTranslator {
     /// Translates an event and appends the result to `out`.
     pub fn push(&mut self, event: &Event<'_>, out: &mut String) {
         self.reader.read(event, &mut self.events);
-        // Nearly all events only add text.
+        // Fast path: nearly all events only add text, which needs no editing.
         if let [StreamEvent::Append(text)] = &mut self.events[..]
             && !self.has_ended
             && self.editor.passes_unchanged(text)
@@ -133,14 +133,14 @@ impl StreamTranslator {
         self.editor.estimate = estimate;
     }
 
-    /// The provider's stream is complete.
+    /// Writes the client's final events after the provider's stream has ended normally.
     pub fn end(&mut self, out: &mut String) {
         let mut events = Vec::new();
         self.reader.end(&mut events);
         self.write(events, out);
     }
 
-    /// The provider's stream broke off. Ends the client's with an error.
+    /// Ends the client's stream with an error, after the provider's stream broke off.
     pub fn fail(&mut self, message: &str, out: &mut String) {
         let error = StreamError {
             message: message.to_owned(),
@@ -149,12 +149,12 @@ impl StreamTranslator {
         self.write(vec![StreamEvent::Error(error)], out);
     }
 
-    /// Returns true if the client has the end of the response or an error.
+    /// Returns true once the final event or an error has been written for the client.
     pub fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Returns true if the client has an error.
+    /// Returns true if the client's stream has ended with an error.
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }

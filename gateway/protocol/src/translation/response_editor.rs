@@ -9,7 +9,7 @@ use crate::conversation::{
 };
 use crate::{ApiOperation, gemini};
 
-/// The state of one response.
+/// Applies stop sequences, tool names, call ids and signatures to the events of one translated response.
 pub(super) struct ResponseEditor {
     pub(super) estimate: Option<policy::Usage>,
     caller: Caller,
@@ -17,12 +17,13 @@ pub(super) struct ResponseEditor {
     stop: StopFilter,
     fence: CodeFenceFilter,
     citations: CitationFilter,
-    /// The client is Gemini's, whose models refuse a message with calls and without a signature.
+    /// True while a Gemini client still needs a signature. Gemini models refuse a history in which a message
+    /// has tool calls but no signature.
     needs_signature: bool,
-    /// The client returns reasoning in a form that the providers of its protocol refuse without a
-    /// signature. A mark in its place makes Tyr translate the next request, which leaves it out.
+    /// True if unsigned reasoning gets a marker as its signature. The client sends reasoning back, and
+    /// providers of its protocol refuse it unsigned. The marker makes Tyr drop it from the next request.
     marks_unsigned: bool,
-    /// The current part is reasoning without a signature; true once it has text.
+    /// `Some` while the current part is unsigned reasoning. The flag is true once that part has text.
     unsigned: Option<bool>,
 }
 
@@ -64,7 +65,7 @@ impl ResponseEditor {
                     }
                 }
             }
-            // The mark of another provider's signature has the same effect.
+            // Any signature in the response makes the placeholder signature unnecessary.
             self.needs_signature &= !matches!(event, StreamEvent::Sign(_));
             if self.ends_unsigned_reasoning(&event) && self.marks_unsigned {
                 let mark = Signature {
@@ -82,7 +83,8 @@ impl ResponseEditor {
         })
     }
 
-    /// Takes more text of the current part, if no filter could change it. Otherwise it is for `edit`.
+    /// Counts more text of the current part and returns true, if no filter could change the text. Otherwise
+    /// the caller must pass the text to `edit`.
     pub(super) fn passes_unchanged(&mut self, text: &str) -> bool {
         let is_unfiltered = self.stop.is_empty() && !self.caller.wants_json;
         if is_unfiltered {

@@ -131,7 +131,7 @@ impl<'a> ContentReader<'a> {
         block: &mut Fields<'_>,
         parts: &mut Vec<Part>,
     ) -> Result<(), TranslationError> {
-        let mut source = required_object(block, "source")?;
+        let mut source = block.require_object("source")?;
         let kind: String = source.require("type")?;
         let media = Media {
             kind: MediaKind::Image,
@@ -156,7 +156,7 @@ impl<'a> ContentReader<'a> {
         {
             self.notes.ignore("messages[].content[].citations");
         }
-        let mut source = required_object(block, "source")?;
+        let mut source = block.require_object("source")?;
         let kind: String = source.require("type")?;
         if kind == "content" {
             parts.extend(title.map(|text| Content::Text(text.into()).into()));
@@ -208,7 +208,7 @@ impl<'a> ContentReader<'a> {
         block: &mut Fields<'_>,
         is_offered: bool,
     ) -> Result<(), TranslationError> {
-        let mut tool = required_object(block, "tool")?;
+        let mut tool = block.require_object("tool")?;
         if let Some(definition) = tool.object("definition")? {
             return self.tools.declare(definition, self.notes);
         }
@@ -220,14 +220,6 @@ impl<'a> ContentReader<'a> {
 
 fn unsupported(block: &Fields<'_>, reason: &str) -> TranslationError {
     TranslationError::unsupported(block.path("type"), reason)
-}
-
-fn required_object<'a>(
-    fields: &mut Fields<'a>,
-    name: &str,
-) -> Result<Fields<'a>, TranslationError> {
-    let found = fields.object(name)?;
-    found.ok_or_else(|| TranslationError::invalid(fields.path(name), "it is required"))
 }
 
 fn media_source(source: &mut Fields<'_>, kind: &str) -> Result<MediaSource, TranslationError> {

@@ -1,4 +1,4 @@
-//! Reads responses, complete and streamed.
+//! Converts Anthropic's Messages responses, complete or streamed, to the neutral conversation model.
 
 use crate::anthropic::AnthropicUsage;
 use crate::conversation::{
@@ -7,7 +7,7 @@ use crate::conversation::{
 };
 use crate::json_view::Json;
 
-/// Reads the body of a response.
+/// Reads a complete Messages response. Returns `None` if the body is not a message.
 pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
     let message = Json::validated(body).filter(|it| it.at("content").is_list())?;
     let (mut reader, mut events) = (Reader::default(), Vec::new());
@@ -16,7 +16,7 @@ pub(crate) fn read_response(body: &[u8]) -> Option<Response> {
     Response::from_events(events)
 }
 
-/// Reads why a message ended; `None` if it has not, or has failed.
+/// Reads why a message ended. Returns `None` if the message is unfinished or has failed.
 fn stop_reason(reason: &str, sequence: Json<'_>) -> Option<StopReason> {
     match reason {
         "" => None,
@@ -25,7 +25,8 @@ fn stop_reason(reason: &str, sequence: Json<'_>) -> Option<StopReason> {
     }
 }
 
-/// Reads a block. Its fields decide if its type is unknown. `None`: it has nothing for the client.
+/// Reads a content block. A block of an unknown type is recognized by its fields. Returns `None` if the block
+/// has nothing for the client.
 fn content(block: Json<'_>) -> Option<Content> {
     let [kind, text, id, name, input] = block.pick(["type", "text", "id", "name", "input"]);
     let reasoning = |field, origin| {
@@ -66,15 +67,15 @@ pub(crate) struct Reader {
     is_done: bool,
 }
 
-/// What the deltas belong to.
+/// The kind of content block that the next deltas of the stream extend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum OpenBlock {
-    /// No block, or one that has had nothing for the client.
+    /// No block is open, or the open block has had no content for the client.
     #[default]
     Skipped,
     Text,
     Reasoning,
-    /// A call that has no arguments yet.
+    /// A tool call whose arguments have not arrived yet.
     EmptyCall,
     Call,
 }
@@ -89,7 +90,8 @@ impl StreamReader for Reader {
         match kind.unwrap_or(event.name) {
             "message_start" => {
                 self.start(data.at("message"), events);
-                // A stream that breaks off is not complete, whatever its first event says.
+                // Ignore a stop reason in the first event, or a stream that breaks off would count as
+                // complete.
                 self.stop = None;
             }
             "content_block_start" => self.begin(data.at("content_block"), events),
@@ -129,7 +131,7 @@ impl StreamReader for Reader {
 }
 
 impl Reader {
-    /// Reads a message. The one at the start of a stream may have whole blocks too.
+    /// Reads a message object. Even the message in `message_start` may contain complete blocks.
     fn start(&mut self, message: Json<'_>, events: &mut Vec<StreamEvent>) {
         let [id, usage, blocks] = message.pick(["id", "usage", "content"]);
         self.usage.merge(usage.0);
@@ -141,7 +143,7 @@ impl Reader {
         self.read_end(message, events);
     }
 
-    /// Some providers send content with the start of a block.
+    /// Opens a content block, and emits any content that the provider sends with the block's start.
     fn begin(&mut self, block: Json<'_>, events: &mut Vec<StreamEvent>) {
         self.close(events);
         let Some(mut content) = content(block) else {

@@ -1,4 +1,4 @@
-//! Writes requests.
+//! Writes requests for Anthropic's Messages API from the neutral conversation model.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,13 +17,13 @@ use crate::conversation::{
 };
 use crate::parameter_rules::Parameters;
 
-/// The longest id of an end user.
+/// The longest `metadata.user_id` that the API accepts, in characters.
 const USER_MAX: usize = 256;
 
-/// The longest name of a tool.
+/// The longest tool name that the API accepts, in bytes.
 const NAME_MAX: usize = 128;
 
-/// The smallest budget for thinking.
+/// The smallest `thinking.budget_tokens` that the API accepts.
 const BUDGET_MIN: u64 = 1_024;
 
 #[serde_with::skip_serializing_none]
@@ -55,7 +55,7 @@ struct ToolBody<'a> {
     cache_control: Option<CacheControl>,
 }
 
-/// Claude takes this and [`Thinking`] in Converse requests too.
+/// Anthropic's `tool_choice`. Bedrock's Converse requests for Claude use this type too.
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct ToolChoiceBody<'a> {
     #[serde(rename = "type")]
@@ -141,7 +141,7 @@ pub(crate) fn write_request(
     };
     write_rest(request, &mut body, notes);
     place_breakpoints(&mut body, notes);
-    // Default values have no effect.
+    // A `temperature` or `top_p` of 1 is the default, so it is left out.
     let parameters = Parameters::of_translation(target, !body.tools.is_empty())
         .with("thinking", thinking)
         .with(
@@ -175,8 +175,8 @@ fn write_system(messages: &[Message]) -> Result<Vec<Block<'_>>, TranslationError
     Ok(system)
 }
 
-/// A conversation starts with the user. It ends with the user, too, unless the model can continue
-/// its own message.
+/// Adds user messages where the API requires them: at the start of the conversation, and at the end unless
+/// the model can continue its own message.
 fn set_ends(messages: &mut Vec<Turn<'_>>, model: Model) {
     let say = |text: &'static str| Turn {
         role: Turn::USER,
@@ -217,10 +217,7 @@ fn write_tools<'a>(
         ToolChoice::Allowed(allowed) => Some(allowed.names.iter().collect()),
         _ => None,
     };
-    let is_allowed = |tool: &&Tool| {
-        let mut allowed = allowed.iter();
-        allowed.all(|names| names.contains(&tool.name))
-    };
+    let is_allowed = |tool: &&Tool| allowed.as_ref().is_none_or(|it| it.contains(&tool.name));
     let tools = request.tools.iter().filter(is_allowed);
     let tools: Result<Vec<_>, _> = tools.map(|tool| write_tool(tool, notes)).collect();
     let mut tools = tools?;
@@ -231,7 +228,8 @@ fn write_tools<'a>(
     };
     match &request.tool_choice {
         _ if tools.is_empty() => {
-            // Calls in the conversation need tools, even if the model may not call any more.
+            // The API requires definitions for the tools of earlier calls, even if no further call is
+            // allowed.
             tools = past_tools(messages);
             choice.kind = "none";
         }
@@ -262,8 +260,8 @@ fn write_tool<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<ToolBody<'a>, Tra
     }
     let input_schema = match &tool.kind {
         ToolKind::Function { parameters, strict } => {
-            // The API compiles strict schemas, and refuses requests in which they are too many or
-            // too complex. Claude keeps to schemas without that.
+            // The API compiles strict schemas, and refuses a request if they are too many or too complex.
+            // Claude follows schemas well without strict mode.
             if *strict == Some(true) {
                 notes.ignore("tools[].strict");
             }
@@ -279,7 +277,7 @@ fn write_tool<'a>(tool: &'a Tool, notes: &mut Notes) -> Result<ToolBody<'a>, Tra
     })
 }
 
-/// The tools that were called in the conversation.
+/// Returns placeholder definitions for the tools that earlier messages have called.
 fn past_tools<'a>(messages: &[Turn<'_>]) -> Vec<ToolBody<'a>> {
     let blocks = messages.iter().flat_map(|turn| &turn.content);
     let names: BTreeSet<&String> = blocks
@@ -297,7 +295,8 @@ fn past_tools<'a>(messages: &[Turn<'_>]) -> Vec<ToolBody<'a>> {
     tools.collect()
 }
 
-/// Writes the format of the response. What the API cannot guarantee becomes an instruction.
+/// Returns the structured output format. If the API cannot enforce the format, an instruction is added to the
+/// system prompt instead.
 fn write_format(
     format: &OutputFormat,
     model: Model,
@@ -325,7 +324,8 @@ fn write_format(
     None
 }
 
-/// Writes `thinking` and the effort. `may_budget`: thinking with a budget can begin here.
+/// Returns the values of `thinking` and `output_config.effort`. `may_budget` is true if the API allows
+/// thinking with a token budget at this point of the conversation.
 fn write_thinking(
     wanted: Reasoning,
     model: Model,
@@ -380,8 +380,8 @@ pub(crate) fn thinking_budget(own: Option<u64>, effort: Effort, max_tokens: u64)
     (budget <= most.max(own.unwrap_or(0))).then_some(budget)
 }
 
-/// Thinking with a budget cannot begin in the middle of the model's turn, which includes calls of
-/// tools and their results.
+/// Returns true if thinking with a budget may be turned on. The API refuses that in the middle of the model's
+/// turn, which includes its tool calls and their results.
 fn may_begin_to_think(messages: &[Turn<'_>]) -> bool {
     let thought = |turn: &Turn<'_>| {
         let first = turn.content.first().map(|block| &block.kind);
@@ -394,24 +394,24 @@ fn may_begin_to_think(messages: &[Turn<'_>]) -> bool {
         let first = turn.content.first().map(|block| &block.kind);
         matches!(first, Some(BlockKind::ToolResult { .. }))
     };
-    // The model may think only before its first call.
+    // A turn may have thinking only before its first tool call, so all steps of the turn are searched.
     let steps = messages.rchunks_exact(2);
     let mut steps = steps.take_while(|step| has_results(&step[1])).peekable();
     let ends_with_user = messages.last().is_none_or(|last| last.role == Turn::USER);
     ends_with_user && (steps.peek().is_none() || steps.any(|step| thought(&step[0])))
 }
 
-/// Returns true if Claude takes a stop sequence. It refuses white space.
+/// Returns true if Claude accepts the stop sequence. The API refuses sequences of only white space.
 pub(crate) fn stops_at(sequence: &str) -> bool {
     !sequence.trim().is_empty()
 }
 
-/// Writes the remaining parameters, and lists those that the API does not have.
+/// Writes the stop sequences and the user id, and lists the parameters that the API lacks in `notes`.
 fn write_rest<'a>(request: &'a Request, body: &mut Body<'a>, notes: &mut Notes) {
     let stop = request.stop.iter().map(String::as_str);
     body.stop_sequences = stop.filter(|text| stops_at(text)).collect();
     let user = request.user.as_deref().filter(|id| !id.is_empty());
-    // Email addresses are refused.
+    // The API refuses a user id that is an email address.
     let user_id = user.filter(|id| id.chars().count() <= USER_MAX && !id.contains('@'));
     body.metadata = user_id.map(|user_id| Metadata { user_id });
     let is_set = |penalty: Option<f64>| penalty.is_some_and(|penalty| penalty != 0.0);

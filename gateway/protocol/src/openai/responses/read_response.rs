@@ -1,4 +1,4 @@
-//! Reads complete responses.
+//! Converts complete responses of the Responses API to the neutral conversation model.
 
 use crate::conversation::{
     Citation, Content, Media, MediaSource, Part, ReasoningText, Response, Signature,
@@ -7,23 +7,24 @@ use crate::conversation::{
 use crate::json_view::Json;
 use crate::openai::{annotations, usage};
 
-/// Words in the types of calls that the provider runs itself. These may have a name and arguments too.
+/// Words that mark an item's type as a tool call which the provider runs itself. Such items may have a name
+/// and arguments, like calls for the client.
 const HOSTED: [&str; 6] = ["search", "fetch", "mcp", "code", "image", "video"];
 
-/// A response.
+/// The JSON of a response object of the Responses API.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Body<'a>(pub(super) Json<'a>);
 
-/// What one or more items of the output have for the client.
+/// The content and citations of one or more output items.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     pub(super) contents: Vec<Content>,
     pub(super) citations: Vec<Citation>,
-    /// The characters of all text.
+    /// The total characters of text so far, which is the offset of the next text's citations.
     length: usize,
 }
 
-/// Reads a response. `None` if it is not a finished one.
+/// Reads a complete response. Returns `None` if the body is invalid, or the response is unfinished or failed.
 pub fn read_response(body: &[u8]) -> Option<Response> {
     let body = Body(Json::validated(body)?);
     let Output {
@@ -53,7 +54,7 @@ impl Body<'_> {
         self.0.at("id").text().unwrap_or_default()
     }
 
-    /// `None` if the output is absent or not valid.
+    /// Reads the response's `output` list. Returns `None` if the list is absent or invalid.
     pub(super) fn output(self, is_json: bool) -> Option<Output> {
         let items = self.0.at("output");
         Output::read(items, is_json).filter(|_| items.is_list())
@@ -73,7 +74,7 @@ impl Body<'_> {
         usage(self.0.at("usage").0).unwrap_or_default()
     }
 
-    /// Why the model stopped. The API only gives reasons for incomplete responses.
+    /// Returns why the model stopped. The API gives a reason only for incomplete responses.
     pub(super) fn stop_reason(self, has_refusal: bool, has_call: bool) -> StopReason {
         match self.0.at("incomplete_details").at("reason").word() {
             "content_filter" => StopReason::Refusal,
@@ -86,15 +87,15 @@ impl Body<'_> {
     }
 }
 
-/// Returns true for a message before the final response. Other protocols cannot mark it, so it would
-/// spoil a response in JSON.
+/// Returns true for a commentary message, which precedes the final message. Other protocols cannot mark
+/// commentary, so it would corrupt JSON output.
 pub(super) fn is_commentary(item: Json<'_>) -> bool {
     item.at("type").word() == "message" && item.at("phase").word() == "commentary"
 }
 
 impl Output {
-    /// Reads one item or a list. The fields of an item decide if its type is unknown. `None`: a call
-    /// has no name.
+    /// Reads one output item or a list of items. An item of an unknown type is recognized by its fields.
+    /// Returns `None` if a tool call has no name.
     pub(super) fn read(items: Json<'_>, is_json: bool) -> Option<Self> {
         let mut output = Output::default();
         for item in items.one_or_many() {
@@ -176,7 +177,7 @@ fn reasoning(item: Json<'_>) -> Option<Content> {
     (read != ReasoningText::default()).then_some(Content::Reasoning(read))
 }
 
-/// What the provider needs to continue from its reasoning.
+/// Packs the id and the encrypted content of a reasoning item, which the provider needs in the next request.
 fn signature(id: &str, encrypted: Option<String>) -> Option<Signature> {
     Some(Signature {
         origin: SignatureOrigin::Responses,

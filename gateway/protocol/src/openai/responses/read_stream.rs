@@ -1,4 +1,11 @@
-//! Reads streamed responses.
+//! Converts a stream of the Responses API to neutral events.
+//!
+//! The API may interleave the deltas of several output items, but neutral parts follow one another. So the
+//! reader streams only one open item. The API repeats each item in full when it is done, and the other items
+//! are taken from that repetition. Content is emitted at most once.
+//!
+//! For example, call 1 begins and ends while call 0 is open. Its deltas are ignored, and it is emitted whole
+//! after call 0.
 
 use std::collections::BTreeSet;
 
@@ -11,43 +18,42 @@ use crate::conversation::{
 use crate::json_view::{self as view, Json};
 use crate::openai::annotations;
 
-/// Reads the events of a stream.
-///
-/// Each item is repeated as a whole when it is done. So pieces of an item are only read while no
-/// other one is open, and what was not read of it is taken from the whole.
+/// Reads the events of a Responses stream, and emits one output item at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     has_started: bool,
     has_content: bool,
     is_over: bool,
-    /// The response has failed without a reason, which a later event may have.
+    /// True after a `response.failed` without an error. A later event may still bring the error.
     awaits_reason: bool,
     has_refusal: bool,
     has_cited: bool,
     calls: usize,
-    /// The characters of all text so far, and of that before the item and the part that are read.
+    /// The characters of all text so far. `item_start` and `part_start` hold this count as it was at the
+    /// start of the open item and the open part.
     length: usize,
     item_start: usize,
     part_start: usize,
-    /// The citations of that item, in case it does not repeat them when it is done.
+    /// The citations streamed for the open item, in case its `done` event does not repeat them.
     announced: Vec<Citation>,
-    /// JSON was requested, so commentary is left out.
+    /// True if the request asked for JSON output, in which case commentary messages are left out.
     is_json: bool,
-    /// The `output_index` of the item that is read.
+    /// The `output_index` of the open item, whose deltas are being emitted.
     index: Option<u64>,
-    /// The part of it that is read.
+    /// The open content part within the open item.
     part: Option<OpenPart>,
-    /// Items that began while that one was open, and commentary on JSON. Their pieces are not read.
-    late: BTreeSet<u64>,
-    /// Those of them that are done already.
+    /// The indexes of items whose deltas are ignored: items that began while another item was open, and
+    /// commentary before JSON output.
+    unstreamed: BTreeSet<u64>,
+    /// Finished items that are emitted as soon as the open item ends.
     waiting: Vec<Output>,
 }
 
-/// The part that pieces are added to.
+/// The content part that deltas are currently appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct OpenPart {
     kind: PartKind,
-    /// Its place in the item.
+    /// The part's `content_index` or `summary_index` within its item.
     index: u64,
 }
 
@@ -62,7 +68,7 @@ enum PartKind {
     Call,
 }
 
-/// An event, as far as it is read.
+/// The fields of a stream event that the reader uses.
 #[derive(Debug, Default)]
 struct EventBody<'a> {
     kind: &'a str,
@@ -112,7 +118,7 @@ impl StreamReader for Reader {
             "response.output_item.done" => self.end_item(&body, events),
             "response.output_text.delta" => self.read_piece(PartKind::Text, &body, events),
             "response.output_text.annotation.added"
-                if !self.is_other(&body) && !self.is_late(&body) =>
+                if !self.is_other_item(&body) && !self.is_unstreamed(&body) =>
             {
                 let cited = annotations::read(body.annotation);
                 self.announced
@@ -168,12 +174,12 @@ impl Reader {
 
     fn begin_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
         if self.index.is_some() || self.is_json && is_commentary(event.item) {
-            self.late.extend(event.output_index);
+            self.unstreamed.extend(event.output_index);
             return;
         }
         self.start(Json::default(), events);
         self.index = event.output_index;
-        // Texts begin with their first piece.
+        // Only a tool call begins with its item. A text part begins with its first delta.
         let mut item = Output::read(event.item, self.is_json).unwrap_or_default();
         if let Some(Content::ToolCall(mut call)) = item.contents.pop() {
             call.arguments.clear();
@@ -208,7 +214,7 @@ impl Reader {
 
     fn read_piece(&mut self, kind: PartKind, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
         let piece = event.delta.text().unwrap_or_default();
-        if piece.is_empty() || self.is_other(event) || self.is_late(event) {
+        if piece.is_empty() || self.is_other_item(event) || self.is_unstreamed(event) {
             return;
         }
         self.start(Json::default(), events);
@@ -217,9 +223,9 @@ impl Reader {
         let open = self.part;
         match (kind, open.map(|part| part.kind)) {
             (PartKind::Call, Some(PartKind::EmptyCall | PartKind::Call)) => {}
-            // A call that was not announced is read when it is done.
+            // A tool call without an `output_item.added` event is read from its `done` event.
             (PartKind::Call, _) => return,
-            // Some servers send the reasoning and a summary of it.
+            // Some servers send both the reasoning and its summary. Only the first to arrive is used.
             (PartKind::Summary, Some(PartKind::Reasoning))
             | (PartKind::Reasoning, Some(PartKind::Summary)) => return,
             _ if open == Some(OpenPart { kind, index }) => {}
@@ -242,21 +248,21 @@ impl Reader {
         events.push(StreamEvent::Append(piece));
     }
 
-    /// Returns true if the event is about another item than the one that is read.
-    fn is_other(&self, event: &EventBody<'_>) -> bool {
+    /// Returns true if the event belongs to an item other than the open item.
+    fn is_other_item(&self, event: &EventBody<'_>) -> bool {
         let indexes = self.index.zip(event.output_index);
         indexes.is_some_and(|(open, index)| open != index)
     }
 
-    fn is_late(&self, event: &EventBody<'_>) -> bool {
+    fn is_unstreamed(&self, event: &EventBody<'_>) -> bool {
         event
             .output_index
-            .is_some_and(|index| self.late.contains(&index))
+            .is_some_and(|index| self.unstreamed.contains(&index))
     }
 
     fn end_item(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
         let item = Output::read(event.item, self.is_json);
-        let has_begun = self.part.is_some() && !self.is_other(event);
+        let has_begun = self.part.is_some() && !self.is_other_item(event);
         let Some(item) = item.or_else(|| has_begun.then(Output::default)) else {
             self.is_over = true;
             events.push(StreamEvent::Error(StreamError {
@@ -265,16 +271,16 @@ impl Reader {
             }));
             return;
         };
-        if self.is_other(event) {
+        if self.is_other_item(event) {
             self.waiting.push(item);
-        } else if self.is_late(event) {
+        } else if self.is_unstreamed(event) {
             self.read_whole(item, events);
         } else {
             self.close_item(item, events);
         }
     }
 
-    /// Ends the item that is read with what its pieces lacked, and adds those that waited for it.
+    /// Ends the open item, emitting any content that its deltas lacked. Then emits the waiting items.
     fn close_item(&mut self, mut item: Output, events: &mut Vec<StreamEvent>) {
         self.index = None;
         let announced = std::mem::take(&mut self.announced);
@@ -328,7 +334,7 @@ impl Reader {
         );
     }
 
-    /// Some servers send the output, or the rest of it, only in the last event.
+    /// Handles the final event. Some servers send all or part of the output only in that event.
     fn finish(&mut self, event: &EventBody<'_>, events: &mut Vec<StreamEvent>) {
         let response = Body(event.response);
         self.start(event.response, events);
@@ -354,7 +360,7 @@ impl Reader {
     }
 }
 
-/// Returns the texts and calls that follow those which were streamed.
+/// Returns the texts and tool calls that remain after the `characters` and `calls` already streamed.
 fn unread(mut contents: Vec<Content>, mut characters: usize, mut calls: usize) -> Vec<Content> {
     contents.retain(|content| {
         let (left, size) = match content {
@@ -369,7 +375,7 @@ fn unread(mut contents: Vec<Content>, mut characters: usize, mut calls: usize) -
     contents
 }
 
-/// Reads the error of a response or of an event, which may be the event itself.
+/// Reads the error of a failed response or an error event. The error's fields may be at the top level.
 fn read_error(event: Json<'_>) -> StreamError {
     let error = match event.pick(["response", "error"]) {
         [response, _] if response.is_set() => response.at("error"),

@@ -1,4 +1,4 @@
-//! Writes requests.
+//! Writes requests for OpenAI's Responses API from the neutral conversation model.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::openai::model::ReasoningModel;
 use crate::parameter_rules::Parameters;
 use crate::{ApiOperation, json_view};
 
-/// The least that the API takes as a maximum.
+/// The smallest `max_output_tokens` that the API accepts.
 const OUTPUT_TOKENS_MIN: u64 = 16;
 
 /// The longest name of a tool, in bytes.
@@ -100,7 +100,7 @@ enum FormatBody<'a> {
     },
 }
 
-/// Writes a request.
+/// Writes the body of `POST /v1/responses`.
 pub fn write_request(
     request: &Request,
     target: Target<'_>,
@@ -118,7 +118,8 @@ pub fn write_request(
         && !mentions_json(&request.messages)
         && let Some(text) = request.format.instruction()
     {
-        // The API refuses the format otherwise. At the end, this would keep the next turn from the cache.
+        // The API refuses JSON mode unless the input mentions JSON. The instruction goes first, because at
+        // the end it would spoil the prompt cache for the next turn.
         let text = text.into();
         let content = vec![InputPart::InputText { text }];
         let role = "developer";
@@ -157,18 +158,20 @@ pub fn write_request(
     ))
 }
 
-/// Writes a request that was read from the chat completion `chat`, with the options that only these
-/// two protocols have.
+/// Writes a Responses request for the chat completion `chat`, and copies the prompt cache options that only
+/// these two APIs have.
 pub fn write_chat_request(
     mut request: Request,
     chat: &[u8],
     target: Target<'_>,
     notes: &mut Notes,
 ) -> Result<String, TranslationError> {
-    // Chat completions have no summaries, and OpenAI refuses them to unverified organizations.
+    // Request no reasoning summary: chat completions have none, and OpenAI refuses summaries to unverified
+    // organizations.
     request.reasoning.is_shown = false;
     let mut body = write_request(&request, target, notes)?;
-    // Not `prompt_cache_options`: breakpoints are not translated, so its explicit mode would cache nothing.
+    // `prompt_cache_options` is not copied: breakpoints are not translated, so its explicit mode would cache
+    // nothing.
     for name in ["prompt_cache_key", "prompt_cache_retention"] {
         if let Some(value) = json_view::field(chat, name.as_bytes()) {
             let field = format!(r#","{name}":{}"#, String::from_utf8_lossy(value));
@@ -209,7 +212,7 @@ fn write_reasoning(
     ((!is_empty).then_some(body), include)
 }
 
-/// Lists what the API does not have.
+/// Lists in `notes` the request's parameters that the Responses API lacks.
 fn note_missing_parameters(request: &Request, notes: &mut Notes) {
     let is_set = |value: Option<f64>, default: f64| value.is_some_and(|value| value != default);
     for (name, is_lost) in [
@@ -250,7 +253,7 @@ fn write_tool(tool: &Tool) -> Result<ToolBody<'_>, TranslationError> {
         name,
         description,
         parameters,
-        // The API's default is to refuse schemas with optional properties.
+        // The API defaults to strict mode, which refuses schemas with optional properties.
         strict: strict.unwrap_or(false),
     })
 }

@@ -146,7 +146,7 @@ fn format(fields: &mut Fields<'_>, notes: &mut Notes) -> Result<OutputFormat, Tr
         "text" => OutputFormat::Text,
         "json_object" => OutputFormat::JsonObject,
         "json_schema" => {
-            let mut options = required_object(&mut format, "json_schema")?;
+            let mut options = format.require_object("json_schema")?;
             let schema: Option<Box<RawValue>> = options.take("schema")?;
             let read = match schema {
                 None => OutputFormat::JsonObject,
@@ -183,14 +183,6 @@ fn cache(fields: &mut Fields<'_>) -> Result<Option<CacheLifetime>, TranslationEr
         }
     }
     Ok(lifetime)
-}
-
-fn required_object<'a>(
-    fields: &mut Fields<'a>,
-    name: &str,
-) -> Result<Fields<'a>, TranslationError> {
-    let object = fields.object(name)?;
-    object.ok_or_else(|| TranslationError::invalid(fields.path(name), "it is required"))
 }
 
 #[cfg(test)]

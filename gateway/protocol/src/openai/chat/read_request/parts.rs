@@ -1,6 +1,6 @@
 //! Reads the content of messages.
 
-use super::{cache, required_object};
+use super::cache;
 use crate::conversation::{
     Content, Fields, Items, Media, MediaKind, MediaSource, Notes, Part, TranslationError,
 };
@@ -76,7 +76,7 @@ fn addressed(
 }
 
 fn audio(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
-    let mut fields = required_object(part, "input_audio")?;
+    let mut fields = part.require_object("input_audio")?;
     let format: String = fields.require("format")?;
     let media_type = audio_type(&format);
     let data = fields.require("data")?;
@@ -89,7 +89,7 @@ fn audio(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
 }
 
 fn file(part: &mut Fields<'_>) -> Result<Media, TranslationError> {
-    let mut fields = required_object(part, "file")?;
+    let mut fields = part.require_object("file")?;
     let name: Option<String> = fields.take("filename")?;
     let data: Option<String> = fields.take("file_data")?;
     let id: Option<String> = fields.take("file_id")?;

@@ -1,6 +1,6 @@
 //! Reads the tools of a request.
 
-use super::{cache, required_object};
+use super::cache;
 use crate::conversation::{
     AllowedTools, Fields, Notes, Request, Tool, ToolChoice, ToolKind, TranslationError,
 };
@@ -55,7 +55,7 @@ fn read_tool(tool: &mut Fields<'_>, notes: &mut Notes) -> Result<Option<Tool>, T
         "custom" => read_custom,
         _ => return Ok(None),
     };
-    let mut details = required_object(tool, &kind)?;
+    let mut details = tool.require_object(&kind)?;
     let mut read = read_details(&mut details)?;
     details.ignore_rest(notes);
     read.cache = cache.or(read.cache);
@@ -130,7 +130,7 @@ fn choice(fields: &mut Fields<'_>, name: &str) -> Result<Option<ToolChoice>, Tra
 }
 
 fn allowed(choice: &mut Fields<'_>) -> Result<ToolChoice, TranslationError> {
-    let mut selection = required_object(choice, "allowed_tools")?;
+    let mut selection = choice.require_object("allowed_tools")?;
     let mode: Option<String> = selection.take("mode")?;
     let tools = selection.objects("tools")?;
     let names: Result<_, _> = tools.into_iter().map(|mut it| tool_name(&mut it)).collect();

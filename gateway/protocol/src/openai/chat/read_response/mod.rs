@@ -1,4 +1,4 @@
-//! Reads responses of providers, complete or as a stream.
+//! Converts chat completions, complete or streamed, to the neutral conversation model.
 
 mod calls;
 mod citations;
@@ -16,9 +16,9 @@ use crate::conversation::{
 use crate::json_view::{self as view, Json};
 use crate::openai::{media_source, usage};
 
-/// Reads a complete response. `None`: it is not one.
+/// Reads a complete chat completion. Returns `None` if the body is not a valid chat completion.
 pub fn read_response(body: &[u8]) -> Option<Response> {
-    // Only the stream has to be read leniently.
+    // A complete response must be valid JSON. Only the events of a stream are read leniently.
     let Json(body) = Json::validated(body)?;
     let choice = view::items(view::field(body, b"choices")?).next()?;
     view::field(choice, b"message").filter(|message| message.starts_with(b"{"))?;
@@ -29,12 +29,12 @@ pub fn read_response(body: &[u8]) -> Option<Response> {
     Response::from_events(events)
 }
 
-/// Reads a stream.
+/// Converts the chunks of a chat completion stream to neutral events.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     has_started: bool,
     has_refused: bool,
-    /// `Finish` or `Error` was sent.
+    /// True once `Finish` or `Error` has been emitted. Later events are ignored.
     is_done: bool,
     parts: Sequence,
     citations: Citations,
@@ -58,7 +58,7 @@ impl StreamReader for Reader {
     }
 
     fn read_repeated(&mut self, text: String, events: &mut Vec<StreamEvent>) -> bool {
-        // The arguments of a call decide when the next one begins.
+        // Tool call arguments need the full parser, which finds where one call ends and the next begins.
         let is_plain = !self.parts.is_in_call();
         events.extend(is_plain.then_some(StreamEvent::Append(text)));
         is_plain
@@ -72,7 +72,8 @@ impl StreamReader for Reader {
 }
 
 impl Reader {
-    /// Reads an event, or a whole response. `message`: the name of what a choice has.
+    /// Reads a stream chunk or a complete response. `message` is the field of a choice that has the content:
+    /// `delta` or `message`.
     fn chunk(&mut self, chunk: &[u8], message: &[u8], events: &mut Vec<StreamEvent>) {
         let (mut id, mut choices, mut used) = (None, &[][..], None);
         for (name, value) in view::fields(chunk) {
@@ -84,41 +85,41 @@ impl Reader {
                 b"citations" | b"search_results" => self.citations.list(Json(value)),
                 b"choices" => choices = value,
                 b"usage" => used = usage(value).or(used),
-                // Groq's place for it.
+                // Groq reports the usage in `x_groq`.
                 b"x_groq" => used = view::field(value, b"usage").and_then(usage).or(used),
                 _ => {}
             }
         }
         let first = view::items(choices).next();
-        // Moonshot's place for it.
+        // Moonshot reports the usage inside the first choice.
         let in_choice = first.and_then(|choice| view::field(choice, b"usage"));
         let used = used.or_else(|| in_choice.and_then(usage));
         self.usage = used.unwrap_or(self.usage);
-        // Azure's first event has neither.
+        // Azure's first chunk has neither an id nor a choice, and does not start the response.
         if !self.has_started && (id.is_some() || first.is_some()) {
             self.has_started = true;
             let (id, usage) = (id.unwrap_or_default(), self.usage);
             events.push(StreamEvent::Start { id, usage });
         }
-        // Only one was requested, but some servers have the calls in a second one.
+        // Tyr requests one choice, but some servers put the tool calls into a second choice.
         for choice in view::items(choices) {
             self.choice(choice, message, events);
         }
     }
 
-    /// Reads a choice.
+    /// Reads the content and the finish reason of one item of `choices`.
     fn choice(&mut self, choice: &[u8], message: &[u8], events: &mut Vec<StreamEvent>) {
         let (mut reason, mut sequence) = (None, None);
         for (name, value) in view::fields(choice) {
             match name {
                 _ if name == message => self.message(value, events),
                 b"finish_reason" => reason = view::owned_text(value),
-                // vLLM's name for the text that ended the response.
+                // vLLM reports the matched stop sequence in `stop_reason`.
                 b"stop_reason" => sequence = view::owned_text(value),
                 _ => {}
             }
         }
-        // It ends no part: some servers send one between the pieces of a call.
+        // A finish reason does not close the open part: some servers send one in the middle of a call.
         let Some(reason) = reason else { return };
         self.stop = Some(match StopReason::read(&reason) {
             None => return self.error("the provider stopped the response", &reason, events),
@@ -127,7 +128,7 @@ impl Reader {
         });
     }
 
-    /// Reads a message, or more of it.
+    /// Reads the `message` of a complete response, or the `delta` of a chunk.
     fn message(&mut self, message: &[u8], events: &mut Vec<StreamEvent>) {
         let (mut reasoning, mut other, mut details) = (None, None, None);
         let (mut content, mut refusal, mut calls) = (None, None, Vec::new());
@@ -146,7 +147,7 @@ impl Reader {
                 _ => {}
             }
         }
-        // Some servers send the same text under several names.
+        // Some servers send the same reasoning in several fields, so only one field is used.
         let reasoning = reasoning.or(other).or_else(|| {
             let texts = Json(details?)
                 .items()
@@ -163,7 +164,7 @@ impl Reader {
             self.has_refused = true;
             self.parts.add(Kind::Refusal, &text, events);
         }
-        // OpenRouter's place for them.
+        // OpenRouter returns generated images in the message's `images` field.
         let urls = images
             .items()
             .filter_map(|it| it.at("image_url").at("url").text());
@@ -178,7 +179,7 @@ impl Reader {
         }
     }
 
-    /// Reads the text, which Mistral divides into parts if the model reasons.
+    /// Reads `content`, which is a string or, from Mistral's reasoning models, a list of parts.
     fn content(&mut self, content: &[u8], events: &mut Vec<StreamEvent>) {
         let text_of = |part: Json<'_>| part.text().or_else(|| part.at("text").text());
         for part in Json(content).one_or_many() {
@@ -201,7 +202,7 @@ impl Reader {
         let citations = std::mem::take(&mut self.citations).into_list();
         events.extend(citations.into_iter().map(StreamEvent::Cite));
         let stop = match self.stop.take().unwrap_or_default() {
-            // Many servers say `stop` in these cases, too.
+            // Many servers report `stop` even after tool calls or a refusal.
             StopReason::End if self.parts.has_calls() => StopReason::ToolCalls,
             StopReason::End if self.has_refused => StopReason::Refusal,
             stop => stop,
@@ -210,7 +211,7 @@ impl Reader {
         events.push(StreamEvent::Finish { stop, usage });
     }
 
-    /// Reads an error: an object or a text.
+    /// Ends the response with the provider's error, which is a JSON object or a string.
     fn fail(&mut self, error: &[u8], events: &mut Vec<StreamEvent>) {
         let field = |name| view::field(error, name);
         let message = field(b"message").and_then(view::owned_text);
