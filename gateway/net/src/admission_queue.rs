@@ -1,42 +1,45 @@
 //! The admission queue of one thread, as a sans-I/O state machine.
 //!
-//! A cycle is one turn of the event loop. Only a few new requests start in each, so running ones
-//! come first and their memory stays in the CPU's caches. A thread that has time turns quickly, and
-//! requests hardly wait.
+//! A cycle is one turn of the event loop. Only a few new requests start in each cycle, so running requests
+//! come first and their memory stays in the CPU's caches. An idle thread has short cycles, so requests hardly
+//! wait.
 //!
-//! A queue that stays long shows an overload. The newest requests then start first and old ones are
+//! A queue that stays long shows an overload. The newest requests then start first and old requests are
 //! refused: CoDel with adaptive LIFO, as in Maurer, "Fail at Scale" (ACM Queue, 2015).
 //!
-//! A refusal costs a good part of a small request, so refusals alone can fill a thread. They have a
-//! budget of time. Beyond it they are delayed for a few seconds, which applies backpressure to the
-//! clients.
+//! A refusal costs a good part of a small request, so refusals alone can fill a thread. They therefore have a
+//! time budget. Beyond it they are delayed for a few seconds, which applies backpressure to the clients.
+//!
+//! For example, the maximum delay is 200 ms. A cycle of 4 ms admits 16 + 4 requests. Once the oldest request
+//! has waited over 200 ms in every cycle for a second, the thread is overloaded, and requests expire after 20
+//! ms.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// New requests that start in every cycle.
+/// The number of new requests that may start in every cycle of the event loop.
 pub const REQUESTS_PER_CYCLE: usize = 16;
 
-/// A long cycle starts one more request for each such time.
+/// After a long cycle, one more request may start for each interval of this length that it lasted.
 const EXTRA_REQUEST_EVERY: Duration = Duration::from_millis(1);
 
-/// How long the queue must be late. A burst or a pause is no overload.
+/// How long requests must keep waiting too long before that is an overload and not just a burst.
 const LATE_FOR: Duration = Duration::from_secs(1);
 
 /// An overload ends when no request has expired for this long.
 const RECOVERY: Duration = Duration::from_secs(3);
 
-/// In an overload, a request expires after this part of the maximum delay.
+/// In an overload, a request expires after the maximum delay divided by this number.
 const EXPIRY_DIVISOR: u32 = 10;
 
-/// Refusals get this part of the thread's time.
+/// Refusals may take the thread's time divided by this number, which is 5 %.
 const REFUSAL_DIVISOR: u32 = 20;
 
-/// After this time a request is refused whatever the budget. A client that gives up opens a new
-/// connection, which costs more than a refusal.
+/// An expired request is refused after this wait even if the time budget for refusals is spent. A client that
+/// gives up opens a new connection, which costs more than a refusal.
 const REFUSED_WITHIN: Duration = Duration::from_secs(4);
 
-/// Most refusals of one cycle from the budget. Their time is known only afterwards.
+/// The maximum refusals in one cycle under the time budget, since their cost is known only afterwards.
 const REFUSALS_PER_CYCLE: usize = 128;
 
 /// What becomes of a waiting request.
@@ -49,19 +52,19 @@ pub enum Verdict {
 /// The requests that wait for their thread. `server.max_requests` bounds their number.
 #[derive(Debug)]
 pub struct AdmissionQueue<T> {
-    /// With the time of their arrival, the oldest first.
+    /// The waiting requests with their arrival times, oldest first.
     waiting: VecDeque<(Instant, T)>,
     /// Requests that may still start in this cycle.
     room: usize,
     cycle_began: Option<Instant>,
     /// `server.max_thread_delay` of the newest request.
     max_delay: Duration,
-    /// Since when the oldest request of every cycle has waited too long.
+    /// The time since which the oldest request has exceeded the maximum delay in every cycle.
     late_since: Option<Instant>,
     overloaded_until: Option<Instant>,
-    /// When the budget for refusals has time again.
+    /// The earliest time at which the time budget allows more refusals.
     next_refusal: Option<Instant>,
-    /// The most connections that were open in this overload.
+    /// The peak number of open connections during the current overload.
     most_connections: usize,
 }
 
@@ -85,10 +88,11 @@ impl<T> AdmissionQueue<T> {
         self.waiting.is_empty()
     }
 
-    /// Returns true if the next connection has to wait for the next cycle. `open`: the connections
-    /// of the node.
+    /// Returns true if accepting a connection must wait for the next cycle. `open` is the number of the
+    /// node's open connections.
     ///
-    /// Only those wait that replace closed ones. A client that stays is cheaper to refuse.
+    /// In an overload, only connections that replace closed connections wait, because a client that keeps its
+    /// connection is cheaper to refuse.
     pub fn delays_accept(&mut self, open: usize, now: Instant) -> bool {
         self.most_connections = if self.is_overloaded(now) {
             self.most_connections.max(open)
@@ -98,7 +102,7 @@ impl<T> AdmissionQueue<T> {
         open < self.most_connections && !self.is_empty()
     }
 
-    /// Returns true if a request that has to wait may not start in the next cycle.
+    /// Returns true if a request that is queued now might not start in the next cycle.
     pub fn is_busy(&self, now: Instant) -> bool {
         self.waiting.len() >= REQUESTS_PER_CYCLE || self.is_overloaded(now)
     }
@@ -128,7 +132,7 @@ impl<T> AdmissionQueue<T> {
         let lasted = now - self.cycle_began.replace(now).unwrap_or(now);
         let is_overloaded = self.is_late(now) || self.is_overloaded(now);
         let expired = if is_overloaded {
-            // Each request has its chance at the end of the cycle in which it arrives.
+            // A request that arrived during this cycle does not expire yet, however long the cycle was.
             self.older_than(lasted.max(self.max_delay / EXPIRY_DIVISOR), now)
         } else {
             0
@@ -148,7 +152,7 @@ impl<T> AdmissionQueue<T> {
         }
         self.room = REQUESTS_PER_CYCLE.saturating_sub(admitted);
 
-        // Time that no new request needs is free for refusals.
+        // With the time budget spent, only the slots that no new request took are used for refusals.
         let allowed = if self.next_refusal.is_none_or(|next| next <= now) {
             REFUSALS_PER_CYCLE
         } else {
@@ -163,14 +167,15 @@ impl<T> AdmissionQueue<T> {
     /// Charges the time that the thread has spent on a refusal since `begun`.
     pub fn charge_refusal(&mut self, begun: Instant, spent: Duration) {
         let from = self.next_refusal.map_or(begun, |next| next.max(begun));
-        // Bounded, because a pause of the process or refusals outside the queue are charged too.
+        // The debt is capped, because `spent` may include a pause of the process or refusals outside the
+        // queue.
         self.next_refusal = Some((from + spent * REFUSAL_DIVISOR).min(begun + LATE_FOR));
     }
 
-    /// Returns the number of requests that may start after a cycle.
+    /// Returns the number of requests that may start after a cycle that took `lasted`.
     ///
-    /// Many streams make cycles long, but also cheap: each read relays several events. So the number
-    /// grows with the time, and falls again as that approaches the maximum delay.
+    /// Many streams make cycles long but efficient, because each read relays several events. So the number
+    /// grows with the cycle's length, and falls again as that length approaches the maximum delay.
     fn room_after(&self, lasted: Duration) -> usize {
         let time = lasted.min(self.max_delay.saturating_sub(lasted));
         let extra = time.as_nanos() / EXTRA_REQUEST_EVERY.as_nanos();

@@ -1,4 +1,8 @@
 //! The clocks of a node. No other module reads the wall clock.
+//!
+//! Rate limit windows need a time that does not jump back. If the machine's clock is set back, the node's
+//! clock keeps running at 90 % speed until both agree. A step back of 1 s is thus absorbed within 10 s. A
+//! step forward applies at once.
 
 use std::fmt::Write;
 use std::future::poll_fn;
@@ -17,7 +21,7 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        // A clock before 1970 counts as 1970; windows are monotone anyway.
+        // A clock before 1970 reads as 1970. Rate limit windows never move backward anyway.
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Timestamp(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
@@ -26,7 +30,7 @@ impl Clock for SystemClock {
 /// The wall clock with an offset, to test nodes with a wrong clock.
 #[derive(Debug, Clone, Copy)]
 pub struct ShiftedClock {
-    /// Milliseconds that are added.
+    /// The offset from the machine's clock in milliseconds, which may be negative.
     pub by: i64,
 }
 
@@ -36,8 +40,7 @@ impl Clock for ShiftedClock {
     }
 }
 
-/// The time for requests: that of this machine, or of the cluster once the node
-/// is part of one.
+/// The clock for requests: the machine's time, or the cluster's time once the node has joined a cluster.
 #[derive(Debug)]
 pub struct NodeClock {
     wall: Arc<dyn Clock>,
@@ -54,7 +57,7 @@ impl Default for NodeClock {
 }
 
 impl NodeClock {
-    /// Starts with the time of this machine.
+    /// Creates a clock that follows `wall` until `follow` selects the cluster's clock.
     pub fn new(wall: Arc<dyn Clock>) -> Self {
         NodeClock {
             wall,
@@ -65,7 +68,7 @@ impl NodeClock {
         }
     }
 
-    /// The time of this machine, even in a cluster.
+    /// Returns the machine's own clock, even if the node follows the cluster's time.
     pub fn wall(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.wall)
     }
@@ -75,7 +78,7 @@ impl NodeClock {
         let _ = self.cluster.set(cluster);
     }
 
-    /// Like `follow`, for a site, which corrects a wrong clock by that of its hub.
+    /// Like `follow`, for an edge site. `corrected` is the site's clock as corrected by its hub's time.
     pub fn follow_hub(&self, corrected: Arc<dyn Clock>) {
         let _ = self.hub.set(Arc::clone(&corrected));
         self.follow(corrected);
@@ -93,7 +96,8 @@ impl Clock for NodeClock {
         match self.cluster.get() {
             Some(cluster) => cluster.now(),
             None => {
-                // In the other order, a pause of the thread would move the time ahead.
+                // Read the wall clock first. If the thread paused between the reads in the other order, the
+                // time would jump ahead.
                 let wall = self.wall.now();
                 self.steady.at(self.started.elapsed(), wall)
             }
@@ -101,17 +105,16 @@ impl Clock for NodeClock {
     }
 }
 
-/// A clock that never stands still. Windows do not go back, so when a wall clock
-/// is set back, they and their used limits would stay until it has caught up.
-/// This clock goes on instead, slightly slower, until both agree.
+/// A clock that slows down instead of jumping back. Rate limit windows never move backward, so an exhausted
+/// limit would otherwise stay exhausted until the wall clock had caught up.
 ///
-/// It computes in nanoseconds. If the monotonic clock were rounded to milliseconds too, the two
+/// The clock computes in nanoseconds. If the monotonic clock were rounded to milliseconds too, the two clocks
 /// would tick at different moments, and this clock would be a millisecond ahead in between.
 #[derive(Debug)]
 struct SlewedClock {
-    /// This time less the monotonic one; `i64::MIN`: unknown.
+    /// This clock's time minus the monotonic time, in nanoseconds. `i64::MIN` before the first reading.
     anchor: AtomicI64,
-    /// When it was last slowed down, on the monotonic clock.
+    /// The monotonic time, in nanoseconds, at which the clock was last slowed down.
     slowed_at: AtomicI64,
 }
 
@@ -126,11 +129,11 @@ impl Default for SlewedClock {
 
 impl SlewedClock {
     const MILLISECOND: i64 = 1_000_000;
-    /// How often time is slowed down, and by which part.
+    /// While the clock is ahead, it is slowed at most this often, by 1/`SLOW_PARTS` of the elapsed time.
     const SLOW_EVERY: i64 = 100 * Self::MILLISECOND;
     const SLOW_PARTS: i64 = 10;
 
-    /// Returns the time at `passed` on the monotonic clock and `wall` on the wall clock.
+    /// Returns this clock's time, given the monotonic time `passed` and the wall clock's time `wall`.
     fn at(&self, passed: Duration, wall: Timestamp) -> Timestamp {
         let passed = i64::try_from(passed.as_nanos()).unwrap_or(i64::MAX);
         let anchor = self.anchor.load(Ordering::Relaxed);
@@ -140,7 +143,7 @@ impl SlewedClock {
         let slowed_at = self.slowed_at.load(Ordering::Relaxed);
         let since = passed.saturating_sub(slowed_at);
         if ahead < Self::MILLISECOND {
-            // Written rarely: a write is expensive while many threads read.
+            // Store only when needed, because a write is expensive while many threads read the atomics.
             if ahead < 0 {
                 let anchor = wall_ns.saturating_sub(passed);
                 self.anchor.store(anchor, Ordering::Relaxed);
@@ -156,7 +159,7 @@ impl SlewedClock {
             let exchanged = self
                 .slowed_at
                 .compare_exchange(slowed_at, passed, order, order);
-            // Only one of several requests slows the clock down.
+            // Of several concurrent readers, only the winner of the exchange slows the clock down.
             if exchanged.is_ok() {
                 slower = ahead.min(since / Self::SLOW_PARTS);
                 self.anchor.fetch_sub(slower, Ordering::Relaxed);
@@ -183,16 +186,16 @@ fn with_microseconds(since_epoch: Duration) -> String {
     text
 }
 
-/// A point on the monotonic clock, for durations.
+/// Returns the current time on the monotonic clock, for measuring durations.
 pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// Like Tokio's `timeout`, for operations that mostly finish at once: the limit is computed and the
-/// timer created only if the future has to wait.
+/// Like Tokio's `timeout`, for operations that mostly finish at once: the limit is computed and the timer
+/// created only if the future has to wait.
 ///
 /// # Errors
-/// The time has passed.
+/// The future has not finished within the limit.
 pub async fn lazy_timeout<F: Future>(
     limit: impl FnOnce() -> Duration,
     mut future: Pin<&mut F>,
@@ -240,7 +243,7 @@ mod tests {
         let at = |passed, wall| steady.at(Duration::from_millis(passed), Timestamp(wall)).0;
         assert_eq!(at(0, WALL + HOUR), WALL + HOUR);
         assert_eq!(at(1_000, WALL + HOUR + 1_000), WALL + HOUR + 1_000);
-        // It is set right. Ten seconds later at least nine have passed.
+        // The wall clock is set back to the right time. Ten seconds later at least nine have passed.
         let mut last = at(1_010, WALL + 1_010);
         assert_eq!(last, WALL + HOUR + 1_010);
         for passed in (1_100..=11_000).step_by(100) {
@@ -249,7 +252,7 @@ mod tests {
             last = now;
         }
         assert_eq!(last, WALL + HOUR + 11_000 - 1_000);
-        // In the end both agree, and a clock that is set ahead is believed at once.
+        // Both clocks finally agree, and a wall clock that jumps ahead is followed at once.
         assert_eq!(at(11 * HOUR, WALL + 11 * HOUR), WALL + 11 * HOUR);
         assert_eq!(at(12 * HOUR, WALL + 20 * HOUR), WALL + 20 * HOUR);
     }
@@ -266,7 +269,7 @@ mod tests {
         }
     }
 
-    /// A wall clock that is read only after 20 ms, the first time.
+    /// A wall clock whose first reading takes 20 ms, as if the thread had paused.
     #[derive(Debug)]
     struct PausedReader(Instant);
 

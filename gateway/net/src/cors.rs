@@ -9,7 +9,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 /// How long a browser keeps the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
-/// Headers that pages can read anyway, and those that are of no use to them.
+/// Headers that are not listed as exposed, because pages can read them anyway or have no use for them.
 const NOT_EXPOSED: [HeaderName; 8] = [
     header::CACHE_CONTROL,
     header::CONTENT_LANGUAGE,
@@ -21,12 +21,12 @@ const NOT_EXPOSED: [HeaderName; 8] = [
     header::ACCESS_CONTROL_ALLOW_ORIGIN,
 ];
 
-/// What the origin of a request means for its response.
+/// The CORS decision for one request, which determines the CORS headers of its response.
 #[derive(Clone, Debug, Default)]
 pub struct CrossOrigin {
-    /// Responses depend on the origin, which caches must know.
+    /// True if any origin is configured, so that responses need `Vary: origin` for caches.
     varies: bool,
-    /// The origin, if it is allowed.
+    /// The request's `Origin` header, if that origin is allowed.
     allowed: Option<HeaderValue>,
 }
 
@@ -46,7 +46,7 @@ impl CrossOrigin {
         self.allowed.is_some()
     }
 
-    /// Returns true for a request that a browser sends to ask if it may send another one.
+    /// Returns true for a CORS preflight request from an allowed origin.
     pub fn is_preflight(&self, method: &Method, request: &HeaderMap) -> bool {
         let asks = request.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
         self.allowed.is_some() && method == Method::OPTIONS && asks

@@ -2,6 +2,10 @@
 //!
 //! Request bodies are decoded up to a size limit before anything reads them.
 //! Responses pass unchanged; a decoded copy goes to the meter.
+//!
+//! A small body can decode to gigabytes. So once a request body has grown unusually, the rest is decoded and
+//! discarded to measure it, and decoded again only if it fits. A body of 10 KiB that would decode to 1 GiB is
+//! refused after 128 KiB were kept.
 
 use std::io::{self, Read, Write};
 
@@ -12,15 +16,16 @@ use http::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 /// A body is decoded in steps of this many bytes.
 const STEP: u64 = 64 * 1024;
 
-/// An extension of Brotli that `br` does not include (RFC 7932). The library accepts it by default,
-/// and fills a window of up to 1 GiB before it returns the first byte.
+/// Brotli's large-window extension, which is turned off because `br` does not include it (RFC 7932). The
+/// library accepts it by default, and would fill up to 1 GiB before returning the first byte.
 const LARGE_WINDOW: BrotliDecoderParameter =
     BrotliDecoderParameter::BROTLI_DECODER_PARAM_LARGE_WINDOW;
 
-/// A body that grows to more than this many times its size is measured before more of it is kept.
+/// Once a decoded body exceeds this multiple of its encoded size, its full size is measured before more is
+/// kept.
 const USUAL_RATIO: usize = 8;
 
-/// So is a body that grows beyond this many bytes.
+/// Once a decoded body exceeds this many bytes, its full size is measured before more is kept.
 const UNMEASURED_MAX: usize = 512 * 1024;
 
 /// A coding that the gateway can decode.
@@ -38,7 +43,7 @@ pub enum DecodeError {
     /// The decoded body exceeds the limit.
     #[error("the decoded body is larger than {limit} bytes")]
     TooLarge { limit: u64 },
-    /// The caller has no memory for more of it.
+    /// The caller's memory budget has no room for more of the decoded body.
     #[error("there is no memory for the decoded body")]
     NoMemory,
     /// The body is not valid in its coding.
@@ -50,7 +55,7 @@ pub enum DecodeError {
 }
 
 impl Coding {
-    /// The coding of a message with these headers; see [`Coding::parse`].
+    /// Returns the coding in a message's `content-encoding` header, or `None` if it is unsupported.
     pub fn of(headers: &HeaderMap) -> Option<Coding> {
         Self::parse(headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes))
     }
@@ -87,7 +92,8 @@ impl Coding {
         self.decode_while(body, limit, |_| true)
     }
 
-    /// The same, as long as `hold` accepts the bytes of each step.
+    /// Decodes a whole body of at most `limit` decoded bytes. `hold` gets the number of bytes that each step
+    /// adds, and stops the decoding by returning false.
     pub fn decode_while(
         self,
         body: &Bytes,
@@ -110,7 +116,8 @@ impl Coding {
                 _ if decoded.len() as u64 > limit => return Err(DecodeError::TooLarge { limit }),
                 added if !hold(added) => return Err(DecodeError::NoMemory),
                 _ if decoded.len() > measure_above => {
-                    // The rest is not kept, so that a bomb takes no more memory than its window.
+                    // Measure the rest without keeping it, so that a decompression bomb costs only the
+                    // decoder's window.
                     let kept = decoded.len() as u64;
                     if kept + self.skip(&mut reader, (limit - kept).saturating_add(1))? > limit {
                         return Err(DecodeError::TooLarge { limit });
@@ -162,23 +169,23 @@ trait Decode: Send + Sync {
     fn push(&mut self, chunk: &[u8], take: &mut dyn FnMut(&[u8])) -> io::Result<()>;
 }
 
-/// Most bytes that are held of a decoded chunk.
+/// The maximum decoded bytes of a response that are buffered at a time.
 const TAP_PIECE_MAX: usize = 8 * 1024 * 1024;
 
-/// Most bytes that one chunk of a response may decode to.
+/// The maximum bytes that one chunk of a response may decode to.
 const TAP_CHUNK_MAX: usize = 64 * 1024 * 1024;
 
 /// A decoder that is written to and whose output is drained after each write.
 struct Writer<W> {
     inner: W,
-    take: fn(&mut W) -> &mut Bounded,
+    take: fn(&mut W) -> &mut BoundedBuffer,
 }
 
 /// Collects what a decoder writes, up to a limit.
 #[derive(Default)]
-struct Bounded(Vec<u8>);
+struct BoundedBuffer(Vec<u8>);
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() > TAP_PIECE_MAX {
             return Err(io::Error::other("a piece decodes to more than 8 MiB"));
@@ -227,16 +234,16 @@ impl<W: Write + Send + Sync> Decode for Writer<W> {
 }
 
 impl ResponseDecoder {
-    /// A decoder for `coding`; `None` if the bytes need none.
+    /// Returns a decoder for `coding`, or `None` for `identity`.
     pub fn new(coding: Coding) -> Option<ResponseDecoder> {
         let decoder: Box<dyn Decode> = match coding {
             Coding::Identity => return None,
             Coding::Gzip => Box::new(Writer {
-                inner: flate2::write::MultiGzDecoder::new(Bounded::default()),
+                inner: flate2::write::MultiGzDecoder::new(BoundedBuffer::default()),
                 take: |decoder| decoder.get_mut(),
             }),
             Coding::Brotli => {
-                let mut inner = DecompressorWriter::new(Bounded::default(), 4096);
+                let mut inner = DecompressorWriter::new(BoundedBuffer::default(), 4096);
                 inner.set_parameter(LARGE_WINDOW, 0);
                 Box::new(Writer {
                     inner,
@@ -244,7 +251,7 @@ impl ResponseDecoder {
                 })
             }
             Coding::Zstd => Box::new(Writer {
-                inner: zstd::stream::write::Decoder::new(Bounded::default()).ok()?,
+                inner: zstd::stream::write::Decoder::new(BoundedBuffer::default()).ok()?,
                 take: |decoder| decoder.get_mut(),
             }),
         };
@@ -264,7 +271,7 @@ impl ResponseDecoder {
             return;
         };
         if let Err(error) = decoder.push(chunk, &mut take) {
-            tracing::debug!(%error, "cannot decode a response; usage is no longer read");
+            tracing::debug!(%error, "cannot decompress a response, so its usage is not read");
             self.decoder = None;
         }
     }

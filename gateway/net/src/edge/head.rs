@@ -302,9 +302,9 @@ impl HeadValidator {
             return Err(HeadError::UriTooLong);
         }
         // Only a path: a URL would add a second authority to that of `Host`.
-        let audio = target.first() == Some(&b'/')
+        let is_valid = target.first() == Some(&b'/')
             && target.iter().all(|&b| b.is_ascii_graphic() && b != b'#');
-        if audio {
+        if is_valid {
             Ok(())
         } else {
             Err(HeadError::Target)
@@ -354,11 +354,11 @@ impl HeadValidator {
 
     fn host(&mut self, value: &[u8]) -> Result<(), HeadError> {
         let value = value.trim_ascii();
-        let audio = !value.is_empty()
+        let is_valid = !value.is_empty()
             && value
                 .iter()
                 .all(|&b| b.is_ascii_alphanumeric() || b"-._:[]%".contains(&b));
-        if std::mem::replace(&mut self.host, true) || !audio {
+        if std::mem::replace(&mut self.host, true) || !is_valid {
             return Err(HeadError::Host);
         }
         Ok(())
@@ -367,16 +367,16 @@ impl HeadValidator {
     fn content_length(&mut self, value: &[u8]) -> Result<(), HeadError> {
         let value = value.trim_ascii();
         // 18 digits always fit into 64 bits.
-        let audio = (1..=18).contains(&value.len()) && value.iter().all(u8::is_ascii_digit);
-        if std::mem::replace(&mut self.content_length, true) || !audio {
+        let is_valid = (1..=18).contains(&value.len()) && value.iter().all(u8::is_ascii_digit);
+        if std::mem::replace(&mut self.content_length, true) || !is_valid {
             return Err(HeadError::ContentLength);
         }
         Ok(())
     }
 
     fn transfer_encoding(&mut self, value: &[u8]) -> Result<(), HeadError> {
-        let audio = value.trim_ascii().eq_ignore_ascii_case(b"chunked");
-        if std::mem::replace(&mut self.transfer_encoding, true) || !audio {
+        let is_valid = value.trim_ascii().eq_ignore_ascii_case(b"chunked");
+        if std::mem::replace(&mut self.transfer_encoding, true) || !is_valid {
             return Err(HeadError::TransferEncoding);
         }
         Ok(())

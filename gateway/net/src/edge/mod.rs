@@ -397,9 +397,8 @@ where
                 HeadStatus::Preface => return HeadOutcome::Http2,
                 HeadStatus::Refuse(fault) => return HeadOutcome::Fault(fault),
             }
-            match stream.read_ahead().await {
-                Ok(0) | Err(_) => return HeadOutcome::Gone,
-                Ok(_) => {}
+            if let Ok(0) | Err(_) = stream.read_ahead().await {
+                return HeadOutcome::Gone;
             }
         }
     }
@@ -427,9 +426,8 @@ async fn first_byte(
 /// Reads the HTTP/2 preface, which is required after ALPN selected HTTP/2.
 async fn read_preface(stream: &mut GuardedStream) -> HeadOutcome {
     while stream.ahead().len() < PREFACE.len() {
-        match stream.read_ahead().await {
-            Ok(0) | Err(_) => return HeadOutcome::Gone,
-            Ok(_) => {}
+        if let Ok(0) | Err(_) = stream.read_ahead().await {
+            return HeadOutcome::Gone;
         }
     }
     HeadOutcome::Http2

@@ -26,19 +26,12 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// A file contains no valid certificate or key.
     #[error("{}: {reason}", path.display())]
-    Pem {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Pem { path: PathBuf, reason: String },
     /// Certificate and key do not match, or are not supported.
     #[error("certificate and key cannot be used: {0}")]
     Pair(#[from] rustls::Error),
@@ -51,15 +44,15 @@ pub struct TlsIdentity {
     key: PathBuf,
     provider: Arc<CryptoProvider>,
     clients: Arc<dyn ClientCertVerifier>,
-    /// Locked once per handshake, to clone the `Arc`.
+    /// The certificate and key for new handshakes. Locked once per handshake, to clone the `Arc`.
     current: Mutex<Arc<CertifiedKey>>,
     /// The state of the files when they were last read.
     seen: Mutex<[FileVersion; 2]>,
 }
 
 impl TlsIdentity {
-    /// Reads a PEM chain and its PEM key. With `client_ca`, clients need a certificate of an
-    /// authority in that file, which is read only once.
+    /// Reads a PEM certificate chain and its key. With `client_ca`, clients must present a certificate from a
+    /// CA in that file. The CA file is never reloaded.
     pub fn load(
         certificate: &Path,
         key: &Path,
@@ -91,8 +84,8 @@ impl TlsIdentity {
         Ok(())
     }
 
-    /// Reads the files again if one has changed. A pair that does not match, as
-    /// in the middle of a renewal, is retried at the next change.
+    /// Reloads the certificate and the key if either file has changed. A pair that does not match, as in the
+    /// middle of a renewal, is retried at the next change.
     pub fn reload_if_changed(&self) {
         let now = versions(&self.certificate, &self.key);
         {
@@ -112,12 +105,12 @@ impl TlsIdentity {
         }
     }
 
-    /// The file of the certificate.
+    /// Returns the path of the certificate file.
     pub fn path(&self) -> &Path {
         &self.certificate
     }
 
-    /// The end of the certificate of new handshakes; `None` if it cannot be read.
+    /// Returns when the served certificate expires, or `None` if it cannot be parsed.
     pub fn expires_at(&self) -> Option<Timestamp> {
         let current = Arc::clone(&self.current.lock());
         let (_, certificate) = x509_parser::parse_x509_certificate(current.cert.first()?).ok()?;
@@ -133,12 +126,12 @@ impl TlsIdentity {
         self.current.lock().cert[0].clone()
     }
 
-    /// The settings for `EdgeApp::with_tls`.
+    /// Returns the TLS settings for the data port, which offers HTTP/2 and HTTP/1.1.
     pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, TlsError> {
         self.config(&[b"h2", b"http/1.1"])
     }
 
-    /// The settings of a port that serves HTTP/1.1 alone.
+    /// Returns the TLS settings for a port that serves only HTTP/1.1.
     pub fn http1_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, TlsError> {
         self.config(&[b"http/1.1"])
     }
@@ -168,7 +161,7 @@ fn read(
     let secret = PrivateKeyDer::from_pem_slice(&bytes(key)?).map_err(|error| {
         invalid(
             key,
-            format!("no private key, or one with a passphrase: {error}"),
+            format!("contains no private key, or the key has a passphrase: {error}"),
         )
     })?;
     CertifiedKey::from_der(chain, secret, provider).map_err(|error| match error {
@@ -194,7 +187,7 @@ fn client_verifier(
         .map_err(|error| invalid(path, error.to_string()))
 }
 
-/// The certificates of a PEM file; at least one.
+/// Reads the certificates of a PEM file. Fails if the file has none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all = CertificateDer::pem_slice_iter(&bytes(path)?)
         .collect::<Result<Vec<_>, _>>()

@@ -25,39 +25,38 @@ use super::send_progress::SendProgress;
 pub struct EndpointConfig {
     /// Scheme, host and path prefix of all paths, with or without the version.
     pub base_url: Uri,
-    /// Its share of the requests among equal endpoints.
+    /// The endpoint's share of the requests, relative to other endpoints of the same priority.
     pub weight: u32,
     /// Endpoints with a lower number come first.
     pub priority: u32,
-    /// How near it is to this node.
+    /// How near the endpoint is to this node, which ranks it for load balancing.
     pub nearness: Nearness,
-    /// It is in the node's zone, and so in its region.
+    /// True if the endpoint is in this node's zone, and so also in its region.
     pub is_in_zone: bool,
-    /// Most requests that this node sends to it at a time.
+    /// The maximum concurrent requests from this node to the endpoint, or `None` for no limit.
     pub capacity: Option<u32>,
 }
 
-/// What is known of an endpoint. It outlives a change of the configuration.
+/// The health and load of an endpoint, which are kept when the configuration is reloaded.
 #[derive(Debug, Default)]
 pub struct EndpointState {
     pub circuits: Circuits,
     pub health: TargetHealth,
     pub(super) overdue: OverdueAttempts,
     pub conversations: super::CachedConversations,
-    /// The used part of its capacity.
+    /// The number of requests that currently hold a slot of the endpoint's capacity.
     pub(super) slots: std::sync::atomic::AtomicU32,
-    /// The place of the credential with which the next probe starts.
+    /// The index of the credential that the next health check or discovery request tries first.
     pub(super) probe_credential: std::sync::atomic::AtomicUsize,
 }
 
 /// The client of one endpoint. Created by `ClientPool`.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The resolved configuration.
     pub config: EndpointConfig,
-    /// Identifies the address on every node.
+    /// A hash of the base URL, which identifies the endpoint on every node.
     pub id: u64,
-    /// Its health.
+    /// The endpoint's health and load, shared with other revisions of the configuration.
     pub state: Arc<EndpointState>,
     pub(super) client: Arc<Client>,
     base_path: BasePath,
@@ -66,7 +65,7 @@ pub struct Endpoint {
 }
 
 impl EndpointConfig {
-    /// The only address of a provider.
+    /// Returns the default settings for a provider that has only this one endpoint.
     pub fn only(base_url: Uri) -> Self {
         EndpointConfig {
             base_url,
@@ -98,16 +97,16 @@ impl Endpoint {
         }
     }
 
-    /// The same address with the credential of a cloud.
+    /// Makes the endpoint authorize its requests with a cloud's credential.
     pub(super) fn with_cloud(self, cloud: Option<Arc<CloudCredential>>) -> Self {
         Endpoint { cloud, ..self }
     }
 
-    /// Sends one request to `path`, as `send` does. `progress` shows if the request has
-    /// begun to leave, also after the future is dropped.
+    /// Sends one request to `path`, as `send` does. `progress` shows whether the provider may have received
+    /// the request, even after the future is dropped.
     ///
-    /// If `base_url` is ambiguous about the version, a 404 is retried with the
-    /// alternative prefix, until one of them has worked. `prefix` replaces both.
+    /// If it is unclear whether `base_url` needs `/v1`, a 404 is retried with the alternative prefix, until
+    /// one prefix has worked. `prefix` overrides the path of `base_url`.
     pub async fn send_to(
         &self,
         mut request: Request<Full<Bytes>>,
@@ -121,7 +120,7 @@ impl Endpoint {
         *request.uri_mut() = self.below(prefix.unwrap_or(self.base_path.path()), path, query);
         match alternative {
             None => self.dispatch(request, progress).await,
-            // Boxed: only the first requests need this.
+            // The future is boxed, because only requests before the right prefix is learned need it.
             Some(other) => {
                 let again = self.below(other, path, query);
                 Box::pin(self.send_to_either(request, again, progress)).await
@@ -129,7 +128,8 @@ impl Endpoint {
         }
     }
 
-    /// Sends a request, and again to the URI `other` if there is nothing at the first one.
+    /// Sends a request, and resends it to `other` if the first URI is not found. Remembers the prefix that
+    /// works.
     async fn send_to_either(
         &self,
         request: Request<Full<Bytes>>,
@@ -147,7 +147,7 @@ impl Endpoint {
         *again.uri_mut() = other;
         let found = match self.dispatch(again, progress).await {
             Ok(found) if !is_nothing_there(found.status()) => found,
-            // Neither prefix has it, so the 404 is due to the request itself.
+            // Neither prefix has the path, so the 404 is due to the request itself.
             _ => return Ok(response),
         };
         if found.status().is_success() {
@@ -167,10 +167,10 @@ impl Endpoint {
         &self,
         mut request: Request<Full<Bytes>>,
     ) -> BoxFuture<'_, Result<Response<ResponseBody>, SendError>> {
-        // Web application firewalls refuse requests without one.
+        // Web application firewalls refuse requests without a `User-Agent` header.
         let agent = request.headers_mut().entry(header::USER_AGENT);
         agent.or_insert(http::HeaderValue::from_static("tyr"));
-        // Boxed: the futures of its callers are large already.
+        // The future is boxed to keep the callers' futures small.
         Box::pin(async { self.dispatch(request, &SendProgress::default()).await })
     }
 
@@ -195,8 +195,8 @@ impl Endpoint {
         self.client.drain();
     }
 
-    /// Drains the connections that have delivered no response since `since`, when a request began
-    /// that has now timed out. The others work, so a model that hangs does not close them.
+    /// Closes the connections that have delivered no response since `since`, the start of a request that has
+    /// timed out. Connections that work stay open, so one hanging model does not close them.
     pub fn drain_silent_connections(&self, since: Instant) {
         self.client.drain_silent(since.into());
     }
@@ -227,7 +227,7 @@ impl Endpoint {
     }
 }
 
-/// Returns true for the statuses with which servers answer an unknown path.
+/// Returns true for the statuses that servers return for an unknown path.
 fn is_nothing_there(status: StatusCode) -> bool {
     status.is_redirection()
         || matches!(

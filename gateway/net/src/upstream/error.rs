@@ -18,12 +18,11 @@ pub enum UpstreamError {
     /// Requests cannot be sent to `base_url`.
     #[error("base_url '{url}': {reason}")]
     BaseUrl {
-        /// As configured.
+        /// The URL as the configuration has it.
         url: String,
-        /// What is wrong with it.
         reason: &'static str,
     },
-    /// This field of `tls` cannot be read.
+    /// The named field of the provider's `tls` settings contains no valid certificate.
     #[error("`tls.{0}` contains no PEM certificate")]
     Certificate(&'static str),
     /// The key of the client certificate cannot be used.
@@ -49,7 +48,7 @@ pub enum SendError {
     EgressDenied {
         /// The address that was refused.
         address: IpAddr,
-        /// What kind of address it is, and what would allow it.
+        /// The kind of address, and the setting that would allow it, for the error message.
         why: &'static str,
     },
     /// The cloud has issued no credential, or it cannot be used for the request.
@@ -58,11 +57,11 @@ pub enum SendError {
     /// The connection ended before the head of a response.
     #[error("the connection was closed before a response: {}", Causes(.0.as_ref()))]
     Closed(#[source] BoxError),
-    /// A connection from the pool ended at once. The provider had closed it as idle before the request
-    /// arrived, so it cannot have worked on that.
+    /// A pooled connection ended right after the send. The provider had closed it as idle, so it cannot have
+    /// processed the request.
     #[error("an idle connection was closed before a response: {}", Causes(.0.as_ref()))]
     Stale(#[source] BoxError),
-    /// The provider's response is not HTTP, or not that of an API.
+    /// The provider's response is not valid HTTP, or does not come from an API.
     #[error("the response is not valid: {}", Causes(.0.as_ref()))]
     Protocol(#[source] BoxError),
 }
@@ -150,7 +149,7 @@ impl ConnectError {
         }
     }
 
-    /// Chooses between the failures of two addresses. That of TLS or a proxy explains more than that of
+    /// Picks the more informative failure of two addresses. A TLS or proxy error is preferred to an error of
     /// the operating system, which may only lack a route for IPv6.
     pub(super) fn or_later(self, later: Self) -> Self {
         match &self {
@@ -160,7 +159,7 @@ impl ConnectError {
     }
 }
 
-/// The first cause of type `T` in the chain.
+/// Returns the first error of type `T` in the chain of causes, starting with `error` itself.
 pub(super) fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
     causes(error).find_map(|cause| cause.downcast_ref())
 }
@@ -192,7 +191,7 @@ impl fmt::Display for Causes<'_> {
         let mut all = self.0.to_string();
         for cause in causes(self.0).skip(1) {
             let text = cause.to_string();
-            // Some errors include their cause.
+            // Skip a cause whose text the outer error has already included.
             if !all.ends_with(&text) {
                 all = format!("{all}: {text}");
             }

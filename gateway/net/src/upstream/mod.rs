@@ -61,41 +61,39 @@ pub use send_progress::SendProgress;
 pub struct UpstreamConfig {
     /// The provider's name, for logs and metrics.
     pub name: Arc<str>,
-    /// The API that it implements.
+    /// The protocol of the provider's API.
     pub dialect: policy::Dialect,
-    /// Its addresses; at least one.
+    /// The provider's endpoints. There is at least one.
     pub endpoints: Vec<EndpointConfig>,
-    /// Regular checks of its endpoints.
+    /// The active health check of the provider's endpoints, if one is configured.
     pub health_check: Option<HealthCheckConfig>,
-    /// The header that identifies a conversation; `None` = conversations do not stay
-    /// with an endpoint.
+    /// The request header that pins a conversation to one endpoint. `None` turns session affinity off.
     pub session_header: Option<HeaderName>,
-    /// Which addresses its connections may have.
+    /// The IP addresses that connections to the provider may use.
     pub egress: EgressRule,
-    /// Its keys, in the order of the credentials in `policy::Provider`. With `auth`, the
-    /// placeholder of the credential that the cloud issues.
+    /// The provider's API keys, in the order of the credentials in `policy::Provider`. With `auth`, this has
+    /// only the placeholder for the cloud's credential.
     pub credentials: Vec<Secret>,
-    /// How it signs in to its cloud; `None`: it has keys.
+    /// How Tyr signs in to the provider's cloud, or `None` if the provider uses API keys.
     pub auth: Option<CloudAuth>,
-    /// Its vendor, if its address or its name shows it.
+    /// The provider's vendor, if the provider's address or name identifies it.
     pub vendor: Option<&'static Vendor>,
     /// The vendor that `providers[].profile` names.
     pub profile: Option<&'static Vendor>,
-    /// True if it is known to be a vendor's service, and not a server of the operator.
+    /// True if the provider is known to be a vendor's hosted service, and not the operator's own server.
     pub is_hosted: bool,
-    /// True if it is no vendor's service and may have a private address.
+    /// True if the provider is not a known vendor's service, and may have a private address.
     pub is_self_hosted: bool,
-    /// The program behind it, if that is known.
+    /// The model server program that the provider runs, such as Ollama, if known.
     pub server: Option<&'static gateway_protocol::vendor::ModelServer>,
-    /// True if its models depend on what that program reports.
+    /// True if the provider's models are discovered from its server's model list.
     pub discovers_models: bool,
     /// How requests wait while all endpoints are at their capacity.
     pub queue: Option<policy::LimitQueue>,
-    /// Timeouts of an attempt.
     pub timeouts: Timeouts,
-    /// Further attempts after a failure.
+    /// How often and when a failed attempt is retried at this provider.
     pub retries: Retries,
-    /// Whether it serves OpenAI's Responses API.
+    /// Whether the provider serves OpenAI's Responses API.
     pub responses_api: ResponsesApi,
     /// Requests usage in streams if the client did not.
     pub usage_in_stream: bool,
@@ -105,38 +103,38 @@ pub struct UpstreamConfig {
     pub pass_client_credential: bool,
     /// Forwards the headers that identify the end user.
     pub forward_identity_headers: bool,
-    /// Headers of the client that it gets besides the usual ones.
+    /// The client's headers that are forwarded to the provider in addition to the default list.
     pub forward_headers: Vec<HeaderName>,
     /// The ids of the vector stores that all keys may search, or `*`.
     pub shared_vector_stores: Vec<String>,
-    /// Added to every request.
+    /// Configured headers that are added to every request to the provider.
     pub headers: Vec<(HeaderName, Secret)>,
     /// Additional CAs, and a client certificate.
     pub tls: ClientTls,
-    /// The outbound proxy.
+    /// Which outbound proxy, if any, the provider's connections use.
     pub proxy: ProxyChoice,
-    /// HTTP version to use.
+    /// Whether connections to the provider use HTTP/2.
     pub http2: Http2,
 }
 
 /// Timeouts of one attempt. The caller applies all except `connect` and `dead_connection`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// DNS, TCP and TLS together.
+    /// The time allowed for DNS, TCP and TLS together.
     pub connect: Duration,
     /// A connection whose peer has vanished fails within this time.
     pub dead_connection: Duration,
-    /// From the start of the request to the head of the response.
+    /// The time allowed from the start of the request to the head of the response.
     pub first_byte: ResponseTimeout,
     /// Replaces `first_byte` while another provider could take over.
     pub first_byte_with_fallback: ResponseTimeout,
     /// Maximum time between two parts of a response.
     pub idle: Duration,
-    /// The whole request.
+    /// The time allowed for the whole request, including its response.
     pub total: ResponseTimeout,
-    /// True if `total` starts again with each choice, as its default does.
+    /// True if the `total` timeout restarts with each fallback model, as the default timeout does.
     pub is_total_per_choice: bool,
-    /// A stream whose output begins more slowly is given up for another choice.
+    /// A stream that starts with fewer tokens per second is abandoned for a fallback.
     pub min_tokens_per_second: Option<NonZeroU32>,
 }
 
@@ -148,9 +146,9 @@ impl Timeouts {
 /// A timeout for each kind of response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseTimeout {
-    /// For a stream, whose head arrives before the output is generated.
+    /// The timeout for a stream, whose head arrives before the output is generated.
     pub stream: Duration,
-    /// For any other response, whose head arrives after the output is generated.
+    /// The timeout for a response that is not streamed, whose head arrives after the output is generated.
     pub unary: Duration,
 }
 
@@ -158,7 +156,7 @@ impl ResponseTimeout {
     /// No limit: longer than any process runs, but small enough to add to a time.
     pub const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-    /// The same timeout for both.
+    /// Uses the same timeout for streams and for complete responses.
     pub const fn both(length: Duration) -> Self {
         ResponseTimeout {
             stream: length,
@@ -175,22 +173,22 @@ impl ResponseTimeout {
 /// Further attempts at the same provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retries {
-    /// Attempts after the first.
+    /// The maximum number of attempts after the first attempt.
     pub max: u32,
-    /// First delay.
+    /// The delay before the first retry.
     pub backoff_min: Duration,
-    /// Longest delay.
+    /// The longest delay between two attempts.
     pub backoff_max: Duration,
-    /// What follows a failed attempt.
+    /// The rules that decide whether a failed attempt is retried or fails over.
     pub policy: RetryPolicy,
-    /// `None` if only `max` bounds them.
+    /// The provider's retry budget, or `None` if only `max` limits retries.
     pub budget: Option<RetryBudgetConfig>,
 }
 
 /// The HTTP version for a provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Http2 {
-    /// Negotiated by TLS; HTTP/1.1 without TLS.
+    /// TLS negotiates the HTTP version. Connections without TLS use HTTP/1.1.
     Auto,
     /// HTTP/2 without negotiation.
     PriorKnowledge,
@@ -201,31 +199,30 @@ pub enum Http2 {
 /// The client of one provider. Created by `ClientPool::upstream`.
 #[derive(Clone, Debug)]
 pub struct Upstream {
-    /// The resolved configuration.
     pub config: UpstreamConfig,
-    /// Its addresses; at least one.
+    /// The clients of the provider's endpoints. There is at least one.
     pub endpoints: Arc<[Endpoint]>,
-    /// A number for each credential, which changes with its secret.
+    /// An id for each credential, derived from its secret, so that a replaced key gets a new id.
     pub credential_ids: Vec<u64>,
     /// The health of each credential.
     pub credentials: Vec<Arc<TargetHealth>>,
     pub retry_budget: Arc<RetryBudget>,
-    /// The latency that is expected of it.
+    /// The usual latency of each of the provider's models, to which endpoints and credentials are compared.
     latency: Arc<ExpectedLatency>,
-    /// Regular checks of its endpoints, if they are configured.
+    /// The active health checks of the provider's endpoints, if they are configured.
     checks: Option<Arc<HealthChecks>>,
-    /// The credential that a cloud issues, if it has no keys.
+    /// The credential that a cloud issues, for a provider with `auth` instead of API keys.
     pub cloud: Option<Arc<CloudCredential>>,
 }
 
 impl UpstreamConfig {
-    /// How long requests avoid it at most after failures. The operator's own server is tried again
-    /// soon, because its requests would otherwise leave the premises.
+    /// Returns the longest cooldown after repeated failures. A self-hosted server is retried sooner, because
+    /// its requests would otherwise go to an external fallback.
     pub fn longest_pause(&self) -> Duration {
         Duration::from_secs(if self.is_self_hosted { 3 } else { 30 })
     }
 
-    /// What selects its rules in `vendors.yaml`.
+    /// Returns the facts that select the provider's rules in `vendors.yaml`.
     pub fn facts(&self) -> ProviderFacts<'_> {
         let hosts = self.endpoints.iter().map(|it| it.base_url.host());
         ProviderFacts {
@@ -272,7 +269,7 @@ impl Upstream {
         }
     }
 
-    /// Returns true for Vertex AI. Behind a proxy, its name or its path shows that.
+    /// Returns true if the provider is Vertex AI. Behind a proxy, the provider's name or URL path shows that.
     pub fn is_vertex(&self) -> bool {
         let mut paths = self.endpoints.iter().map(|it| it.config.base_url.path());
         self.config.vendor.is_some_and(|it| it.has_tier_header)
@@ -280,7 +277,7 @@ impl Upstream {
             || paths.any(|path| path.contains("/locations/") || path.contains("/publishers/"))
     }
 
-    /// The texts of its credentials, which must not be shown.
+    /// Returns the provider's keys, header values and cloud tokens, for masking in logs and error messages.
     pub fn secrets(&self) -> Vec<Secret> {
         let issued = self.cloud.iter().flat_map(|cloud| cloud.secrets());
         self.config
@@ -292,14 +289,14 @@ impl Upstream {
             .collect()
     }
 
-    /// The provider has refused our credential. If a cloud issued it, another one is fetched.
+    /// Records that the provider has refused Tyr's credential. A cloud's credential is then fetched again.
     pub fn note_refused_credential(&self) {
         if let Some(cloud) = &self.cloud {
             cloud.note_refused();
         }
     }
 
-    /// The checks of its endpoints, if they are due. `now`: a monotonic time.
+    /// Returns the provider's health checks if they are due at `now`, a time on the monotonic clock.
     pub fn due_checks(&self, now: Duration) -> Option<Arc<HealthChecks>> {
         let checks = self.checks.as_ref()?;
         checks.take_due(now).then(|| Arc::clone(checks))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use http::Uri;
 use http::uri::PathAndQuery;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Dialect;
 
 use super::client::{Client, ClientKey, ClientTls};
@@ -28,10 +28,10 @@ use crate::clock::{self, NodeClock};
 /// The states of endpoints, by the provider's name and the base URL.
 type EndpointStates = HashMap<(Arc<str>, Uri), Arc<EndpointState>>;
 
-/// The health of credentials, by the provider's name and the number of the secret.
+/// The health of credentials, by the provider's name and the id of the secret.
 type CredentialStates = HashMap<(Arc<str>, u64), Arc<TargetHealth>>;
 
-/// The credentials that clouds issue, by the provider's name and the number of the placeholder.
+/// The credentials that clouds issue, by the provider's name and the id of the placeholder.
 type CloudCredentials = HashMap<(Arc<str>, u64), Arc<CloudCredential>>;
 
 /// The clients in use, by origin and connection settings.
@@ -46,7 +46,6 @@ pub struct ClientPool {
 }
 
 impl ClientPool {
-    /// An empty pool.
     pub fn new() -> Self {
         Self::default()
     }
@@ -87,8 +86,8 @@ impl ClientPool {
         Ok(upstream)
     }
 
-    /// Returns the credential of a provider that signs in to a cloud. The known one is kept if
-    /// its settings are the same.
+    /// Returns the credential of a provider that signs in to a cloud. An existing credential is reused if the
+    /// provider's `auth` settings are unchanged.
     fn cloud_credential(&self, config: &UpstreamConfig) -> Option<Arc<CloudCredential>> {
         let auth = config.auth.as_ref()?;
         let mut known = self.cloud_credentials.lock();
@@ -133,7 +132,7 @@ impl ClientPool {
     }
 
     fn client(&self, key: ClientKey) -> Result<Arc<Client>, UpstreamError> {
-        Ok(match self.lock().entry(key.clone()) {
+        Ok(match self.clients.lock().entry(key.clone()) {
             Entry::Occupied(known) => Arc::clone(known.get()),
             Entry::Vacant(free) => Arc::clone(free.insert(Client::new(key)?)),
         })
@@ -154,7 +153,7 @@ impl ClientPool {
         self.server(uri, egress, connect_timeout, ClientTls::default())
     }
 
-    /// The same for a server with TLS settings of its own.
+    /// Returns a client for the origin of `uri`, with the given egress rule and TLS settings.
     ///
     /// # Errors
     /// The URL or the certificates cannot be used.
@@ -184,10 +183,10 @@ impl ClientPool {
         ))
     }
 
-    /// Drops the clients that no upstream in `live` uses, and what is known of endpoints
-    /// and credentials that nobody uses. Requests in flight keep theirs until they end.
+    /// Drops the clients that no upstream in `live` uses, and the state of unused endpoints and credentials.
+    /// Requests in flight keep their clients until they end.
     pub fn retain(&self, live: &[Arc<Upstream>]) {
-        self.lock().retain(|key, _| {
+        self.clients.lock().retain(|key, _| {
             let mut endpoints = live.iter().flat_map(|upstream| upstream.endpoints.iter());
             endpoints.any(|endpoint| endpoint.client.key() == key)
         });
@@ -205,17 +204,8 @@ impl ClientPool {
             .retain(|_, credential| Arc::strong_count(credential) > 1);
     }
 
-    /// Number of clients in the pool.
-    pub fn len(&self) -> usize {
-        self.lock().len()
-    }
-
-    /// Returns true if the pool has no client.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ClientKey, Arc<Client>>> {
-        self.clients.lock()
+    #[cfg(test)]
+    pub(super) fn client_count(&self) -> usize {
+        self.clients.lock().len()
     }
 }

@@ -15,8 +15,8 @@ use super::request::own_headers;
 use super::{Endpoint, ResponseBody, Secret, SendError, SendProgress, Upstream};
 
 impl Upstream {
-    /// Gets `path` from one of its endpoints. `prefix` replaces the path of the base URL. The caller
-    /// applies a timeout.
+    /// Sends `GET path` to an endpoint, and tries the next credential after a refusal. `prefix` replaces the
+    /// path of the base URL. The caller applies a timeout.
     pub async fn probe(
         &self,
         endpoint: &Endpoint,
@@ -38,7 +38,8 @@ impl Upstream {
                 return result;
             }
             place += 1;
-            // Stored at once, so that a probe that times out does not start over.
+            // Store the index at once, so that the next probe skips the refused credential even after a
+            // timeout.
             next_credential.store(place, Ordering::Relaxed);
         }
     }
@@ -69,7 +70,7 @@ impl Upstream {
             .await
     }
 
-    /// Makes one attempt of a probe.
+    /// Sends one probe request with the given credential.
     pub(super) async fn probe_with(
         &self,
         credential: Option<&Secret>,
@@ -87,7 +88,7 @@ impl Upstream {
     }
 }
 
-/// Returns true if another credential may get another result.
+/// Returns true if the probe may have failed because of its credential, so another is worth trying.
 pub(super) fn is_refusal(result: &Result<Response<ResponseBody>, SendError>) -> bool {
     match result {
         // Google and xAI refuse a key with 400.

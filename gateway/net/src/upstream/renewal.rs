@@ -1,4 +1,9 @@
 //! Decides when a credential or a token is fetched again.
+//!
+//! A credential is renewed shortly before it expires, and a failed fetch is retried with backoff and jitter.
+//! Only one fetch runs at a time.
+//!
+//! For example, a token that lasts 60 minutes is renewed after 50, and a token that lasts 4 minutes after 3.
 
 use std::time::{Duration, Instant};
 
@@ -12,21 +17,21 @@ const RENEWAL_LEAD: Duration = Duration::from_secs(600);
 const REREAD_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Shortest and longest pause after a failure.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
-/// Shortest time between two fetches, whatever the credential says.
+/// The minimum time from a successful fetch to the next scheduled fetch, however short the lifetime.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// A failure that goes on is reported again after this time.
 const WARN_EVERY: Duration = Duration::from_secs(300);
 
-/// Reads a time in the response with a token. Entra ID writes some as text.
+/// Reads a number of seconds in a token response. Microsoft Entra ID writes some of them as strings.
 pub fn token_seconds(value: &Value) -> Option<f64> {
     let seconds = value.as_f64().or_else(|| value.as_str()?.parse().ok());
     seconds.filter(|seconds| *seconds >= 0.0)
 }
 
-/// When a credential is fetched, and how it went.
+/// The schedule for fetching one credential, with its count of consecutive failures.
 #[derive(Debug)]
 pub struct Renewal {
-    /// `None` while a fetch runs.
+    /// When the next fetch is due, or `None` while a fetch runs.
     due: Option<Instant>,
     began: Option<Instant>,
     failures: u32,
@@ -34,7 +39,7 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// The first fetch is due at once.
+    /// Creates a schedule whose first fetch is due at once.
     pub fn starting(now: Instant) -> Self {
         Renewal {
             due: Some(now),
@@ -44,8 +49,8 @@ impl Renewal {
         }
     }
 
-    /// Returns true if a fetch should begin, which the caller then does. `is_wanted`: there is
-    /// reason to expect another credential. It counts only `pause` after the last fetch.
+    /// Returns true if the caller must begin a fetch. `is_wanted` can request a fetch before it is due, but
+    /// no sooner than `pause` after the last fetch began.
     pub fn take_due(
         &mut self,
         now: Instant,
@@ -66,7 +71,7 @@ impl Renewal {
         self.due.is_none_or(|due| due <= now)
     }
 
-    /// `lifetime`: how long the credential is valid from `now` on.
+    /// Schedules the next fetch after a success. `lifetime` is how long the credential is valid from `now`.
     pub fn succeeded(&mut self, now: Instant, lifetime: Option<Duration>) {
         let wait = lifetime.map_or(REREAD_INTERVAL, |lifetime| {
             lifetime - RENEWAL_LEAD.min(lifetime / 4)
@@ -75,10 +80,10 @@ impl Renewal {
         (self.failures, self.warned) = (0, None);
     }
 
-    /// Returns true if the failure should be reported.
+    /// Schedules a retry after a failed fetch. Returns true if the failure should be logged.
     pub fn failed(&mut self, now: Instant) -> bool {
         let pause = BACKOFF.after(self.failures);
-        // Nodes that failed together do not ask together.
+        // Jitter keeps nodes that failed together from retrying at the same moment.
         let jitter = rand::rng().random_range(0.75..=1.0);
         self.due = Some(now + pause.mul_f64(jitter));
         self.failures = self.failures.saturating_add(1);

@@ -8,22 +8,22 @@ use parking_lot::Mutex;
 
 use super::client::Address;
 
-/// Outlives the future of an attempt, so it can be read after a timeout. Attempts that share one
-/// take different addresses.
+/// The addresses that the attempts of a request have used. It outlives an attempt's future, so it can be read
+/// after a timeout. Retries that share it prefer addresses that have not failed.
 #[derive(Debug, Default)]
 pub struct SendProgress {
     /// The address whose connection has accepted the current attempt.
     current: Mutex<Option<Arc<Address>>>,
     failed: Mutex<Vec<SocketAddr>>,
     read_delay: Mutex<Option<Duration>>,
-    /// The one address that the request is for.
+    /// If set, the request may use only this IP address and port.
     pub(super) only: Option<SocketAddr>,
-    /// The model that its failures count for, as the provider names it.
+    /// The provider's name of the model that the request's failures are charged to.
     pub(super) model: Option<Arc<str>>,
 }
 
 impl SendProgress {
-    /// For a request whose failures must not affect other models.
+    /// Creates the progress of a request whose failures count only for `model`.
     pub fn for_model(model: Arc<str>) -> Self {
         SendProgress {
             model: Some(model),
@@ -43,8 +43,8 @@ impl SendProgress {
         self.current.lock().is_some()
     }
 
-    /// Counts the current attempt as a failure of its model at its address. The client does so itself
-    /// for a lost connection or a status from 500.
+    /// Counts the current attempt as a failure of its model at its address. The HTTP client calls this itself
+    /// after a lost connection or a 5xx status.
     pub fn note_failure(&self) {
         if let Some(address) = &*self.current.lock() {
             address.record_failure(self);
@@ -52,7 +52,7 @@ impl SendProgress {
         }
     }
 
-    /// Returns how long the head of the latest response has waited for this node, if noticeably.
+    /// Returns how long the latest response's head waited in the kernel before this node read it, if at all.
     pub fn read_delay(&self) -> Option<Duration> {
         *self.read_delay.lock()
     }

@@ -224,7 +224,7 @@ fn base_urls_that_cannot_be_sent_to_are_refused() {
         pool.upstream(without_ca),
         Err(UpstreamError::Certificate("ca"))
     ));
-    assert!(pool.is_empty());
+    assert_eq!(pool.client_count(), 0);
 }
 
 #[tokio::test]
@@ -412,7 +412,7 @@ async fn a_drained_answer_returns_its_connection_to_the_pool() {
     reloaded.retries.max = 7;
     reloaded.credentials.clear();
     let reloaded = Arc::new(pool.upstream(reloaded).unwrap());
-    assert_eq!(pool.len(), 1);
+    assert_eq!(pool.client_count(), 1);
     let response = endpoint(&reloaded)
         .send(post(&endpoint(&reloaded), "{}"))
         .await
@@ -424,9 +424,9 @@ async fn a_drained_answer_returns_its_connection_to_the_pool() {
     let mut other = config(&format!("http://{address}"));
     other.egress = EgressRule::PublicOnly;
     pool.upstream(other).unwrap();
-    assert_eq!(pool.len(), 2);
+    assert_eq!(pool.client_count(), 2);
     pool.retain(&[reloaded]);
-    assert_eq!(pool.len(), 1);
+    assert_eq!(pool.client_count(), 1);
 }
 
 /// An authority and a server certificate of it for `localhost`.

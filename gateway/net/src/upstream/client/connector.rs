@@ -114,7 +114,7 @@ impl Connector {
     /// Repeats the lookup, and probes unreachable addresses so that no request has to.
     pub(super) async fn check_addresses(&self) {
         if let Err(error) = self.addresses.refresh(LOOKUP_AGE_IN_USE).await {
-            tracing::debug!(%error, "a name keeps its known addresses");
+            tracing::debug!(%error, "DNS lookup failed; the known addresses stay in use");
         }
         let backends = self.addresses.backends();
         let addresses = backends.iter().filter_map(Address::of);

@@ -21,23 +21,24 @@ use super::connector::Io;
 use super::socket::{Cork, WeakSocket};
 use crate::upstream::SendError;
 
-/// Maximum buffer of a connection; also limits the head of a response.
+/// The maximum buffer of a connection in bytes, which also limits the head of a response.
 const BUFFER_MAX: usize = 64 * 1024;
 
 type Driver = Pin<Box<dyn Future<Output = hyper::Result<()>> + Send + Sync>>;
 
 pub(super) struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// `None` once the connection has ended.
+    /// Hyper's future that performs the connection's I/O, or `None` once the connection has ended.
     driver: Option<Driver>,
     pub(super) socket: WeakSocket,
     forwarder: Option<OutboundProxy>,
-    /// An intermediary may disagree about where the last response ended.
+    /// True after a response with both `Content-Length` and `Transfer-Encoding`. The connection is not
+    /// reused, because an intermediary may disagree about where that response ended.
     is_ambiguous: bool,
 }
 
 impl Http1Connection {
-    /// `forwarder` is the proxy at the other end, if that is not the server itself.
+    /// Starts HTTP/1.1 on `io`. `forwarder` is set if `io` leads to a forward proxy instead of the server.
     pub(super) async fn new(
         io: Box<dyn Io>,
         cork: Cork,
@@ -61,7 +62,7 @@ impl Http1Connection {
         })
     }
 
-    /// Returns true if it is idle, and the server has neither closed it nor sent anything.
+    /// Returns true if the connection is idle, and the server has neither closed it nor sent anything.
     pub(super) fn is_reusable(&mut self) -> bool {
         self.drive(&mut Context::from_waker(Waker::noop()));
         !self.is_ambiguous && self.sender.is_ready()
@@ -91,21 +92,22 @@ impl Http1Connection {
         let mut response = poll_fn(|cx| self.poll_with(cx, |cx| head.as_mut().poll(cx))).await?;
         let status = response.status();
         if status == StatusCode::SWITCHING_PROTOCOLS {
-            // It hands the socket over, and ends.
+            // After an upgrade, the driver only hands the socket over and then ends, so it can run as a task.
             self.driver.take().map(tokio::spawn);
         } else if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED && self.forwarder.is_some() {
             return Err(SendError::Connect(
                 format!("the proxy returned {status}").into(),
             ));
         }
-        // A length beside chunks is wrong, and must not be passed on (RFC 9112, section 6.3).
+        // A `Content-Length` beside `Transfer-Encoding` must not be forwarded (RFC 9112, section 6.3).
         let headers = response.headers_mut();
         self.is_ambiguous =
             headers.contains_key(TRANSFER_ENCODING) && headers.remove(CONTENT_LENGTH).is_some();
         Ok(response)
     }
 
-    /// Polls something that only this connection can complete, so only the connection needs a waker.
+    /// Drives the connection and calls `poll`, which must depend only on this connection. Only the connection
+    /// registers the task's waker.
     pub(super) fn poll_with<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -117,7 +119,7 @@ impl Http1Connection {
         }
         self.drive(cx);
         let output = poll(&mut quiet);
-        // Without budget, Tokio's channels are pending even if they have a value.
+        // Once the task's cooperative budget is spent, Tokio's channels are pending even with a value.
         if output.is_pending() && !tokio::task::coop::has_budget_remaining() {
             cx.waker().wake_by_ref();
         }
@@ -125,7 +127,7 @@ impl Http1Connection {
     }
 
     fn drive(&mut self, cx: &mut Context<'_>) {
-        // Hyper passes an error on to the response or its body.
+        // The driver's error can be dropped, because Hyper also reports it through the response or its body.
         self.driver
             .take_if(|driver| driver.as_mut().poll(cx).is_ready());
     }

@@ -12,6 +12,9 @@
 //! | streams reset for a protocol error | the limit is off |
 //! | streams reset before they are accepted | none exist, because server push is off |
 //! | stream identifiers | `poll_ready` fails after the last one, which retires the connection |
+//!
+//! Each connection is also pinged when it is silent. With a detection time of 30 s, a ping follows 10 to 20 s
+//! of silence, and the connection closes if nothing arrives for 10 s more.
 
 use std::future::poll_fn;
 use std::io;
@@ -35,14 +38,15 @@ use super::connector::Io;
 use super::frame_filter::{FrameFilter, ReadSignals, SMALL_FRAME_BUDGET};
 use super::socket::{Cork, WeakSocket};
 
-/// Most concurrent requests on a connection, unless the server allows fewer.
+/// The maximum concurrent requests on a connection, unless the server allows fewer.
 pub(super) const STREAMS_MAX: usize = 64;
 /// Cancellations after which a connection takes no further requests. Servers defend against rapid
 /// resets by closing the connection, with the streams of all other users; Netty does so at 200.
 const CANCELLATIONS_MAX: usize = 100;
-/// Most unread bytes of one response. No more arrive in one round trip.
+/// The flow control window of a stream: the maximum unread bytes of one response, per round trip.
 const STREAM_WINDOW: u32 = 512 * 1024;
-/// It covers all streams, so that clients that do not read cannot block the responses of others.
+/// The flow control window of a connection. It exceeds the sum of all stream windows, so that clients that do
+/// not read cannot block other clients' responses.
 const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
 const HEAD_MAX: u32 = 64 * 1024;
 
@@ -54,7 +58,7 @@ static HTTP1_ONLY: [HeaderName; 4] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// It closes when it has been dropped and its streams have ended.
+/// A shared HTTP/2 connection, which closes once this handle is dropped and its streams have ended.
 pub(super) struct Http2Connection {
     sender: SendRequest<Bytes>,
     activity: Arc<Activity>,
@@ -77,8 +81,8 @@ pub(super) struct Http2Stream {
 }
 
 impl Http2Connection {
-    /// `expected_limit` is the stream limit of earlier connections. With zero, this waits for the
-    /// server's settings, because a server refuses or queues the streams above its limit.
+    /// Starts HTTP/2 on `io`. `expected_limit` is the stream limit of earlier connections. If it is zero,
+    /// this waits for the server's settings, because a server refuses or queues streams above its limit.
     pub(super) async fn new(
         io: Box<dyn Io>,
         cork: Cork,
@@ -94,7 +98,7 @@ impl Http2Connection {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .data_frame_budget(SMALL_FRAME_BUDGET)
             .max_header_list_size(HEAD_MAX)
-            // Events that were on their way at a cancellation are no errors.
+            // Remember cancelled streams, so that frames still in flight for them are not protocol errors.
             .max_concurrent_reset_streams(CANCELLATIONS_MAX + STREAMS_MAX)
             .max_local_error_reset_streams(None)
             .handshake(io);
@@ -114,10 +118,10 @@ impl Http2Connection {
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                // The streams report its error.
+                // The connection's error can be dropped, because each of its streams reports it.
                 _ = poll_fn(drive) => {}
                 () = until_silent(pings, &reads.has_read, detection_time) => {
-                    tracing::warn!("an upstream HTTP/2 connection does not respond to pings");
+                    tracing::warn!("an upstream HTTP/2 connection does not respond to pings and is closed");
                 }
             }
         });
@@ -133,7 +137,7 @@ impl Http2Connection {
         })
     }
 
-    /// When the head of its last response arrived, or else when it was opened.
+    /// Returns when the connection last received a response head, or else when it was opened.
     pub(super) fn responded_at(&self) -> Instant {
         *self.activity.responded_at.lock()
     }
@@ -142,7 +146,7 @@ impl Http2Connection {
         self.activity.streams.load(Relaxed) < stream_limit(&self.sender)
     }
 
-    /// Returns false after an error, a `GOAWAY` or too many cancellations, or if it is retired.
+    /// Returns false after an error, a `GOAWAY`, too many cancellations or too many small frames.
     pub(super) fn is_reusable(&mut self) -> bool {
         let state = self
             .sender
@@ -164,7 +168,7 @@ impl Http2Connection {
 }
 
 impl Http2Stream {
-    /// The stream limit of its connection.
+    /// Returns how many concurrent streams this stream's connection allows.
     pub(super) fn limit(&self) -> usize {
         stream_limit(&self.sender)
     }
@@ -191,8 +195,8 @@ impl Http2Stream {
         let (response, upload) = self.sender.send_request(head, body.is_none())?;
         let upload = self.upload.insert(upload);
         if let Some(body) = body {
-            // The body is in memory anyway, so it need not wait for the window. If the stream has
-            // ended already, the response says why.
+            // The body is in memory anyway, so it is queued whole without waiting for the flow control
+            // window. If the stream has already ended, the response reports the error.
             let _ = upload.send_data(body, true);
         }
         Ok(response)
@@ -203,7 +207,7 @@ impl Drop for Http2Stream {
     fn drop(&mut self) {
         self.activity.streams.fetch_sub(1, Relaxed);
         if let Some(upload) = &mut self.upload {
-            // It also ends the upload after an early response. A closed stream sends nothing.
+            // The reset also stops an upload after an early response. On a closed stream it sends nothing.
             upload.send_reset(Reason::CANCEL);
             self.activity
                 .cancellations
@@ -216,14 +220,14 @@ fn stream_limit(sender: &SendRequest<Bytes>) -> usize {
     sender.current_max_send_streams().min(STREAMS_MAX)
 }
 
-/// Returns when the server sends nothing, not even the response to a ping. Any byte counts, because
-/// a ping may wait behind an upload.
+/// Returns once the server has gone silent and ignores a ping. Any received byte counts as a sign of life,
+/// because a ping may be queued behind an upload.
 async fn until_silent(
     mut pings: Option<PingPong>,
     has_read: &AtomicBool,
     detection_time: Duration,
 ) {
-    // Noticing the silence takes up to two intervals, and the ping gets the third.
+    // Detecting silence takes up to two intervals, and the ping has one more to be answered.
     let interval = detection_time / 3;
     loop {
         sleep(interval).await;

@@ -2,6 +2,11 @@
 //!
 //! As in Envoy, each worker thread has connections of its own, so a request never waits for another
 //! thread. All threads share the addresses and their health.
+//!
+//! A request reuses a pooled connection if it can. Otherwise it leads a handshake, or waits for a running
+//! handshake that has room for it. So a burst of 100 requests on one thread opens 2 HTTP/2 connections of up
+//! to 64 streams, or 100 HTTP/1.1 connections. This client resends a request only if the server guarantees
+//! that it was not processed.
 
 mod addresses;
 mod body;
@@ -47,15 +52,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::error::ConnectError;
 use super::{SendError, SendProgress, UpstreamError};
 
-/// Least time between two drains, so that a provider that fails often does not cause a handshake for
-/// each request.
+/// The minimum time between two closings of all idle connections, so that a provider that fails often does
+/// not cause a handshake for each request.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a request is sent again that a server has refused unprocessed.
+/// The maximum number of resends of a request that an HTTP/2 server has refused without processing it.
 const RESENDS_MAX: u32 = 6;
-/// A connection that was closed before a request arrived shows that within a round trip.
+/// A reused connection that closes this soon after a send had been closed before the request arrived.
 const STALE_WITHIN: Duration = Duration::from_millis(500);
-/// Larger requests have connections of their own. Others would wait behind them in the socket.
+/// Requests with a larger body use separate connections, so that small requests do not queue behind them.
 const BULK_BYTES: u64 = 1024 * 1024;
 
 /// The connections to one origin.
@@ -63,7 +68,7 @@ pub(super) struct Client {
     pub(super) connector: Connector,
     host: HeaderValue,
     pools: papaya::HashMap<PoolKey, SharedPool>,
-    /// How many concurrent requests the last connection took; 0 before the first one.
+    /// How many concurrent requests the latest connection allowed, or 0 while that is unknown.
     capacity: AtomicUsize,
     drained_at: Mutex<Option<Instant>>,
 }
@@ -75,7 +80,7 @@ struct PoolKey {
 }
 
 impl Client {
-    /// Opens no connection.
+    /// Creates a client that uses the system's resolver. Connections are opened by the first request.
     pub(super) fn new(key: ClientKey) -> Result<Arc<Self>, UpstreamError> {
         Self::with_resolver(key.clone(), Arc::new(SystemResolver(key)))
     }
@@ -97,7 +102,7 @@ impl Client {
         &self.connector.key
     }
 
-    /// Sends a request, and again while the server states that it has not processed it.
+    /// Sends a request, and resends it while the server guarantees that it has not processed the request.
     pub(super) async fn send(
         self: &Arc<Self>,
         request: &mut Request<Full<Bytes>>,
@@ -163,7 +168,7 @@ impl Client {
             }
             Slot::Http2(mut stream, _) => {
                 let response = stream.send(request.clone())?.await;
-                // The connection has the server's settings by now.
+                // The server's settings have arrived by now, so the stream limit is the real limit.
                 self.capacity.store(stream.limit(), Relaxed);
                 let response = response?;
                 stream.note_response();
@@ -180,8 +185,8 @@ impl Client {
             .take(|it| purpose == Purpose::Requests && addresses.is_preferred(it, request))
     }
 
-    /// The future is boxed, because most requests find a connection. That also keeps the crates of the
-    /// callers from compiling TLS and both versions of HTTP again.
+    /// Gets a new or shared connection within the connect timeout. The future is boxed, because most requests
+    /// do not need it, and so that calling crates do not compile TLS and HTTP again.
     fn new_slot<'a>(
         &'a self,
         pool: &'a SharedPool,
@@ -195,7 +200,8 @@ impl Client {
         })
     }
 
-    /// A burst of requests opens only as many connections as it needs.
+    /// Opens a connection, or waits for another request's handshake that has room for this request. A burst
+    /// of requests thus opens only as many connections as it needs.
     async fn connect_or_share(
         &self,
         pool: &SharedPool,
@@ -291,7 +297,7 @@ impl Client {
         }
     }
 
-    /// Calls `is_wanted` only if a drain is allowed now.
+    /// Closes all idle connections if `DRAIN_INTERVAL` has passed and `is_wanted` then returns true.
     fn drain_if(&self, is_wanted: impl FnOnce() -> bool) {
         let mut last = self.drained_at.lock();
         if last.is_none_or(|last| last.elapsed() >= DRAIN_INTERVAL) && is_wanted() {
@@ -303,7 +309,7 @@ impl Client {
     }
 }
 
-/// Runs for as long as the client exists.
+/// Periodically closes a pool's expired connections and checks the addresses, until the client is dropped.
 async fn maintain(client: Weak<Client>, pool: Weak<Mutex<ConnectionPool>>) {
     loop {
         sleep(MAINTENANCE_INTERVAL).await;
@@ -317,7 +323,7 @@ async fn maintain(client: Weak<Client>, pool: Weak<Mutex<ConnectionPool>>) {
     }
 }
 
-/// Replaces whatever the caller says about the length of the body, and returns that length.
+/// Sets `Content-Length` to the body's real length, removes `Transfer-Encoding`, and returns the length.
 fn set_length(request: &mut Request<Full<Bytes>>) -> u64 {
     let length = request.body().size_hint().lower();
     request.headers_mut().remove(TRANSFER_ENCODING);

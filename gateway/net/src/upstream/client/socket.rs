@@ -1,7 +1,10 @@
-//! A TCP socket that makes fewer system calls than its users ask for.
+//! A TCP socket that buffers reads and writes, to save system calls.
 //!
-//! rustls reads 4 KiB at a time, and `h2` flushes after each frame of 16 KiB. For a large prompt, these
-//! calls cost more than the encryption. The buffers here exist only while they hold data.
+//! rustls reads 4 KiB at a time, and `h2` flushes after each frame of 16 KiB. For a large prompt, these calls
+//! cost more than the encryption. So writes are collected while the connection is polled, and sent
+//! afterwards. The buffers exist only while they hold data.
+//!
+//! For example, four frames of 16 KiB leave in one write instead of four.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
@@ -20,16 +23,16 @@ use tokio_util::io::{poll_read_buf, poll_write_buf};
 
 use crate::{clock, socket_wait};
 
-/// Most bytes that are read ahead, and about the most that are held back.
+/// The size of a read-ahead, and the amount of buffered output at which it is sent.
 const BUFFER: usize = 64 * 1024;
 
-/// After so many bytes, an upload lets the other requests of its thread run.
+/// After writing this many bytes in one batch, an upload yields to the other requests of its thread.
 const BATCH_MAX: usize = 2 * BUFFER;
 
 pub(super) struct BufferedSocket {
     reader: OwnedReadHalf,
     unread: BytesMut,
-    /// The last read filled its buffer, so more is likely to be waiting.
+    /// True if the last read filled its buffer, so that more data is probably waiting.
     reads_ahead: bool,
     writer: Arc<Mutex<Writer>>,
 }
@@ -43,7 +46,7 @@ pub(super) struct WeakSocket(Weak<Mutex<Writer>>);
 struct Writer {
     half: OwnedWriteHalf,
     unsent: BytesMut,
-    /// The bytes of the current batch; `None` outside of one.
+    /// The bytes written in the current batch, or `None` while writes are not batched.
     batch: Option<usize>,
 }
 
@@ -73,7 +76,7 @@ impl BufferedSocket {
 }
 
 impl WeakSocket {
-    /// Returns `None` if the socket has been dropped.
+    /// Calls `work` with the TCP stream. Returns `None` if the socket has been dropped.
     pub(super) fn with<T>(&self, work: impl FnOnce(&TcpStream) -> T) -> Option<T> {
         let writer = self.0.upgrade()?;
         Some(work(writer.lock().half.as_ref()))
@@ -91,7 +94,8 @@ impl Cork {
         WeakSocket(Arc::downgrade(&self.0))
     }
 
-    /// Holds back what `work` writes, and then sends it. The task is woken if some is left.
+    /// Buffers everything that `work` writes, and then sends it. If the socket cannot take all of it, the
+    /// task is woken when the socket is writable.
     pub(super) fn batch<T>(
         &self,
         cx: &mut Context<'_>,
@@ -104,7 +108,7 @@ impl Cork {
             // Wakes the task after the runtime has polled its sockets.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
         }
-        // A broken connection also fails the next read, after the responses that have arrived.
+        // A write error is ignored here: the next read fails too, after delivering the responses received.
         let _ = writer.poll_send(cx);
         result
     }
@@ -171,7 +175,7 @@ impl AsyncWrite for BufferedSocket {
     ) -> Poll<io::Result<usize>> {
         let mut writer = self.writer.lock();
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        // Such a write is worth a call of its own, and is not copied.
+        // A large write goes straight to the socket, because copying it would cost more than the system call.
         let is_large = (BUFFER / 2..=BATCH_MAX).contains(&length);
         if writer.batch.is_none() || is_large || writer.unsent.len() >= BUFFER {
             ready!(writer.poll_send(cx))?;
@@ -193,7 +197,7 @@ impl AsyncWrite for BufferedSocket {
                 let before = unsent.len();
                 for part in parts {
                     let room = BATCH_MAX - unsent.len();
-                    // Small requests need no large buffer, and large ones should not grow it in steps.
+                    // Reserve the whole buffer at once for a large part. Small requests keep a small buffer.
                     unsent.reserve(if part.len() > BUFFER / 8 { room } else { 0 });
                     unsent.extend_from_slice(&part[..part.len().min(room)]);
                 }

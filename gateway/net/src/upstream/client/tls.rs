@@ -41,7 +41,8 @@ pub fn trust_cas_in(file: &Path) -> bool {
 }
 
 impl ClientTls {
-    /// Parses the certificates, and checks that the key belongs to the client's.
+    /// Builds the rustls configuration. Fails if a certificate is invalid, or the key does not match the
+    /// client certificate.
     pub fn build(&self) -> Result<ClientConfig, UpstreamError> {
         let mut roots = PRIVATE_ROOTS
             .get()

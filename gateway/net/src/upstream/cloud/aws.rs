@@ -22,48 +22,46 @@ use reqsign_core::{Context, ProvideCredential, Signer};
 use super::{CloudError, Issued, IssuedForm};
 use crate::upstream::Secret;
 
-/// Headers that a signature replaces. Those of a client would contradict it.
+/// Headers that the signature sets. A client's own values are removed, as they would invalidate it.
 const REPLACED: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
 
 /// How a provider signs in to AWS.
 #[derive(Clone, Debug)]
 pub struct AwsAuth {
-    /// The region of STS, and of endpoints whose address does not name theirs.
+    /// The region for STS, and for signing requests to endpoints whose host names no region.
     pub region: String,
-    /// The service's name in signatures; `None`: that of the address.
+    /// The service name in signatures, or `None` to derive it from the endpoint's host.
     pub service: Option<String>,
-    /// Fixed keys; `None`: those that the SDKs would find.
+    /// Static access keys, or `None` to search for credentials as the AWS SDKs do.
     pub keys: Option<AwsKeys>,
-    /// The only profile of the shared files to use.
+    /// The profile of the shared AWS files to use. If set, no other source of credentials is tried.
     pub profile: Option<String>,
-    /// A role to assume with these credentials.
+    /// An IAM role to assume with the credentials that were configured or found.
     pub role: Option<AwsRole>,
 }
 
-/// Fixed keys.
+/// Static AWS access keys from the configuration.
 #[derive(Clone, Debug)]
 pub struct AwsKeys {
-    /// `AWS_ACCESS_KEY_ID`
     pub access_key_id: Secret,
-    /// `AWS_SECRET_ACCESS_KEY`
     pub secret_access_key: Secret,
-    /// `AWS_SESSION_TOKEN`
+    /// Set for temporary credentials, like `AWS_SESSION_TOKEN`.
     pub session_token: Option<Secret>,
 }
 
-/// A role to assume.
+/// An IAM role that Tyr assumes through STS.
 #[derive(Clone, Debug)]
 pub struct AwsRole {
-    /// Its name: `arn:aws:iam::123456789012:role/name`.
+    /// The role's ARN, such as `arn:aws:iam::123456789012:role/name`.
     pub arn: String,
     /// The name of the session in the audit log of AWS.
     pub session_name: String,
-    /// What the role's owner asks for.
+    /// The external id that the role's trust policy requires, if any.
     pub external_id: Option<String>,
 }
 
 impl AwsAuth {
-    /// Fixed keys, if they are used as they are.
+    /// Returns the static keys as the credential, unless they are only used to assume a role.
     pub(super) fn fixed(&self) -> Option<Issued> {
         let keys = self.keys.as_ref().filter(|_| self.role.is_none())?;
         Some(issued(keys.credential()))
@@ -80,8 +78,8 @@ impl AwsAuth {
         };
         match &self.role {
             Some(role) => self.assume(context, source, role).await.map(issued),
-            // While the metadata service cannot renew an instance's credentials, AWS accepts the
-            // expired ones. Its SDKs call this static stability.
+            // AWS accepts an instance's expired credentials while its metadata service cannot renew them. The
+            // AWS SDKs call this static stability.
             None => Ok(Issued {
                 outlives_expiry: is_of_instance,
                 ..issued(source)
@@ -113,8 +111,9 @@ impl AwsAuth {
         assumed.ok_or(CloudError::Missing)
     }
 
-    /// The first credentials in the order of the SDKs. A source that is configured and fails
-    /// ends the search, so that no other identity is used instead. `None` leaves the instance's.
+    /// Returns the first credentials in the search order of the AWS SDKs, or `None` if only the instance's
+    /// metadata service remains. A configured source that fails ends the search, so that no other identity is
+    /// used.
     async fn source(&self, context: &Context) -> Result<Option<Credential>, CloudError> {
         if let Some(keys) = &self.keys {
             return Ok(Some(keys.credential()));
@@ -216,7 +215,7 @@ async fn instance_credential(context: &Context) -> Result<Option<Credential>, Cl
     found.map_err(CloudError::Metadata)
 }
 
-/// AWS requires `host`, which the library adds, and its own headers.
+/// Returns the headers to sign: `content-type` and all `x-amz` headers. The library adds `host`.
 fn signed_headers(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let signed = headers
         .iter()

@@ -1,8 +1,11 @@
-//! Credentials that clouds issue.
+//! Fetches and renews the short-lived credentials of AWS, Azure and Google Cloud.
 //!
-//! They are looked up when a node starts, and renewed in the background well before they expire.
-//! A request waits for a lookup only if there is no valid one, as after a serverless platform has
-//! frozen the process. Nothing is looked up for providers without `auth`.
+//! A credential is looked up when a node starts, and renewed in the background well before it expires. A
+//! request waits for a lookup only if there is no valid credential, as after a serverless platform has frozen
+//! the process. Nothing is looked up for providers without `auth`.
+//!
+//! For example, a token that lasts 60 minutes is renewed after 50. If that fails, requests use the old token
+//! for 10 more minutes while the lookup is retried.
 
 mod aws;
 mod azure;
@@ -44,7 +47,7 @@ const LOOKUP_TIME: Duration = Duration::from_secs(15);
 const REQUEST_WAIT: Duration = Duration::from_secs(5);
 /// Shortest time between two lookups because a file has changed or the credential has expired.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
-/// The same because a provider has refused the credential.
+/// The minimum time between two lookups that are due to a provider refusing the credential.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 /// How a provider signs in to its cloud.
@@ -52,18 +55,15 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 pub struct CloudAuth {
     /// The cloud, and what identifies this gateway there.
     pub method: CloudMethod,
-    /// The variables by which the clouds' own SDKs find credentials.
+    /// The environment variables by which the clouds' own SDKs find credentials.
     pub variables: BTreeMap<String, String>,
 }
 
 /// A cloud, and what identifies this gateway there.
 #[derive(Clone, Debug)]
 pub enum CloudMethod {
-    /// Amazon Web Services.
     Aws(AwsAuth),
-    /// Microsoft Azure.
     Azure(AzureAuth),
-    /// Google Cloud.
     Google(GoogleAuth),
 }
 
@@ -82,9 +82,9 @@ pub struct CloudCredential {
 #[derive(Debug)]
 struct Lookups {
     renewal: Renewal,
-    /// What the last one has read.
+    /// The files that the last lookup has read. A change to one of them triggers a new lookup.
     files: FilesRead,
-    /// The last one has failed, and there was no valid credential when it began.
+    /// True if the last lookup has failed, and there was no valid credential when it began.
     is_in_outage: bool,
 }
 
@@ -92,11 +92,11 @@ struct Lookups {
 #[derive(Debug)]
 struct Issued {
     form: IssuedForm,
-    /// In seconds since 1970; `None` if it does not expire.
+    /// The expiry in seconds since 1970, or `None` if the credential does not expire.
     expires_at: Option<i64>,
-    /// True if the cloud goes on accepting it while it cannot issue another one.
+    /// True if the cloud accepts the expired credential for as long as it cannot issue a new credential.
     outlives_expiry: bool,
-    /// What must not be shown of it.
+    /// The secret parts of the credential, which are masked in logs and error messages.
     secrets: Vec<Secret>,
 }
 
@@ -104,14 +104,15 @@ struct Issued {
 enum IssuedForm {
     /// Keys that sign requests.
     Aws(Credentials),
-    /// A header.
+    /// A header that is added to each request, such as a bearer token.
     Header(HeaderName, HeaderValue),
 }
 
 #[derive(Debug)]
 struct CurrentCredential {
     issued: Arc<Issued>,
-    /// On both clocks, because the monotonic one stands still while a machine is suspended.
+    /// The expiry on the monotonic clock and on the wall clock. Both are checked, because the monotonic clock
+    /// stands still while a machine is suspended.
     valid_until: Option<(Instant, Timestamp)>,
 }
 
@@ -127,7 +128,7 @@ enum CloudError {
     Profile(String),
     #[error("`credential_source` cannot be '{0}'")]
     Source(String),
-    #[error("found none in the environment, in files or on the machine")]
+    #[error("found none in the environment, in files or at the metadata service")]
     Missing,
     #[error("{who} returned {status}: {said}")]
     Refused {
@@ -142,7 +143,7 @@ enum CloudError {
 }
 
 impl CloudAuth {
-    /// The name of the provider's credential.
+    /// Returns the cloud's name, which also serves as the name of the provider's credential.
     pub fn name(&self) -> &'static str {
         match self.method {
             CloudMethod::Aws(_) => "aws",
@@ -151,8 +152,8 @@ impl CloudAuth {
         }
     }
 
-    /// Stands for the credential where the keys of other providers are. It changes with the
-    /// configuration, not with a renewal, and is replaced before a request is sent.
+    /// Returns a stand-in for the cloud's credential, for code that expects a provider's static key. It
+    /// changes with the configuration but not with a renewal, and is replaced before a request is sent.
     pub fn placeholder(&self) -> Secret {
         let secrets = match &self.method {
             CloudMethod::Aws(aws) => {
@@ -172,12 +173,12 @@ impl CloudAuth {
             },
             CloudMethod::Google(google) => google.credentials.iter().map(Secret::id).collect(),
         };
-        // Secrets are stars in the first part.
+        // `Debug` hides the values of secrets, so their ids are added to make the hash depend on them.
         let text = format!("{:?} {secrets:?}", self.method);
         Secret::new(format!("{}-{:016x}", self.name(), Secret::new(text).id()))
     }
 
-    /// The credential, if nothing has to be looked up.
+    /// Returns the credential if the configuration contains it, so that no lookup is needed.
     fn fixed(&self) -> Option<Issued> {
         match &self.method {
             CloudMethod::Aws(aws) => aws.fixed(),
@@ -209,15 +210,15 @@ impl fmt::Debug for CloudAuth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CloudAuth")
             .field("method", &self.method)
-            // Their values may be secrets.
+            // Only the names of the variables are shown, because their values may be secrets.
             .field("variables", &self.variables.keys())
             .finish()
     }
 }
 
 impl CloudCredential {
-    /// `earlier`: the provider's credential before a change of its `auth`. It is used until
-    /// there is another one.
+    /// Creates the credential without a lookup. `earlier` is the provider's credential from before its `auth`
+    /// changed, which stays in use until the first lookup succeeds.
     pub(super) fn new(
         provider: Arc<str>,
         auth: CloudAuth,
@@ -268,14 +269,14 @@ impl CloudCredential {
         self.has_tried.load(Ordering::Acquire)
     }
 
-    /// The texts that must not be shown.
+    /// Returns the secret parts of the current credential, for masking in logs and error messages.
     pub(super) fn secrets(&self) -> Vec<Secret> {
         let current = self.current.load();
         let current = current.as_ref();
         current.map_or_else(Vec::new, |current| current.issued.secrets.clone())
     }
 
-    /// The provider has refused it, so another one may be needed before it expires.
+    /// Records that the provider has refused the credential, which triggers an early lookup.
     pub(super) fn note_refused(&self) {
         self.was_refused.store(true, Ordering::Relaxed);
     }
@@ -290,8 +291,7 @@ impl CloudCredential {
             || renewal.take_due(now, REFUSED_PAUSE, || was_refused)
     }
 
-    /// Looks the credential up once. If that fails, the last one is used until it expires.
-    /// `now`: the time of the call.
+    /// Looks the credential up once. If that fails, the current credential is used until it expires.
     pub async fn renew(&self, now: Instant) {
         self.was_refused.store(false, Ordering::Relaxed);
         let was_valid = self.is_valid(now);
@@ -330,12 +330,13 @@ impl CloudCredential {
     ) -> Result<Option<Duration>, CloudError> {
         let began = match self.auth.method {
             CloudMethod::Aws(_) | CloudMethod::Azure(AzureAuth::Managed(_)) => corrected,
-            // These state a lifetime, which the lookup has added to the machine's time.
+            // These clouds state a lifetime, from which the lookup computed the expiry on the machine's
+            // clock.
             CloudMethod::Azure(_) | CloudMethod::Google(_) => system,
         };
         let lifetime = issued.expires_at.map(|at| {
             let at = u64::try_from(at).unwrap_or_default();
-            // Longer ones do not exist, and this can be added to any time.
+            // The cap of one year is above any real lifetime, and keeps additions to a time from overflowing.
             Duration::from_secs(at.saturating_sub(began.millis() / 1_000).min(365 * 86_400))
         });
         self.current.store(Some(Arc::new(CurrentCredential {
@@ -358,7 +359,7 @@ impl CloudCredential {
             return None;
         }
         let waiting = async {
-            // Created before the check, so that the end of a lookup is not missed.
+            // Register for the notification before the check, so that the end of a lookup is not missed.
             let mut ended = self.lookup_ended.notified();
             while self.expects_credential(clock::monotonic()) {
                 ended.await;
@@ -369,7 +370,7 @@ impl CloudCredential {
             }
         };
         Some(Box::pin(async {
-            // `authorize` reports that there is no credential.
+            // A timeout is ignored here, because `authorize` then reports the missing credential.
             let _ = tokio::time::timeout(REQUEST_WAIT, waiting).await;
         }))
     }
@@ -399,8 +400,8 @@ impl CloudCredential {
         }
     }
 
-    /// Replaces the placeholder in a request by the credential, for exactly this request. One
-    /// that carries the client's own credential is left as it is.
+    /// Replaces the placeholder in a request by the cloud's token or signature. A request that carries the
+    /// client's own credential is left unchanged.
     pub(super) fn authorize(&self, request: &mut Request<Full<Bytes>>) -> Result<(), SendError> {
         let Some(name) = placeholder_header(request).cloned() else {
             return Ok(());
@@ -423,7 +424,7 @@ impl CloudCredential {
         }
     }
 
-    /// The credential with which requests are sent.
+    /// Returns the credential to send requests with at `now`, or `None` if there is no usable credential.
     fn at(&self, now: Instant) -> Option<Arc<CurrentCredential>> {
         let current = self.current.load_full();
         current.filter(|it| it.issued.outlives_expiry || !self.has_expired(it, now))
@@ -466,7 +467,7 @@ fn placeholder_header(request: &Request<Full<Bytes>>) -> Option<&HeaderName> {
     headers.find_map(|(name, value)| value.is_sensitive().then_some(name))
 }
 
-/// A token for `Authorization: Bearer`.
+/// Wraps a token as a credential that is sent in `Authorization: Bearer`.
 fn bearer(token: String, expires_at: Option<i64>) -> Result<Issued, CloudError> {
     let value = HeaderValue::from_str(&format!("Bearer {token}"));
     let mut value = value.map_err(|_| CloudError::Response("the token is not valid"))?;

@@ -1,4 +1,11 @@
 //! Charges the result of an attempt to the circuit breakers that it is evidence about.
+//!
+//! A success counts for every breaker that covers the attempt. A failure counts only for the narrowest part
+//! that explains it, so that one bad model or credential does not take a whole provider out of service.
+//!
+//! For example, a provider has 2 credentials, and a failure could be due to the model or to the credential.
+//! It is charged to that pair. Once the other credential fails with the same model too, the model itself is
+//! charged.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +18,7 @@ use super::target::{ExpectedLatency, TargetHealth};
 use crate::clock;
 use crate::upstream::{Endpoint, EndpointSlot, EndpointState, Upstream};
 
-/// The time before the first token of a response is about that of so many tokens.
+/// The wait for a response's first token takes about as long as generating this many tokens.
 const TOKENS_OF_HEAD: u64 = 32;
 
 /// The narrowest part of a provider that explains a failure.
@@ -25,11 +32,11 @@ pub enum Culprit {
     Model,
     /// The model with this credential.
     ModelWithCredential,
-    /// The same, unless the model fails with another credential too.
+    /// The model with this credential, or the whole model if it fails with another credential too.
     ModelOrCredential,
 }
 
-/// What health needs to know of an attempt before it is sent.
+/// The facts about an attempt that health tracking needs before the attempt is sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AttemptFacts<'a> {
     /// The index of the gateway's credential; `None` if the client's own is used.
@@ -38,8 +45,8 @@ pub struct AttemptFacts<'a> {
     /// the endpoint is reachable: its API may have permissions and outages of its own.
     pub model: Option<&'a str>,
     pub request: RequestTraits,
-    /// The request has already failed at this endpoint, or there with this credential. Its failures
-    /// count once, because it may be their cause.
+    /// True if the request has already failed at this endpoint. Repeated failures of one request count once,
+    /// because the request itself may be their cause.
     pub repeats_endpoint: bool,
     pub repeats_credential: bool,
 }
@@ -50,7 +57,7 @@ pub struct ActiveRequest {
     endpoint: Arc<EndpointState>,
     credential: Option<Arc<TargetHealth>>,
     expected_latency: Arc<ExpectedLatency>,
-    /// Its credential and model.
+    /// The credential and the model that the attempt uses.
     scope: Scope,
     request: RequestTraits,
     repeats_endpoint: bool,
@@ -58,17 +65,17 @@ pub struct ActiveRequest {
     has_other_credentials: bool,
     max_backoff: Duration,
     began: Instant,
-    /// Its response has begun, and was counted as a success.
+    /// True once the attempt's response has begun and was counted as a success.
     has_succeeded: bool,
     is_overdue: bool,
     /// How long the response, or the first output of a stream, took.
     pub latency: Duration,
-    /// Its part of the endpoint's capacity, if there is one.
+    /// The attempt's slot of the endpoint's capacity, if the endpoint has a capacity limit.
     pub slot: Option<EndpointSlot>,
 }
 
 impl Upstream {
-    /// Counts an attempt as in flight, and as the probe of the circuits that wait for one.
+    /// Counts an attempt as in flight. It also becomes the probe of any circuit breaker that awaits a probe.
     pub fn begin(
         &self,
         endpoint: &Endpoint,
@@ -119,7 +126,7 @@ impl ActiveRequest {
         self.credential.is_some()
     }
 
-    /// Lists the attempt among those that have waited long for their response to begin.
+    /// Marks the attempt as having waited long for its response, which helps to detect a hanging model.
     pub fn note_overdue(&mut self) {
         if let Some(model) = self.scope.model.as_ref().filter(|_| !self.has_succeeded)
             && !std::mem::replace(&mut self.is_overdue, true)
@@ -150,8 +157,8 @@ impl ActiveRequest {
         }
     }
 
-    /// Records a failure, which operators read as `error`. Returns the part whose outage begins with
-    /// it, if any.
+    /// Records a failed attempt. `error` is the text that operators see. Returns the part of the provider
+    /// whose outage begins with this failure, if any.
     pub fn failed(
         &self,
         culprit: Culprit,
@@ -159,8 +166,8 @@ impl ActiveRequest {
         retry_after: Option<Duration>,
         error: String,
     ) -> Option<Scope> {
-        // An endpoint has not seen the request. After a late failure, the beginning of a probe's
-        // response would prove nothing.
+        // The request's size and caller are not recorded if they cannot explain the failure: the endpoint
+        // never saw the request, or the response had already begun.
         let is_of_any_request = culprit == Culprit::Endpoint || self.has_succeeded;
         let failure = Failure {
             reason,
@@ -177,7 +184,8 @@ impl ActiveRequest {
         outage
     }
 
-    /// Makes retries with this credential and model subject to the budget, without blaming any part.
+    /// Records an inconclusive failure of this credential and model, so that further retries of the pair
+    /// count against the retry budget.
     pub fn mark_target_failed(&self) {
         let now = clock::monotonic();
         if self.scope.model.is_some() {
@@ -186,14 +194,14 @@ impl ActiveRequest {
         }
     }
 
-    /// Returns true if the model may have served another request since this one began. Its
-    /// successes are tracked from now on, so the answer is exact for later attempts.
+    /// Returns true if the model may have served another request since this attempt began. The first call
+    /// starts tracking the model's successes, so the result is exact for later attempts.
     pub fn was_overtaken(&self) -> bool {
         let circuit = self.circuit(&self.model_scope(), clock::monotonic());
         circuit.breaker().last_success > Some(self.began)
     }
 
-    /// Records the credential's rate limits for the model, and what is left of the fullest.
+    /// Records the provider's rate limits for this credential and model, and the smallest share that remains.
     pub fn note_rate_limit(&self, levels: &QuotaLevels) {
         let Some(credential) = &self.credential else {
             return;
@@ -213,8 +221,8 @@ impl ActiveRequest {
         }
     }
 
-    /// Compares the latency with that of other responses of the model. A response that is
-    /// not streamed takes longer the more tokens it has.
+    /// Updates the endpoint's and the credential's latency, relative to the model's usual latency. The
+    /// latency of a response that is not streamed is divided by its tokens.
     pub fn compare_latency(&self, model: &Arc<str>, stream: bool, output_tokens: u64) {
         let tokens = if stream {
             1
@@ -237,7 +245,7 @@ impl ActiveRequest {
             Culprit::Model | Culprit::ModelOrCredential => {
                 (self.model_scope(), self.repeats_endpoint)
             }
-            // The client's own credential is its own concern.
+            // A failure of a client's own credential says nothing about the provider's health.
             _ if self.scope.credential.is_none() => return None,
             Culprit::ModelWithCredential => (self.scope.clone(), self.repeats_credential),
             Culprit::Credential => (
@@ -283,7 +291,8 @@ impl ActiveRequest {
         if has_witness || is_model_open() {
             let outage = self.charge(Culprit::Model, failure, error);
             if is_model_open() {
-                // The model's outage explains their failures, and one probe should end it.
+                // The model's outage explains the failures of single credentials. Their breakers are removed,
+                // so that one successful probe ends the outage.
                 circuits.remove(is_failing_credential);
                 return outage;
             }

@@ -1,7 +1,11 @@
 //! The circuit breakers of one endpoint.
 //!
-//! A part has a breaker only after a failure, so a request to a healthy endpoint reads an empty list.
-//! Neither reading nor writing takes a lock.
+//! A part of the endpoint has a breaker only after a failure, so a request to a healthy endpoint reads an
+//! empty list. Neither reading nor writing takes a lock: a change replaces the list or one breaker
+//! atomically.
+//!
+//! For example, after model A fails with credential 1, the list has one breaker. Requests for A with
+//! credential 2, and all requests for model B, are not affected by it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,16 +16,16 @@ use super::breaker::{Availability, Breaker};
 use super::failure::RequestTraits;
 use super::{MIN_WEIGHT, permille};
 
-/// Breakers of one endpoint. The first to expire makes room.
+/// The maximum breakers of one endpoint. When the list is full, the breaker that expires first is dropped.
 const MAX_CIRCUITS: usize = 1_000;
 
-/// An outage of this length is more than a glitch that a retry can bridge.
+/// An outage counts as lasting once its failures span this long, so that a retry will not bridge it.
 const LASTING_OUTAGE: Duration = Duration::from_secs(5);
 
 /// A part of an endpoint that can fail. The default is the whole endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scope {
-    /// A number of `Upstream::credential_ids`; `None` for all credentials.
+    /// An id from `Upstream::credential_ids`, or `None` for all credentials.
     pub credential: Option<u64>,
     /// The model, as the provider names it; `None` for all models.
     pub model: Option<Arc<str>>,
@@ -57,7 +61,7 @@ impl Circuit {
     }
 }
 
-/// What the breakers say about one request.
+/// The combined verdict of the circuit breakers that cover one request.
 #[derive(Clone, Copy, Debug)]
 pub struct CircuitStatus {
     pub availability: Availability,
@@ -65,7 +69,7 @@ pub struct CircuitStatus {
 }
 
 impl CircuitStatus {
-    /// Reduces a weight for load balancing, given in thousandths, by the failures.
+    /// Lowers a load balancing weight, given in thousandths, according to recent failures.
     pub fn scale(self, weight_permille: u16) -> u16 {
         if weight_permille == 0 || self.availability >= Availability::LastResort {
             return 0;
@@ -74,7 +78,7 @@ impl CircuitStatus {
     }
 }
 
-/// How a target has fared lately. Later variants are worse.
+/// The recent failures of a credential and model, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureHistory {
     None,
@@ -113,8 +117,8 @@ impl Circuits {
         status
     }
 
-    /// The history of this credential with this model. Failures of other credentials count only
-    /// once they are a lasting outage of the model or the endpoint.
+    /// Returns the recent failures of this credential with this model. Failures with other credentials count
+    /// only once they are a lasting outage of the model or the endpoint.
     pub fn history(
         &self,
         credential: Option<u64>,
@@ -157,7 +161,8 @@ impl Circuits {
         find(&self.0.load(), scope).cloned()
     }
 
-    /// `last_success` is that of the endpoint, and so the latest that a new part can have had.
+    /// Returns the breaker of `scope`, and creates it if needed. `last_success` is the endpoint's last
+    /// success, which a new breaker assumes as its own.
     pub(super) fn find_or_insert(
         &self,
         scope: &Scope,
@@ -183,7 +188,7 @@ impl Circuits {
             }
             circuits
         });
-        // Another thread may have been faster.
+        // Another thread may have inserted a breaker for the scope first, and that breaker wins.
         find(&before, scope).cloned().unwrap_or(new)
     }
 

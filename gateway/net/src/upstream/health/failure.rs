@@ -1,10 +1,10 @@
-//! What a failed attempt shows.
+//! The facts about a failed attempt that circuit breakers evaluate.
 
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// A request is much smaller than one that has this many times its size.
+/// A request counts as much smaller than a failed request if that was at least this many times as large.
 const SIZE_RATIO: u64 = 4;
 
 /// Below this size, a request is unlikely to fail because of its size.
@@ -14,7 +14,7 @@ const MIN_OVERSIZED_BYTES: u64 = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CooldownReason {
-    /// The provider limits the credential.
+    /// The provider has applied a rate limit to the credential.
     RateLimited,
     /// The provider refuses the credential.
     CredentialRefused,
@@ -31,7 +31,7 @@ pub enum CooldownReason {
 }
 
 impl CooldownReason {
-    /// Its name in the API and in logs.
+    /// Returns the reason's name in the admin API and in logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RateLimited => "rate_limited",
@@ -58,9 +58,9 @@ impl CooldownReason {
 /// The properties of a request that may explain its failure. The default explains none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTraits {
-    /// The bytes of its body and of the output that it asks for; `None` if unknown.
+    /// The bytes of the request's body plus its requested output, or `None` if unknown.
     pub size: Option<u64>,
-    /// A hash of its virtual key.
+    /// A hash of the request's virtual key.
     pub caller: Option<u64>,
 }
 

@@ -58,8 +58,8 @@ impl Upstream {
         }
     }
 
-    /// Forgets the failures that an operator's test of an endpoint and a credential has disproved,
-    /// if no request has come to probe them. Otherwise they would be reported until the next request.
+    /// Clears the circuit breakers that an operator's successful test of an endpoint and a credential has
+    /// disproved. Without traffic to probe them, their failures would be reported until the next request.
     pub fn note_passed_test(&self, endpoint: &Endpoint, credential: usize, now: Instant) {
         use CooldownReason::{CredentialRefused, Errors, Overloaded, Unreachable};
         let tested = self.credential_ids.get(credential).copied();
@@ -69,7 +69,7 @@ impl Upstream {
             circuit.scope.credential.is_none_or(|id| Some(id) == tested)
                 && breaker.admits_probe(RequestTraits::default(), now)
                 && breaker.cooldown().is_some_and(|cooldown| {
-                    // A list of models is free, so it says nothing about quotas.
+                    // The test only lists models, which is free, so it cannot disprove a spent quota.
                     cooldown.until <= now
                         && matches!(
                             cooldown.reason,

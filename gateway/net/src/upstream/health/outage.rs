@@ -8,11 +8,11 @@ use policy::HealthState;
 use super::{CooldownReason, TargetHealth};
 use crate::upstream::Upstream;
 
-/// A part of a provider at which this node's own requests fail.
+/// An ongoing outage of one part of a provider, as this node's own requests have seen it.
 ///
-/// It begins with the first cooldown, and ends when requests have succeeded and no further cooldown
-/// has begun for ten seconds. So a part that fails again and again has one long outage. Without
-/// requests, it is forgotten after an hour.
+/// An outage begins with the first cooldown. It ends when requests have succeeded and no further cooldown has
+/// begun for ten seconds, so a part that fails again and again has one long outage. Without requests, an
+/// outage is forgotten after an hour.
 #[derive(Clone, Debug)]
 pub struct Outage {
     /// The index in `Upstream::endpoints`.
@@ -24,7 +24,7 @@ pub struct Outage {
     /// The cause of the latest cooldown. A failed health check is `Unreachable`, and a failed
     /// sign-in to a cloud is `CredentialRefused`.
     pub reason: CooldownReason,
-    /// When the first of the failures happened that led to the first cooldown.
+    /// The time of the earliest failure that led to the outage's first cooldown.
     pub since: Instant,
     /// The latest failure that began a cooldown or happened during one.
     pub last_failure: Instant,
@@ -36,7 +36,7 @@ pub struct Outage {
 }
 
 impl Upstream {
-    /// The outages that have not ended.
+    /// Returns the provider's ongoing outages, including failed health checks and hanging models.
     pub fn outages(&self, now: Instant) -> Vec<Outage> {
         let mut outages = Vec::new();
         for (index, endpoint) in self.endpoints.iter().enumerate() {
@@ -69,7 +69,7 @@ impl Upstream {
             for circuit in endpoint.state.circuits.all().iter() {
                 let breaker = circuit.breaker();
                 let credential = self.credential_index(circuit.scope.credential);
-                // A reload may just have replaced the credential.
+                // Skip the breaker of a credential that a reload has just removed.
                 if credential.is_some() == circuit.scope.credential.is_some()
                     && let Some(record) = breaker.outage(now)
                 {

@@ -4,6 +4,9 @@
 //! an attempt that has waited for some seconds is listed here, and a success of its model clears the
 //! list. A list that grows old is reported to operators. It keeps no request away, because the model
 //! may only be slow.
+//!
+//! For example, 3 attempts wait for one model and the oldest began 30 s ago, so the model is reported. If an
+//! overdue attempt of that model has earlier succeeded after 40 s, the report needs a wait of 80 s.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,28 +15,28 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A model hangs if this many attempts wait, and the first has done so for [`HANGS_AFTER`] and for
-/// twice as long as any that has succeeded.
+/// A model hangs if this many attempts wait, and the oldest has waited for both [`HANGS_AFTER`] and twice the
+/// model's longest successful wait.
 const MIN_ATTEMPTS: usize = 3;
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 
-/// At this number of models, those without waiting attempts are forgotten.
+/// Once this many models are tracked, the models without waiting attempts are forgotten.
 const MAX_MODELS: usize = 1_000;
 
 /// The attempts at one endpoint that have waited long, by model.
 #[derive(Debug, Default)]
 pub(crate) struct OverdueAttempts {
-    /// Spares successful attempts the lock while none is overdue.
+    /// False while no attempt is overdue, which lets successful attempts skip the lock.
     has_any: AtomicBool,
     models: Mutex<HashMap<Arc<str>, ModelWaits>>,
 }
 
 #[derive(Debug, Default)]
 struct ModelWaits {
-    /// When the attempts began that are overdue since the model's last success.
+    /// The start times of the attempts that have become overdue since the model's last success.
     began: BTreeSet<Instant>,
     longest_success: Duration,
-    /// Stays true while the clients give up one by one.
+    /// True once the model is reported as hanging. Stays true until no overdue attempt is left.
     hangs: bool,
 }
 
@@ -62,7 +65,8 @@ impl OverdueAttempts {
         });
     }
 
-    /// `overdue_for` is the wait of the attempt, if it was listed.
+    /// Clears a model's overdue attempts after a success. `overdue_for` is the wait of the successful
+    /// attempt, if that attempt was overdue.
     pub(super) fn note_success(&self, model: &str, overdue_for: Option<Duration>) {
         if overdue_for.is_some() || self.has_any.load(Ordering::Relaxed) {
             self.update(model, |waits| {
@@ -79,7 +83,7 @@ impl OverdueAttempts {
         }
     }
 
-    /// A background task calls this about once a second.
+    /// Returns the models that hang. A background task calls this about once a second.
     pub(super) fn hangs(&self, now: Instant) -> Vec<Hang> {
         let mut models = self.models.lock();
         let has_any = models.values().any(|waits| !waits.began.is_empty());

@@ -1,5 +1,5 @@
-//! Profiles of the shared files whose credentials come from elsewhere: a process, a token of web
-//! identity, or the machine. Profiles with keys, SSO, or `source_profile` are the library's.
+//! Resolves AWS profiles whose credentials come from a process, a web identity token or the machine. The
+//! `reqsign` library resolves profiles that lead to static keys or SSO.
 
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider,
@@ -20,20 +20,19 @@ enum ProfileSource {
         role: AwsRole,
         token_file: String,
     },
-    /// `credential_source`.
+    /// The profile's `credential_source`: the environment, the ECS container or the EC2 instance.
     Machine(String),
 }
 
 impl AwsAuth {
-    /// Returns the credentials of the selected profile, or `None` if the library reads it.
+    /// Returns the credentials of the selected profile, or `None` to leave the profile to the library.
     pub(super) async fn profile_credential(
         &self,
         context: &Context,
     ) -> Result<Option<Credential>, CloudError> {
         let mut roles = Vec::new();
-        let mut profile = match load(context, self.profile.as_deref()).await {
-            Some(profile) => profile,
-            None => return Ok(None),
+        let Some(mut profile) = load(context, self.profile.as_deref()).await else {
+            return Ok(None);
         };
         let source = loop {
             if let Some(source) = source_of(&profile) {
@@ -102,8 +101,8 @@ impl AwsAuth {
     }
 }
 
-/// Returns the name in `AWS_PROFILE` if the files lack that profile. One that only has settings, and no
-/// credentials, leaves the search to the other sources, as in the SDKs.
+/// Returns the name in `AWS_PROFILE` if the shared files lack that profile. A profile with only settings and
+/// no credentials counts as present, so the search goes on, as in the AWS SDKs.
 pub(super) async fn missing_from_files(context: &Context) -> Option<String> {
     let name = context.env_var("AWS_PROFILE").filter(|it| !it.is_empty())?;
     let has_settings = |it: Profile| it.get("region").or(it.get("output")).is_some();
