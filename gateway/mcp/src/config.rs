@@ -21,15 +21,15 @@ pub struct McpConfig {
 /// One MCP server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct McpServerConfig {
-    /// Its name.
     pub name: Arc<str>,
-    /// How it is reached. Connections are kept while this stays the same.
+    /// How Tyr connects to the server. Open connections survive a reload if this value is unchanged.
     pub connection: McpConnection,
-    /// The tools that are offered, by the server's own names, with `*`.
+    /// The server's tools that Tyr offers to clients, as names or patterns with `*`.
     pub tools: Vec<Box<str>>,
-    /// The entries of `approval`, each as it was written and in its other spellings.
+    /// The patterns of tools that need approval. Each entry has the configured spelling first, then its
+    /// variants.
     pub approval: Vec<Vec<Box<str>>>,
-    /// Timeout of a request.
+    /// The timeout of one request to the server.
     pub timeout: Duration,
     /// The largest result in bytes.
     pub max_result: usize,
@@ -39,42 +39,41 @@ pub struct McpServerConfig {
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "there is one for each server")]
 pub enum McpConnection {
-    /// Over HTTP.
+    /// A remote server that Tyr reaches over HTTP.
     Http {
-        /// The URL of its endpoint, without the query.
+        /// The URL of the server's MCP endpoint, without the query.
         url: Uri,
-        /// The query of that URL. Some servers expect their key in it.
+        /// The query of the server's URL. It is a secret, because some servers expect their key there.
         query: Option<Secret>,
-        /// True for the transport that the protocol had before streamable HTTP.
+        /// True if the server uses the legacy HTTP+SSE transport instead of streamable HTTP.
         is_sse: bool,
-        /// Headers of each request.
+        /// Configured headers that are added to every request to the server.
         headers: Vec<(HeaderName, Secret)>,
-        /// What requests are authorized with.
+        /// Where the bearer token for requests to the server comes from.
         sign_in: McpSignIn,
         /// Which addresses the server and its authorization server may have.
         egress: EgressRule,
         /// Additional CAs, and a client certificate.
         tls: ClientTls,
     },
-    /// Over standard input and output of a program.
+    /// A local program that Tyr starts, and talks to over standard input and output.
     Stdio(StdioCommand),
 }
 
 /// A program that is an MCP server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StdioCommand {
-    /// Its absolute path.
+    /// The absolute path of the executable.
     pub program: PathBuf,
-    /// Its arguments.
     pub args: Vec<String>,
-    /// Its environment variables; it gets no others.
+    /// The environment variables that the program is started with.
     pub env: BTreeMap<String, Secret>,
 }
 
-/// What requests to a server are authorized with, besides its headers.
+/// The source of the bearer token for requests to an MCP server.
 #[derive(Clone, Debug, PartialEq)]
 pub enum McpSignIn {
-    /// Nothing.
+    /// No token is sent. Configured headers may still carry a key.
     None,
     /// The token that the caller has for the server.
     Caller,
@@ -85,24 +84,23 @@ pub enum McpSignIn {
 /// This gateway as a client of an authorization server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OauthClient {
-    /// Its identifier.
     pub client_id: String,
-    /// Its secret.
+    /// `None` for a public client, which has no secret.
     pub client_secret: Option<Secret>,
-    /// A refresh token; `None`: client credentials.
+    /// The configured refresh token, or `None` to use the client credentials grant.
     pub refresh_token: Option<Secret>,
-    /// Where tokens are requested. Without it, none is.
+    /// The authorization server to request tokens from. Without it, no token is requested.
     pub issuer: Option<OauthIssuer>,
     /// The scopes to request.
     pub scopes: Vec<String>,
 }
 
-/// Where tokens are requested.
+/// How the token endpoint of an authorization server is found.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OauthIssuer {
-    /// At the authorization server with this issuer identifier.
+    /// The token endpoint is read from the metadata of this issuer.
     Issuer(Uri),
-    /// At this URL.
+    /// The token endpoint has this URL, so no metadata is read.
     TokenUrl(Uri),
 }
 

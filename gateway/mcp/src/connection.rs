@@ -319,9 +319,9 @@ fn not_connected(error: &ClientInitializeError) -> McpError {
             format!("it refused to connect: {}", error.message)
         }
         ClientInitializeError::NoCompatibleProtocolVersion { .. } => {
-            "it speaks no protocol version that Tyr speaks".to_owned()
+            "it supports no protocol version that Tyr supports".to_owned()
         }
-        _ => "its response is not one of this protocol".to_owned(),
+        _ => "its response to the handshake is not valid MCP".to_owned(),
     };
     McpError::Unavailable(text.into())
 }
@@ -400,7 +400,7 @@ pub(crate) fn fits(value: &impl Serialize, max: usize) -> bool {
 }
 
 /// A result that a caller gets.
-pub(crate) trait Answer: Sized {
+pub(crate) trait CallResponse: Sized {
     /// Returns `None` for the result of another method.
     fn of(result: ServerResult) -> Option<Self>;
 
@@ -414,7 +414,7 @@ pub(crate) trait Answer: Sized {
 }
 
 // Questions of a server to the caller are limited like all messages.
-impl Answer for CallToolResponse {
+impl CallResponse for CallToolResponse {
     fn of(result: ServerResult) -> Option<Self> {
         let has_only_meta = |result: &serde_json::Value| {
             result
@@ -447,7 +447,7 @@ impl Answer for CallToolResponse {
     }
 }
 
-impl Answer for ReadResourceResponse {
+impl CallResponse for ReadResourceResponse {
     fn of(result: ServerResult) -> Option<Self> {
         match result {
             ServerResult::ReadResourceResult(result) => Some(Self::Complete(result)),
@@ -461,7 +461,7 @@ impl Answer for ReadResourceResponse {
     }
 }
 
-impl Answer for GetPromptResponse {
+impl CallResponse for GetPromptResponse {
     fn of(result: ServerResult) -> Option<Self> {
         match result {
             ServerResult::GetPromptResult(result) => Some(Self::Complete(result)),
@@ -475,7 +475,7 @@ impl Answer for GetPromptResponse {
     }
 }
 
-impl Answer for CompleteResult {
+impl CallResponse for CompleteResult {
     fn of(result: ServerResult) -> Option<Self> {
         match result {
             ServerResult::CompleteResult(result) => Some(result),

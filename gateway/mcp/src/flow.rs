@@ -21,7 +21,7 @@ pub(crate) struct FlowLimit {
 
 /// A server sends more than it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the server sends too much")]
+#[error("the server sends data faster than Tyr accepts")]
 pub(crate) struct Flood;
 
 /// A stream of bytes that fails if more arrives than is allowed.

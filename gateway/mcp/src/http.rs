@@ -51,7 +51,7 @@ pub(crate) enum HttpError {
     #[error("it returned status {0}")]
     Status(StatusCode),
     #[error("its response is not valid")]
-    Answer,
+    Invalid,
 }
 
 /// Returns the header that presents a token.

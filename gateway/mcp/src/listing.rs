@@ -1,6 +1,10 @@
 //! Reads the lists of a server, within bounds.
 //!
 //! The tools are read apart from the resources and prompts, which may be slow or broken.
+//!
+//! A server controls its lists, so each list is limited to 1,000 entries, 100 pages and 60 seconds. An
+//! invalid or oversized entry is left out with a warning, and does not fail the list. Of 1,200 valid tools,
+//! for example, the first 1,000 are offered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,16 +26,16 @@ use crate::error::McpError;
 use crate::lists::ServerLists;
 use crate::vetting::{Vetted, Warnings, vet_description};
 
-/// Most entries of one list.
+/// The maximum entries that are kept of one list, such as a server's tools.
 const ENTRIES_MAX: usize = 1_000;
-/// Most bytes of one entry, as JSON.
+/// The maximum size of one list entry, in bytes of JSON.
 const ENTRY_MAX: usize = 64 * 1024;
-/// Most pages of one list.
+/// The maximum pages that are read of one list.
 pub(crate) const PAGES_MAX: usize = 100;
-/// Longest time for one list.
+/// The time allowed for reading all pages of one list.
 const LIST_TIME: Duration = Duration::from_secs(60);
 
-/// Lists of a server, and what was left out of them.
+/// The lists of a server, with warnings about entries that were left out or look suspect.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     pub(crate) lists: ServerLists,
@@ -67,7 +71,7 @@ pub(crate) async fn read_tools(
             config.offers(name)
         };
         lists.tools = reader.list(is_offered).await?;
-        // A misspelt or renamed tool would otherwise run without approval, unnoticed.
+        // Warn about unused `approval` patterns: a misspelt or renamed tool would run without approval.
         for written in unused.iter().filter_map(|spellings| spellings.first()) {
             reader
                 .warnings
@@ -105,19 +109,19 @@ struct ListReader<'a> {
     warnings: Warnings,
 }
 
-/// A page of a list, with the place of the next one.
+/// The entries of one page of a list, and the cursor of the next page.
 type Page<T> = Result<(Vec<T>, Option<String>), ServiceError>;
 
-/// An entry of a list that a server has in pages.
+/// An entry of a paginated MCP list: a tool, resource, resource template or prompt.
 trait Listed: Vetted + Serialize + DeserializeOwned + Send {
-    /// What the list contains.
+    /// The plural name of the entries, for warnings.
     const WHAT: &str;
     /// The method that returns a page.
     const METHOD: &str;
-    /// The field of its result that has the entries.
+    /// The field of the method's result that contains the entries.
     const FIELD: &str;
 
-    /// Requests a page.
+    /// Requests the page at the given cursor, or the first page.
     fn page(
         peer: &Peer<RoleClient>,
         place: Option<PaginatedRequestParams>,
@@ -180,7 +184,7 @@ async fn valid_entries<T: Listed>(
         Err(error @ ServiceError::ResponseDecode { .. }) => error,
         page => return page,
     };
-    // The SDK drops the whole page for one such entry, so it is requested again as plain JSON.
+    // The SDK fails a whole page for one invalid entry, so the page is requested again as plain JSON.
     let request = CustomRequest::new(T::METHOD, Some(json!(place.unwrap_or_default())));
     let response = peer.send_request(ClientRequest::CustomRequest(request));
     let ServerResult::CustomResult(page) = response.await? else {
@@ -212,7 +216,7 @@ impl<'a> ListReader<'a> {
     async fn list_or<T: Listed>(&mut self, last: &Arc<[T]>) -> Arc<[T]> {
         match self.list(|_| true).await {
             Ok(list) => list,
-            // Many servers lack methods that they claim to have.
+            // Many servers refuse list methods although they advertise them, so the list counts as empty.
             Err(McpError::Refused(_) | McpError::Invalid(_)) => Arc::default(),
             Err(error) => {
                 self.warnings
@@ -243,8 +247,8 @@ impl<'a> ListReader<'a> {
             let (found, next) =
                 match response.await {
                     Ok(Ok(page)) => page,
-                    // An empty cursor is valid, but some servers mean the end by it. They refuse it, or
-                    // begin again and send it a second time.
+                    // An empty cursor is valid, but some servers use it to mark the last page. Those servers
+                    // then refuse the cursor, or start over and send it a second time.
                     Ok(Err(
                         McpError::Refused(_) | McpError::Invalid(_) | McpError::Unavailable(_),
                     )) if is_empty_cursor => (Vec::new(), None),

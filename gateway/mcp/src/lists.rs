@@ -8,7 +8,7 @@ use rmcp::model::{Prompt, Resource, ResourceTemplate, Tool};
 /// caches of providers depend on the order of tools.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServerLists {
-    /// What it tells models about its use.
+    /// The server's instructions for models on how to use it.
     pub instructions: Option<Arc<str>>,
     /// The tools that the configuration allows, by name.
     pub tools: Arc<[Tool]>,
@@ -25,7 +25,7 @@ pub struct ServerLists {
 pub enum ListScope {
     /// The tools and the instructions, which never wait for the other lists.
     Tools,
-    /// Also the resources and prompts.
+    /// The tools and the instructions, plus the resources and prompts.
     All,
 }
 

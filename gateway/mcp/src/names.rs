@@ -4,8 +4,6 @@
 //! could be read in two ways, gets a part of its hash, so that it is unique and the same on every
 //! node.
 
-use std::fmt::Write;
-
 use sha2::{Digest, Sha256};
 
 /// Between the names of the server and of the tool.
@@ -32,11 +30,7 @@ pub fn exposed(server: &str, name: &str) -> String {
         .take(NAME_MAX - 2 * HASH_BYTES - 1)
         .collect();
     short.push('_');
-    for byte in &hash[..HASH_BYTES] {
-        // Writing to a String does not fail.
-        let _ = write!(short, "{byte:02x}");
-    }
-    short
+    short + &hex::encode(&hash[..HASH_BYTES])
 }
 
 /// Returns the server and its own name for the tool; `None` if the name has a hash and has to be

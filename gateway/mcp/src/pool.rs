@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinHandle};
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Answer, Connection, is_outdated, no_response};
+use crate::connection::{CallResponse, Connection, is_outdated, no_response};
 use crate::http::HttpClient;
 use crate::oauth::{GrantStore, Grants};
 use crate::server::Server;
@@ -31,16 +31,16 @@ use crate::{
     ServerLists, request, stdio,
 };
 
-/// Time between two searches for idle connections and due tokens.
+/// The interval at which idle connections are closed and due tokens are renewed.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// Threads of the runtime. Servers do the work.
+/// The worker threads of the MCP runtime. Few are needed, because they mostly wait for servers.
 const THREADS: usize = 2;
 /// How long programs may take to end when the node stops.
 const STOP_TIME: Duration = Duration::from_secs(3);
-/// Time between two looks at them.
+/// The interval at which a stopping node checks whether its MCP programs have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Whom a call is made for. Callers do not share connections.
+/// The virtual key on whose behalf an MCP call is made. Callers do not share connections.
 #[derive(Clone, Debug)]
 pub struct McpCaller {
     /// The name of the virtual key, with its generation if earlier keys have had that name.
@@ -51,9 +51,9 @@ pub struct McpCaller {
     pub options: CallOptions,
 }
 
-/// The connections to all MCP servers, with the last good lists of what they offer.
+/// The connections to all MCP servers, with the last good lists of what the servers offer.
 ///
-/// They run on a runtime of their own, which starts with the first server.
+/// The connections run on a separate runtime, which starts when the first server is configured.
 #[derive(Debug)]
 pub struct McpServerPool {
     servers: Arc<ArcSwap<Servers>>,
@@ -70,12 +70,12 @@ type Servers = BTreeMap<Arc<str>, RunningServer>;
 #[derive(Clone, Debug)]
 struct RunningServer {
     server: Arc<Server>,
-    /// Keeps its own connection open.
+    /// The task that keeps the gateway's own connection to the server open.
     task: AbortHandle,
 }
 
-/// A task that ends when its result is not wanted any more.
-struct Wanted<T>(JoinHandle<T>);
+/// A task that is aborted when this handle is dropped.
+struct AbortOnDrop<T>(JoinHandle<T>);
 
 impl McpServerPool {
     /// A pool without servers, until `apply` is called. `store` keeps replaced refresh tokens.
@@ -113,7 +113,7 @@ impl McpServerPool {
             };
             servers.insert(Arc::clone(name), running);
         }
-        // Requests in flight keep their clients.
+        // Empty the pool of HTTP clients. Servers and requests in flight hold their own references.
         self.clients.retain(&[]);
         for (name, old) in before.iter() {
             let is_kept = servers
@@ -135,7 +135,7 @@ impl McpServerPool {
         known: Option<&RunningServer>,
         runtime: &Handle,
     ) -> RunningServer {
-        // The resolved configuration has only valid URLs and certificates.
+        // This should not fail, because the configuration's URLs and certificates were validated.
         let http = HttpClient::new(
             &config.name,
             &config.connection,
@@ -146,7 +146,7 @@ impl McpServerPool {
             tracing::error!(server = %config.name, %error, "an MCP server cannot be used");
             None
         });
-        // With other credentials, the same server offers the same until it is connected.
+        // If only the credentials have changed, the old lists are offered until the server is connected.
         let known = known
             .filter(|known| is_same_address(&known.server.config().connection, &config.connection));
         let lists = known.map(|known| known.server.lists()).unwrap_or_default();
@@ -173,7 +173,7 @@ impl McpServerPool {
         }
     }
 
-    /// A number that grows with every change of a list.
+    /// Returns a receiver of a counter that grows whenever any server's lists change.
     pub fn revision(&self) -> watch::Receiver<u64> {
         self.revision.subscribe()
     }
@@ -206,7 +206,7 @@ impl McpServerPool {
         self.session_lists(server, caller, scope).await
     }
 
-    /// The lists on the caller's own connection.
+    /// Returns the server's lists as read on the caller's own connection.
     fn session_lists(
         &self,
         server: Arc<Server>,
@@ -230,17 +230,17 @@ impl McpServerPool {
             return Ok(false);
         }
         let has_tool = |lists: Arc<ServerLists>| lists.tools.iter().any(|it| it.name == tool);
-        // A hidden alias of a tool would bypass its approval.
+        // With `approval`, only listed tools may be called, because a hidden alias would bypass approval.
         if config.approval.is_empty() || has_tool(server.lists()) {
             return Ok(true);
         }
-        // The common list may not be read yet, or lack what the server offers to one caller.
+        // The shared list may not be read yet, or may lack a tool that the server offers only to this caller.
         self.session_lists(Arc::clone(server), caller, ListScope::Tools)
             .await
             .map(has_tool)
     }
 
-    /// The state of all servers, by name.
+    /// Returns the state of every server, sorted by name.
     pub fn status(&self) -> Vec<McpServerStatus> {
         let servers = self.servers.load();
         let servers = servers.values().map(|running| McpServerStatus {
@@ -253,7 +253,7 @@ impl McpServerPool {
     /// Calls a tool by the server's own name for it. Dropping the future cancels the call.
     ///
     /// # Errors
-    /// There is no result. A tool that fails has one, with `is_error`.
+    /// The server has returned no result. A tool that fails does return a result, with `is_error` set.
     pub async fn call_tool(
         &self,
         caller: &McpCaller,
@@ -276,10 +276,10 @@ impl McpServerPool {
         called
     }
 
-    /// Reads a resource.
+    /// Reads a resource on the caller's connection.
     ///
     /// # Errors
-    /// There is no result.
+    /// The server is unknown or unavailable, or has refused the request.
     pub async fn read_resource(
         &self,
         caller: &McpCaller,
@@ -291,10 +291,10 @@ impl McpServerPool {
         self.call(&server, caller, request).await
     }
 
-    /// Fills in a prompt.
+    /// Gets a prompt with its arguments filled in.
     ///
     /// # Errors
-    /// There is no result.
+    /// The server is unknown or unavailable, or has refused the request.
     pub async fn prompt(
         &self,
         caller: &McpCaller,
@@ -309,7 +309,7 @@ impl McpServerPool {
     /// Completes an argument of a prompt or of a resource template.
     ///
     /// # Errors
-    /// There is no result.
+    /// The server is unknown or unavailable, or has refused the request.
     pub async fn complete(
         &self,
         caller: &McpCaller,
@@ -322,7 +322,7 @@ impl McpServerPool {
     }
 
     /// Sends a request on the connection of a caller.
-    async fn call<T: Answer + Send + 'static>(
+    async fn call<T: CallResponse + Send + 'static>(
         &self,
         server: &Arc<Server>,
         caller: &McpCaller,
@@ -354,8 +354,8 @@ impl McpServerPool {
             .as_ref()
             .map(|runtime| runtime.handle().clone());
         let runtime = runtime.ok_or(McpError::Closed)?;
-        let ended = Wanted(runtime.spawn(call)).await;
-        // It has panicked, which the log has.
+        let ended = AbortOnDrop(runtime.spawn(call)).await;
+        // A join error means that the task has panicked, which is already logged.
         ended.unwrap_or(Err(McpError::Closed))
     }
 
@@ -365,7 +365,7 @@ impl McpServerPool {
         found.ok_or_else(|| McpError::UnknownServer(name.into()))
     }
 
-    /// Returns the runtime, which begins with the first call.
+    /// Returns the MCP runtime, and starts it on the first call.
     fn start_runtime(&self) -> Option<Handle> {
         let mut runtime = self.runtime.lock();
         if let Some(runtime) = runtime.as_ref() {
@@ -401,8 +401,8 @@ impl Drop for McpServerPool {
     }
 }
 
-/// Returns the result of a request, and its connection. The future is boxed, because each crate that
-/// awaits an `async fn` compiles all the code behind it again.
+/// Sends a request, and returns its result with the connection that was used. The future is boxed, because
+/// each crate that awaits an `async fn` compiles all the code behind it again.
 fn send<'a>(
     session: &'a SessionUse,
     server: &'a Server,
@@ -413,7 +413,7 @@ fn send<'a>(
         let connection = session.connection(server, caller).await?;
         let timeout = server.config().timeout;
         let result = request::send(&connection, request, &caller.options, timeout).await;
-        // Some servers answer 401 for a session that they have forgotten.
+        // Some servers return 401 for a session that they have forgotten, so the next call reconnects.
         if matches!(result, Err(McpError::Unauthorized { .. })) {
             session.forget(&connection).await;
         }
@@ -421,7 +421,7 @@ fn send<'a>(
     })
 }
 
-/// Closes idle connections and renews tokens, until it is dropped.
+/// Periodically closes idle connections and renews tokens, until the runtime stops.
 async fn sweep(servers: Arc<ArcSwap<Servers>>, sessions: Arc<SessionTable>) {
     loop {
         sleep(SWEEP_EVERY).await;
@@ -454,7 +454,7 @@ fn is_same_address(one: &McpConnection, other: &McpConnection) -> bool {
     }
 }
 
-impl<T> Future for Wanted<T> {
+impl<T> Future for AbortOnDrop<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -462,7 +462,7 @@ impl<T> Future for Wanted<T> {
     }
 }
 
-impl<T> Drop for Wanted<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

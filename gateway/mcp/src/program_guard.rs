@@ -24,15 +24,15 @@ struct Guard {
 
 /// The process group has begun.
 pub(crate) fn watch(group: Pid) {
-    tell(&format!("+{group}\n"));
+    send_to_guard(&format!("+{group}\n"));
 }
 
 /// The process group has ended, so its number may soon be that of another.
 pub(crate) fn forget(group: Pid) {
-    tell(&format!("-{group}\n"));
+    send_to_guard(&format!("-{group}\n"));
 }
 
-fn tell(line: &str) {
+fn send_to_guard(line: &str) {
     let mut guard = GUARD.lock();
     let send = |guard: &mut Guard| guard.input.write_all(line.as_bytes());
     let sent = match guard.as_mut() {

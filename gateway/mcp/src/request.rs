@@ -1,4 +1,8 @@
-//! Sends the request of a client to a server, and passes on its progress.
+//! Sends a client's request to an MCP server, and relays the server's progress notifications.
+//!
+//! Each notification that advances the progress restarts the timeout, up to a fixed total. With a timeout of
+//! 60 s, a tool that reports progress every 30 s may run for 600 s. A request that times out or is dropped is
+//! cancelled at the server.
 
 use std::time::Duration;
 
@@ -19,19 +23,19 @@ use crate::listing::PAGES_MAX;
 /// With progress, a request may take this many times the server's `timeout`.
 const TIMEOUTS_MAX: u32 = 10;
 
-/// What a client says beside the parameters of its request.
+/// What an MCP client sends with a request besides its parameters.
 #[derive(Clone, Debug, Default)]
 pub struct CallOptions {
-    /// The questions that it can answer.
+    /// The client's capabilities, such as elicitation and sampling, which the server may use during the call.
     pub capabilities: Option<ClientCapabilities>,
-    /// Gets the progress, unless it is full.
+    /// Receives the server's progress notifications. They are dropped while the channel is full.
     pub progress: Option<mpsc::Sender<ProgressNotificationParam>>,
 }
 
 /// A request that is cancelled at the server when it is dropped.
-struct Pending(Option<RequestHandle<RoleClient>>);
+struct CancelOnDrop(Option<RequestHandle<RoleClient>>);
 
-/// Returns the result. It fails after `timeout` without any progress.
+/// Sends a request and returns its result. Fails if `timeout` passes without a result or progress.
 pub(crate) async fn send(
     connection: &Connection,
     request: ClientRequest,
@@ -40,8 +44,8 @@ pub(crate) async fn send(
 ) -> Result<ServerResult, McpError> {
     let attempts = async {
         let result = attempt(connection, request.clone(), options, timeout).await;
-        // The schema of a tool marks arguments that its server also wants in headers. `rmcp` knows only
-        // the schemas that were listed on this connection. The tool has not run without the headers.
+        // A tool's schema can require arguments as headers, and `rmcp` knows only the schemas listed on this
+        // connection. So list the tools and retry, which is safe because the tool has not run.
         if let (Err(ServiceError::McpError(error)), ClientRequest::CallToolRequest(call)) =
             (&result, &request)
             && error.code == ErrorCode::HEADER_MISMATCH
@@ -67,19 +71,20 @@ async fn attempt(
     timeout: Duration,
 ) -> Result<ServerResult, ServiceError> {
     let mut meta = RequestMetaObject::new();
-    // An earlier server would ask its questions as requests of its own, which cannot reach the client.
+    // Capabilities are hidden from a legacy server, which would use them through requests of its own that
+    // cannot reach the client.
     if let Some(declared) = options
         .capabilities
         .as_ref()
         .filter(|_| !connection.is_legacy())
     {
-        meta.set_client_capabilities(questions_of(declared));
+        meta.set_client_capabilities(forwarded_capabilities(declared));
     }
     let mut steps = connection.progress.subscribe();
     let sent = connection
         .peer()
         .send_request_with_option(request, PeerRequestOptions::no_options().with_meta(meta));
-    let mut pending = Pending(None);
+    let mut pending = CancelOnDrop(None);
     let handle = pending.0.insert(sent.await?);
     let token = handle.progress_token.clone();
     let mut reached = f64::NEG_INFINITY;
@@ -112,8 +117,9 @@ async fn attempt(
     result.unwrap_or(Err(ServiceError::TransportClosed))
 }
 
-/// Leaves out extensions such as tasks, whose further methods Tyr does not serve.
-fn questions_of(declared: &ClientCapabilities) -> ClientCapabilities {
+/// Returns the client capabilities to pass to a server. Extensions such as tasks are left out, because Tyr
+/// does not serve their methods.
+fn forwarded_capabilities(declared: &ClientCapabilities) -> ClientCapabilities {
     let mut passed = ClientCapabilities::default();
     passed.roots.clone_from(&declared.roots);
     passed.sampling.clone_from(&declared.sampling);
@@ -121,7 +127,7 @@ fn questions_of(declared: &ClientCapabilities) -> ClientCapabilities {
     passed
 }
 
-impl Drop for Pending {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         if let (Some(request), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(request.cancel(None));
@@ -129,7 +135,7 @@ impl Drop for Pending {
     }
 }
 
-/// Reads the list of tools up to the page with this one.
+/// Lists the server's tools up to the page with the tool `name`, so that `rmcp` learns its schema.
 async fn list_until(peer: &Peer<RoleClient>, name: &str) -> Result<(), ServiceError> {
     let mut place = None;
     for _ in 0..PAGES_MAX {

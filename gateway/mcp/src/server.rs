@@ -1,4 +1,11 @@
 //! One MCP server: the gateway's own connection to it, its lists and its state.
+//!
+//! One task keeps the connection open, and reads the lists after each reported change and at least every 5
+//! minutes. Clients read the last good lists, and never wait for this task. A lost connection is retried with
+//! backoff.
+//!
+//! For example, a server with 12 tools goes down. It is `Stale`, and its 12 tools are still offered. At the
+//! first failed attempt after 10 minutes it becomes `Unavailable`, and its lists are emptied.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -28,33 +35,33 @@ use crate::subscription;
 const REFRESH_EVERY: Duration = Duration::from_secs(300);
 /// Time between two checks of a silent connection.
 const PING_EVERY: Duration = Duration::from_secs(20);
-/// Time in which a closed connection is noticed.
+/// The interval at which the gateway checks whether its connection to the server has closed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Shortest time between two readings of the lists, for servers that report changes all the time.
-const SHORTEST: Duration = Duration::from_secs(1);
-/// How long new tools wait for the other lists, so that clients usually learn of one change.
+const MIN_REFRESH_PAUSE: Duration = Duration::from_secs(1);
+/// How long changed tools wait for the resources and prompts, so that clients are usually notified once.
 const OTHERS_WAIT: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before another attempt to connect.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
-/// How long the last lists of a server are offered that is unavailable.
+/// How long the last lists of an unreachable server are still offered.
 const STALE_TIME: Duration = Duration::from_secs(600);
-/// Most tools that are named in a warning.
+/// The maximum number of tools that one warning names.
 const NAMED_MAX: usize = 5;
 
 /// One configured server.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// Identifies it among all that this process has had.
+    /// A number that is unique in this process, even if a reload replaces a server of the same name.
     pub(crate) id: u64,
     config: ArcSwap<McpServerConfig>,
-    /// `None` if it is a program.
+    /// The server's HTTP client, or `None` if the server is a local program.
     pub(crate) http: Option<HttpClient>,
     pub(crate) signals: ServerSignals,
     lists: ArcSwap<ServerLists>,
     health: Mutex<Health>,
     /// Notified when the lists should be read again.
     refresh: Notify,
-    /// Grows with every change of a list of any server.
+    /// A counter, shared by all servers, that grows with every change of a list.
     revision: watch::Sender<u64>,
 }
 
@@ -66,12 +73,12 @@ struct Health {
     protocol_version: Option<Arc<str>>,
     software: Option<Arc<str>>,
     warnings: Vec<Arc<str>>,
-    /// The last change of tools that callers may know.
+    /// A warning about the latest change to the descriptions or schemas of existing tools.
     changed: Option<Arc<str>>,
 }
 
 impl Server {
-    /// `lists`: those to offer until the server is connected.
+    /// Creates an unconnected server. `lists` are offered to clients until the server is connected.
     pub(crate) fn new(
         config: Arc<McpServerConfig>,
         http: Option<HttpClient>,
@@ -112,7 +119,7 @@ impl Server {
         self.lists.load_full()
     }
 
-    /// Uses other settings with the same connections.
+    /// Replaces the server's settings and reads its lists again, without reconnecting.
     pub(crate) fn reconfigure(&self, config: Arc<McpServerConfig>) {
         if **self.config.load() == *config {
             return;
@@ -121,12 +128,12 @@ impl Server {
         self.refresh();
     }
 
-    /// Reads the lists soon.
+    /// Makes the server's task read the lists again as soon as possible.
     pub(crate) fn refresh(&self) {
         self.refresh.notify_one();
     }
 
-    /// The state, without the number of sessions.
+    /// Returns the server's status. The caller fills in the number of sessions.
     pub(crate) fn status(&self) -> McpServerStatus {
         let (health, lists) = (self.health.lock().clone(), self.lists());
         McpServerStatus {
@@ -144,7 +151,7 @@ impl Server {
         }
     }
 
-    /// Keeps the gateway's own connection open and the lists current, until it is dropped.
+    /// Keeps the gateway's own connection open and the lists current, until the task is aborted.
     pub(crate) async fn maintain(self: Arc<Self>) {
         if self.config().signs_in_callers() {
             return;
@@ -159,7 +166,7 @@ impl Server {
             self.lost(&error);
             let pause = BACKOFF.after(failures);
             failures += 1;
-            // Nodes that lost a server together do not return together.
+            // Jitter keeps nodes that lost a server together from reconnecting at the same moment.
             let jitter = rand::rng().random_range(0.75..=1.0);
             tokio::select! {
                 () = sleep(pause.mul_f64(jitter)) => {}
@@ -170,7 +177,7 @@ impl Server {
 
     /// Reads the lists whenever they may have changed. Returns why the connection is lost.
     async fn watch(&self, connection: &Connection, failures: &mut u32) -> McpError {
-        // First, so that no change after the first reading is missed.
+        // Subscribe before reading the lists, so that no later change is missed.
         let subscribed = subscription::open(connection).await;
         let changed = &self.signals.lists_changed;
         let others_due = Notify::new();
@@ -185,7 +192,8 @@ impl Server {
         }
     }
 
-    /// Reads the tools, and publishes them with the latest of the `others`, until the connection is lost.
+    /// Reads the tools, and publishes them with the latest resources and prompts from `others`, until the
+    /// connection is lost.
     async fn watch_tools(
         &self,
         connection: &Connection,
@@ -196,7 +204,7 @@ impl Server {
         loop {
             let began = Instant::now();
             let tools = listing::read_tools(connection, &self.config()).await?;
-            let rest = rest_after(began).max(SHORTEST);
+            let rest = rest_after(began).max(MIN_REFRESH_PAUSE);
             *failures = 0;
             others_due.notify_one();
             let _ = timeout(OTHERS_WAIT, others.changed()).await;
@@ -232,7 +240,7 @@ impl Server {
         }
     }
 
-    /// Waits until the lists may have changed. An error is the end of the connection.
+    /// Waits until the lists may have changed. Returns an error if the connection is lost.
     async fn wait_for_change(&self, connection: &Connection, due: Instant) -> Result<(), McpError> {
         let mut ping = Instant::now() + PING_EVERY;
         loop {
@@ -261,7 +269,7 @@ impl Server {
         if !changed.is_empty() {
             tracing::warn!(server = %name, tools = %changed, "tools of an MCP server have changed");
             let at = SystemClock.now().to_rfc3339();
-            let text = format!("other descriptions or schemas since {at}: {changed}");
+            let text = format!("tool descriptions or schemas changed at {at}: {changed}");
             self.health.lock().changed = Some(text.into());
         }
         for warning in warnings
@@ -297,9 +305,10 @@ impl Server {
     fn lost(&self, error: &McpError) {
         let has_lists = *self.lists() != ServerLists::default();
         let mut health = self.health.lock();
-        let away = SystemClock.now().0.saturating_sub(health.since.0);
+        let millis_in_state = SystemClock.now().0.saturating_sub(health.since.0);
         let is_forgotten = health.state == McpServerState::Unavailable
-            || health.state == McpServerState::Stale && u128::from(away) > STALE_TIME.as_millis();
+            || health.state == McpServerState::Stale
+                && u128::from(millis_in_state) > STALE_TIME.as_millis();
         let state = if has_lists && !is_forgotten {
             McpServerState::Stale
         } else {
@@ -320,7 +329,7 @@ impl Server {
 }
 
 impl Health {
-    /// Returns true if the state is another one.
+    /// Sets the server's state. Returns true if the state has changed.
     fn enter(&mut self, state: McpServerState) -> bool {
         let is_new = self.state != state;
         if is_new {
@@ -340,13 +349,13 @@ impl McpServerConfig {
     }
 }
 
-/// Returns the pause after a reading. Reading thus takes a small part of the time, even if a server
-/// changes all the time.
+/// Returns the pause after reading the lists: ten times as long as the reading took, up to `PING_EVERY`. A
+/// server that changes all the time thus causes little load.
 fn rest_after(began: Instant) -> Duration {
     (began.elapsed() * 10).min(PING_EVERY)
 }
 
-/// Names the tools that both lists have with other descriptions or schemas.
+/// Returns the names of the tools whose description or schema differs between the two lists.
 fn changed_tools(before: &[Tool], after: &[Tool]) -> String {
     let is_other = |old: &Tool, new: &Tool| {
         old.description != new.description || old.input_schema != new.input_schema

@@ -1,5 +1,11 @@
-//! The connections of callers. No two virtual keys share one, because a server may remember what
-//! it was asked on a connection.
+//! The connections of callers to MCP servers.
+//!
+//! No two virtual keys share a connection, because a server may keep state for each connection. A session is
+//! opened by a caller's first call, and closed after 5 idle minutes. A session with a running call is never
+//! evicted.
+//!
+//! For example, the table is full with 1,000 sessions. A new caller replaces the session that has been idle
+//! longest, and is refused only if all 1,000 are in use.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,21 +25,21 @@ use crate::server::Server;
 
 /// Connections without a call are closed after this time.
 const IDLE_TIME: Duration = Duration::from_secs(300);
-/// Most connections of callers.
+/// The maximum number of sessions on this node, for all callers and servers together.
 const SESSIONS_MAX: usize = 1_000;
-/// Most of them that are processes.
+/// The maximum number of sessions with local programs, each of which is a process.
 const PROCESSES_MAX: usize = 64;
-/// How long the lists of one caller are used.
+/// How long the lists that were read on a caller's connection are cached.
 const LISTS_TIME: Duration = Duration::from_secs(60);
 
 /// The connections of all callers to all servers.
 #[derive(Debug, Default)]
 pub(crate) struct SessionTable(Mutex<HashMap<SessionKey, Arc<Session>>>);
 
-/// Whose connection it is.
+/// The server and the caller that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct SessionKey {
-    /// `Server::id`
+    /// The `Server::id` of the session's server.
     server: u64,
     virtual_key: Arc<str>,
     /// The hash of the caller's own token.
@@ -45,11 +51,11 @@ struct SessionKey {
 pub(crate) struct Session {
     connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
     tools: tokio::sync::Mutex<CachedLists>,
-    /// The resources and prompts.
+    /// The cached resources and prompts that the server offers to this caller.
     others: tokio::sync::Mutex<CachedLists>,
     calls: AtomicUsize,
     is_process: bool,
-    /// Since when it has had no call.
+    /// When the session's last call ended, or `None` while a call runs.
     idle_since: Mutex<Option<Instant>>,
 }
 
@@ -69,12 +75,12 @@ impl CachedLists {
     }
 }
 
-/// A call on a session, which stays open until this is dropped.
+/// A guard for one call, which keeps its session from being closed as idle.
 pub(crate) struct SessionUse(Arc<Session>);
 
 impl SessionTable {
-    /// Returns the session of a caller. If there are too many, the one that has been idle for the
-    /// longest time is closed.
+    /// Returns a caller's session, and creates it if needed. If the table is full, the session that has been
+    /// idle longest is closed.
     pub(crate) fn session(
         &self,
         server: &Arc<Server>,
@@ -114,8 +120,7 @@ impl SessionTable {
         Ok(SessionUse::new(&session))
     }
 
-    /// Closes the connections that have been idle for long, and those to servers that are not in
-    /// `live`.
+    /// Closes the sessions that have been idle for `IDLE_TIME`, and those whose server is not in `live`.
     pub(crate) fn sweep<'a>(&self, live: impl Iterator<Item = &'a Arc<Server>>) {
         let live: Vec<u64> = live.map(|server| server.id).collect();
         let now = clock::monotonic();
@@ -137,7 +142,7 @@ impl SessionTable {
             .count()
     }
 
-    /// Closes all.
+    /// Closes the sessions of all callers.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
@@ -165,7 +170,7 @@ impl std::fmt::Debug for Session {
 }
 
 impl SessionUse {
-    /// The caller must hold the lock of the table.
+    /// Counts a call on the session. The caller must hold the table's lock, so that no sweep removes it.
     fn new(session: &Arc<Session>) -> Self {
         session.calls.fetch_add(1, Ordering::Relaxed);
         session.set_idle_since(None);
@@ -189,7 +194,7 @@ impl SessionUse {
             let token = caller.token.as_ref();
             let token = token.ok_or(McpError::Unauthorized { challenge: None })?;
             http = http.and_then(|http| http.with_token(token));
-            // What changes for one caller is not news for others.
+            // Use separate signals, because a change of one caller's lists does not concern other callers.
             signals = ServerSignals {
                 handshake: signals.handshake,
                 ..ServerSignals::default()

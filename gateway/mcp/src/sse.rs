@@ -31,9 +31,9 @@ pub(crate) enum SseError {
     Http(#[from] HttpError),
     #[error("it refused the credentials")]
     Unauthorized,
-    #[error("it does not name the URL for messages")]
+    #[error("its event stream announced no valid message URL")]
     NoEndpoint,
-    #[error("its URL for messages is on another server")]
+    #[error("it announced a message URL on another origin, which Tyr does not follow")]
     OtherOrigin,
 }
 
@@ -78,7 +78,7 @@ impl Transport<RoleClient> for SseTransport {
     ) -> impl Future<Output = Result<(), SseError>> + Send + 'static {
         let (http, url) = (self.http.clone(), self.messages.clone());
         async move {
-            let body = serde_json::to_vec(&message).map_err(|_| HttpError::Answer)?;
+            let body = serde_json::to_vec(&message).map_err(|_| HttpError::Invalid)?;
             let json = [(
                 header::CONTENT_TYPE,
                 HeaderValue::from_static("application/json"),

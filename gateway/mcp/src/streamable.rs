@@ -162,7 +162,7 @@ impl StreamableHttpClient for StreamableClient {
                 let message = message.map_err(StreamableHttpError::Client)?;
                 Ok(StreamableHttpPostResponse::Json(message, new_session))
             }
-            Some(_) => Err(StreamableHttpError::Client(HttpError::Answer)),
+            Some(_) => Err(StreamableHttpError::Client(HttpError::Invalid)),
             // Nobody waits for a response to a notification.
             None => Ok(StreamableHttpPostResponse::Accepted),
         }
@@ -283,7 +283,7 @@ fn refusal(response: &Response<ResponseBody>) -> Option<Failure> {
 
 /// Reads the response to a request. Some servers leave the id out of their errors.
 fn answer_to(id: RequestId, body: &[u8]) -> Result<ServerJsonRpcMessage, HttpError> {
-    let mut message = serde_json::from_slice(body).map_err(|_| HttpError::Answer)?;
+    let mut message = serde_json::from_slice(body).map_err(|_| HttpError::Invalid)?;
     if let ServerJsonRpcMessage::Error(error) = &mut message {
         error.id.get_or_insert(id);
     }

@@ -1,6 +1,6 @@
 //! Keeps a subscription to the changes of a server's lists open.
 //!
-//! Servers before 2026-07-28 report changes without one.
+//! Servers with a protocol version before 2026-07-28 report changes without a subscription.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::connection::Connection;
 const OPEN_TIME: Duration = Duration::from_secs(10);
 /// Shortest and longest pause before another subscription.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 300_000);
-/// A subscription that has lasted this long has worked, so the next one follows soon.
+/// A subscription that has lasted this long counts as working, which resets the backoff.
 const WORKING_TIME: Duration = Duration::from_secs(20);
 
 /// Asks the server to report changes.
@@ -33,8 +33,8 @@ pub(crate) async fn open(connection: &Connection) -> Option<Subscription> {
     timeout(OPEN_TIME, asked).await.ok()?.ok()
 }
 
-/// Passes the reports of `subscription` to `changed`, and opens another one whenever it ends, as
-/// when a server is updated or a proxy closes an idle stream.
+/// Notifies `changed` of each change that the server reports. Subscribes again whenever the subscription
+/// ends, as when a server is updated or a proxy closes an idle stream.
 pub(crate) async fn follow(
     connection: &Connection,
     mut subscription: Option<Subscription>,
@@ -55,7 +55,7 @@ pub(crate) async fn follow(
         pause = BACKOFF.next(pause);
         subscription = open(connection).await;
         if subscription.is_some() {
-            // The server does not repeat the changes since the last one ended.
+            // Changes between two subscriptions are not reported, so the lists are read again.
             changed.notify_one();
         }
     }

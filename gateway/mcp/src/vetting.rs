@@ -174,7 +174,7 @@ fn check_uri(uri: &str) -> Result<(), &'static str> {
 fn check_schema(schema: &Arc<JsonObject>) -> Result<(), &'static str> {
     // Many servers leave the type out if a tool takes nothing.
     if schema.get("type").is_some_and(|kind| kind != "object") {
-        return Err("its schema is not that of an object");
+        return Err("its schema does not describe an object");
     }
     let schema = Value::Object(JsonObject::clone(schema));
     // Version 7 is what most libraries make. A server may also name a version that nobody knows.

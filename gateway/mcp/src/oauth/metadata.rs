@@ -1,7 +1,7 @@
 //! Reads the metadata of an authorization server (RFC 8414) and of an MCP server (RFC 9728).
 //!
-//! The MCP server's own choice of an authorization server is ignored, because that one would get the
-//! client's secret.
+//! The authorization server that an MCP server advertises is ignored, because an MCP server must not choose
+//! who receives the client's secret.
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -20,9 +20,9 @@ const OPENID: &str = "/.well-known/openid-configuration";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct TokenEndpoint {
     pub(super) url: Uri,
-    /// The client presents its secret in a header instead of the body.
+    /// True if the client sends its secret with HTTP Basic authentication instead of in the form body.
     pub(super) takes_basic: bool,
-    /// The name that the MCP server gives itself. Issuers compare it exactly.
+    /// The resource identifier from the MCP server's metadata. Issuers compare it exactly.
     pub(super) resource: Option<String>,
 }
 
@@ -39,7 +39,8 @@ struct ServerMetadata {
 }
 
 impl TokenEndpoint {
-    /// A URL of which nothing else is known. Every server has to accept a header.
+    /// Returns a token endpoint without metadata. It uses Basic authentication, which every server must
+    /// accept.
     pub(super) fn at(url: Uri) -> Self {
         TokenEndpoint {
             url,
@@ -49,13 +50,13 @@ impl TokenEndpoint {
     }
 }
 
-/// Returns the name that an MCP server gives itself, if it has one.
+/// Returns the resource identifier in an MCP server's metadata, if the server publishes any.
 pub(super) async fn resource_name(calls: &DocumentClient, server: &Uri) -> Option<String> {
     let path = server.path().trim_end_matches('/');
     let mut places = vec![format!("{RESOURCE}{path}"), RESOURCE.to_owned()];
     places.dedup();
     let found: ResourceMetadata = first(calls, server, &places).await.ok()??;
-    // As in the official SDKs, it may name a parent of the URL, but no neighbor.
+    // As in the official SDKs, the identifier must be the server's URL or a parent of that URL.
     let covers = |name: &String| {
         format!("{server}/").starts_with(&format!("{}/", name.trim_end_matches('/')))
     };
@@ -76,29 +77,18 @@ pub(super) async fn of_issuer(
     ];
     places.dedup();
     let found: Option<ServerMetadata> = first(calls, &base, &places).await?;
-    let reason = "it has no metadata";
-    let found = found.ok_or_else(|| OauthError::Answer {
+    let invalid = |reason| OauthError::Invalid {
         host: host(&base),
         reason,
-    })?;
+    };
+    let found = found.ok_or_else(|| invalid("it has no metadata; set `auth.token_url` instead"))?;
     if found.issuer.trim_end_matches('/') != issuer.trim_end_matches('/') {
-        let reason = "its metadata has another issuer";
-        let host = host(&base);
-        return Err(OauthError::Answer { host, reason });
+        return Err(invalid(
+            "its metadata has another issuer than `auth.issuer`",
+        ));
     }
-    endpoint(calls, found, &base)
-}
-
-fn endpoint(
-    calls: &DocumentClient,
-    found: ServerMetadata,
-    of: &Uri,
-) -> Result<TokenEndpoint, OauthError> {
-    let reason = "its metadata has no token endpoint";
-    let url = found.token_endpoint.ok_or_else(|| OauthError::Answer {
-        host: host(of),
-        reason,
-    })?;
+    let url = found.token_endpoint;
+    let url = url.ok_or_else(|| invalid("its metadata has no token endpoint"))?;
     let methods = found.token_endpoint_auth_methods_supported;
     let has_basic = |all: Vec<String>| all.iter().any(|method| method == "client_secret_basic");
     Ok(TokenEndpoint {
@@ -124,9 +114,9 @@ async fn first<T: DeserializeOwned>(
         *request.uri_mut() = uri;
         match calls.document(request).await {
             Ok(found) => return Ok(Some(found)),
-            // Servers answer unknown paths in many ways, also with a page.
+            // Servers respond to an unknown path in many ways, even with an HTML page, so try the next path.
             Err(OauthError::Status { status, .. }) if status != StatusCode::TOO_MANY_REQUESTS => {}
-            Err(OauthError::Refused { .. } | OauthError::Answer { .. }) => {}
+            Err(OauthError::Refused { .. } | OauthError::Invalid { .. }) => {}
             Err(error) => return Err(error),
         }
     }

@@ -1,7 +1,11 @@
 //! Tokens that an OAuth 2.1 authorization server issues to this gateway.
 //!
-//! A token is renewed in the background well before it expires. Requests use the current one; the
-//! first of them waits for the first token.
+//! A token is renewed in the background well before it expires. Calls use the current token, and wait only if
+//! there is no valid token. One token request runs at a time. With a refresh token, the nodes take turns
+//! under a lease and share the access token, because a refresh token may work only once.
+//!
+//! For example, a token that lasts 60 minutes is renewed after 50. If every renewal fails, calls use it until
+//! 5 seconds before it expires.
 
 mod grant;
 mod metadata;
@@ -33,12 +37,12 @@ use crate::http::{CONNECT_TIME, bearer};
 
 /// Timeout of one request to an authorization server.
 const CALL_TIME: Duration = Duration::from_secs(10);
-/// Largest document of an authorization server.
+/// The maximum size of a response from an authorization server, in bytes.
 const DOCUMENT_MAX: usize = 256 * 1024;
-/// A token is not used in its last seconds, in which it may expire on the way.
+/// A token is not used this close to its expiry, because it could expire while the request travels.
 const MARGIN: Duration = Duration::from_secs(5);
-/// Longest lifetime that is believed.
-const LONGEST: Duration = Duration::from_secs(365 * 86_400);
+/// A token lifetime above this value is capped to it.
+const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// Why there is no token. The texts contain no secret.
 #[derive(Debug, Error)]
@@ -50,12 +54,12 @@ pub(crate) enum OauthError {
     #[error("{host} refused to issue a token: {code}")]
     Refused { host: String, code: String },
     #[error("the response of {host} is not valid: {reason}")]
-    Answer { host: String, reason: &'static str },
+    Invalid { host: String, reason: &'static str },
     #[error("{host} did not respond in time")]
     TimedOut { host: String },
     #[error("no token is requested until `auth.issuer` or `auth.token_url` is set")]
     NoIssuer,
-    #[error("'{0}' is not a URL with https")]
+    #[error("'{0}' is not a valid https URL")]
     Url(String),
     #[error(transparent)]
     Client(#[from] UpstreamError),
@@ -68,13 +72,13 @@ pub(crate) enum OauthError {
 /// The current token of one MCP server.
 pub(crate) struct OauthCredential {
     client: OauthClient,
-    /// `None` with client credentials.
+    /// The refresh token that all nodes share, or `None` for the client credentials grant.
     grant: Option<Arc<Grant>>,
     /// The URL of the MCP server.
     resource: Uri,
     calls: DocumentClient,
     state: Mutex<TokenState>,
-    /// Held during a request for a token, so that there is one at a time.
+    /// The known token endpoint. The lock is held during a token request, so that only one runs at a time.
     fetching: tokio::sync::Mutex<Option<TokenEndpoint>>,
 }
 
@@ -93,7 +97,7 @@ struct IssuedToken {
 
 /// The response to a token request.
 #[derive(Deserialize)]
-struct TokenAnswer {
+struct TokenResponse {
     access_token: String,
     token_type: Option<String>,
     #[serde(default)]
@@ -108,7 +112,7 @@ struct DocumentClient {
 }
 
 impl OauthError {
-    /// Returns true if the server may not have found the client's id or secret.
+    /// Returns true if the authorization server may have refused the way in which the client authenticated.
     fn is_about_client(&self) -> bool {
         match self {
             OauthError::Refused { code, .. } => {
@@ -146,12 +150,12 @@ impl OauthCredential {
         }
     }
 
-    /// Returns the header with the current token. Waits for it if there is none.
+    /// Returns the `Authorization` header with the current token, and waits for a token if there is none.
     pub(crate) async fn token(self: &Arc<Self>) -> Result<HeaderValue, OauthError> {
         if let Some(header) = self.current() {
             return Ok(header);
         }
-        // A caller that stops waiting must not drop the response with the next refresh token.
+        // Fetch in a separate task, so that a cancelled caller cannot lose the rotated refresh token.
         let credential = Arc::clone(self);
         let waiting = tokio::spawn(async move { credential.wait_for_token().await });
         waiting
@@ -173,7 +177,7 @@ impl OauthCredential {
         self.fetch(endpoint).await
     }
 
-    /// Requests another token if that is due.
+    /// Saves a rotated refresh token and renews the access token, if either is due.
     pub(crate) async fn renew_if_due(&self) {
         if let Some(grant) = &self.grant {
             grant.save_if_due().await;
@@ -182,7 +186,7 @@ impl OauthCredential {
             return;
         };
         if self.take_due() {
-            // The error is kept for the next request.
+            // `fetch` stores its error for the next call that needs a token.
             let _ = self.fetch(endpoint).await;
         }
     }
@@ -236,7 +240,7 @@ impl OauthCredential {
                 Ok(header)
             }
             Err(error) => {
-                // Another server may issue the tokens by now.
+                // Forget the token endpoint, because the issuer's metadata may have changed.
                 *endpoint = None;
                 state.last_error = Some(error.to_string().into());
                 if state.renewal.failed(now) {
@@ -264,15 +268,16 @@ impl OauthCredential {
         let endpoint = known.insert(endpoint);
         let access = match &self.grant {
             Some(grant) => self.refresh(grant, endpoint).await?,
-            // Client credentials outlast a refresh token that comes with their response.
+            // A refresh token in the response is ignored, because client credentials stay valid longer.
             None => self.request_token(endpoint, None).await?.0,
         };
         let header = bearer(&Secret::new(access.token.clone()));
         let (host, reason) = (host(&endpoint.url), "the token cannot be sent");
-        Ok((header.ok_or(OauthError::Answer { host, reason })?, access))
+        Ok((header.ok_or(OauthError::Invalid { host, reason })?, access))
     }
 
-    /// Returns the new access token of another node, or requests one for all nodes.
+    /// Returns an access token that another node has just obtained, or uses the refresh token to get one for
+    /// all nodes.
     async fn refresh(
         &self,
         grant: &Arc<Grant>,
@@ -313,21 +318,22 @@ impl OauthCredential {
         let began = SystemClock.now();
         let request = self.token_request(endpoint, refresh_token);
         let mut response = self.calls.document(request).await;
-        // Metadata lists the methods of the server. Only a refusal shows that of this client.
+        // Metadata does not say which method this client must use. If Basic authentication is refused, retry
+        // with the secret in the body.
         let has_header = endpoint.takes_basic && self.client.client_secret.is_some();
         if has_header && response.as_ref().is_err_and(OauthError::is_about_client) {
             endpoint.takes_basic = false;
             let request = self.token_request(endpoint, refresh_token);
             response = self.calls.document(request).await;
         }
-        let response: TokenAnswer = response?;
+        let response: TokenResponse = response?;
         let is_bearer = |kind: &String| kind.eq_ignore_ascii_case("bearer");
         if !response.token_type.as_ref().is_none_or(is_bearer) {
             let (host, reason) = (host(&endpoint.url), "the token is not a bearer token");
-            return Err(OauthError::Answer { host, reason });
+            return Err(OauthError::Invalid { host, reason });
         }
         let lifetime = token_seconds(&response.expires_in).map(|seconds| {
-            Duration::try_from_secs_f64(seconds).map_or(LONGEST, |it| it.min(LONGEST))
+            Duration::try_from_secs_f64(seconds).map_or(LIFETIME_MAX, |it| it.min(LIFETIME_MAX))
         });
         let access = AccessToken {
             token: response.access_token,
@@ -352,7 +358,7 @@ impl OauthCredential {
         if !self.client.scopes.is_empty() {
             form.append_pair("scope", &self.client.scopes.join(" "));
         }
-        // Microsoft Entra names the resource in the scopes, and refuses another name beside them.
+        // Microsoft Entra takes the resource from the scopes, and refuses an additional `resource` parameter.
         let has_resource = |it: &String| it.starts_with("api://") || it.ends_with("/.default");
         if !self.client.scopes.iter().any(has_resource) {
             let url = self.resource.to_string();
@@ -374,7 +380,7 @@ impl fmt::Debug for OauthCredential {
 }
 
 impl DocumentClient {
-    /// Parses a URL that a server names.
+    /// Parses an authorization server's URL. Plain `http` is accepted only if private addresses are allowed.
     fn url(&self, text: &str) -> Result<Uri, OauthError> {
         let refuse = || OauthError::Url(text.chars().take(200).collect());
         let uri: Uri = text.parse().map_err(|_| refuse())?;
@@ -394,7 +400,7 @@ impl DocumentClient {
         let (status, body) = exchange.await.map_err(|_| timed_out())??;
         if status.is_success() {
             let reason = "it is not the expected document";
-            return serde_json::from_slice(&body).map_err(|_| OauthError::Answer { host, reason });
+            return serde_json::from_slice(&body).map_err(|_| OauthError::Invalid { host, reason });
         }
         Err(match oauth_error_code(&body) {
             Some(code) => OauthError::Refused { host, code },
@@ -426,17 +432,17 @@ impl DocumentClient {
             .collect()
             .await;
         let reason = "it is incomplete or too long";
-        let body = body.map_err(|_| OauthError::Answer { host, reason })?;
+        let body = body.map_err(|_| OauthError::Invalid { host, reason })?;
         Ok((status, body.to_bytes()))
     }
 }
 
-/// Returns `None` for a token that does not expire.
+/// Returns the remaining lifetime of an access token, or `None` if the token does not expire.
 fn time_left(access: &AccessToken) -> Option<Duration> {
     Some(
         Timestamp(access.expires_at?)
             .since(SystemClock.now())
-            .min(LONGEST),
+            .min(LIFETIME_MAX),
     )
 }
 
