@@ -55,7 +55,7 @@ pub enum Format {
 pub struct Imported {
     /// The configuration, as a file for `conf/` or `tyr apply`.
     pub yaml: String,
-    /// In the order of the source.
+    /// The notes for the operator, in the order of the source file.
     pub notes: Vec<Note>,
     /// Problems that `tyr check` finds in the result.
     pub problems: Vec<Problem>,
@@ -67,18 +67,18 @@ pub struct Imported {
 /// has to do.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The included file that has the value.
+    /// The included file that contains the value, or `None` for the main file.
     pub file: Option<String>,
     /// Path in the source, for example `providers.openai.keys[0].value`.
     pub path: String,
     /// Line number from 1; `None` for the whole file.
     pub line: Option<usize>,
-    /// The message.
+    /// What happened to the value, or what the operator has to do.
     pub why: String,
 }
 
 impl Imported {
-    /// Returns the notes as lines for the operator. Equal notes share a line.
+    /// Returns the notes as lines for the operator. Notes with the same message share a line.
     pub fn report(&self) -> Vec<String> {
         report::lines(&self.notes)
     }
@@ -87,12 +87,12 @@ impl Imported {
 /// Why a configuration can serve no request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// There is nothing to request.
+    /// The imported configuration has no model.
     #[error(
         "it has no model; the notes say what was left out, and models in a database are not imported"
     )]
     NoModel,
-    /// Nobody may request anything.
+    /// No active virtual key may use any model that has a credential.
     #[error("no active virtual key may use a model that has a credential")]
     NoAccess,
 }
@@ -111,7 +111,6 @@ pub enum ImportError {
     At {
         /// Line number from 1.
         line: usize,
-        /// What is wrong.
         message: String,
     },
     /// The top level of the file is neither a mapping nor empty.
@@ -123,9 +122,8 @@ pub enum ImportError {
     /// A file in `include` cannot be used.
     #[error("included file {file}: {error}")]
     Included {
-        /// Its path.
+        /// The path of the included file.
         file: String,
-        /// What is wrong with it.
         error: Box<ImportError>,
     },
     /// `include` leads to too many files.
@@ -162,9 +160,9 @@ pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, Impo
     };
     plan.find_prices(&mut notes);
     plan.grant_providers_of_guardrails(&plan.guardrail_providers.clone());
-    let mut problems = judge(&plan);
+    let mut problems = check_plan(&plan);
     if leave_out_rules(&mut plan, &problems, &mut notes) {
-        problems = judge(&plan);
+        problems = check_plan(&plan);
     }
     served::note_missing(&plan, &mut notes);
     Ok(Imported {
@@ -176,7 +174,7 @@ pub fn import(format: Format, file: &[u8], path: &Path) -> Result<Imported, Impo
 }
 
 /// Returns the problems that `tyr check` finds in the result.
-fn judge(plan: &ImportPlan) -> Vec<Problem> {
+fn check_plan(plan: &ImportPlan) -> Vec<Problem> {
     problems_of(&[(PathBuf::from("imported.yaml"), plan.to_yaml())])
 }
 
@@ -187,8 +185,8 @@ fn problems_of(files: &[(PathBuf, String)]) -> Vec<Problem> {
     judged.err().unwrap_or_default()
 }
 
-/// Removes the rules that `tyr check` refuses, so that the rest of the result can
-/// be used. Returns true if there were any.
+/// Removes the routing rules that `tyr check` refuses, so that the rest of the result can be used. Returns
+/// true if any rule was removed.
 fn leave_out_rules(plan: &mut ImportPlan, problems: &[Problem], notes: &mut Notes) -> bool {
     let rule = |problem: &Problem| {
         let rest = problem.path.strip_prefix("routing_rules[")?;

@@ -13,7 +13,7 @@ use crate::source::{Notes, SourcePosition};
 pub(crate) const INVALID_MODEL: &str =
     "a model name has 1 to 80 printable characters, or up to 200 in ASCII";
 
-/// The names in use, for one kind of entity.
+/// Hands out unique names for one kind of entity, and remembers the names in use.
 #[derive(Debug, Default)]
 pub(crate) struct NameAllocator(BTreeSet<String>);
 
@@ -43,7 +43,7 @@ impl Alphabet {
         pattern.is_match(name)
     }
 
-    /// Returns a valid name that is similar to `wanted` and has room for a number.
+    /// Returns a valid name that resembles `wanted`, and is short enough for a numeric suffix.
     fn stem(self, wanted: &str) -> String {
         let mut stem = String::new();
         for letter in wanted.trim().chars() {

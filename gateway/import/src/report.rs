@@ -1,10 +1,10 @@
-//! Writes the notes of an import, with one line for all that have the same message.
+//! Formats the notes of an import, with one line for all notes that have the same message.
 
 use std::collections::BTreeMap;
 
 use crate::Note;
 
-/// Returns the lines in the order of their first notes.
+/// Returns one line for each distinct message, in the order in which the messages first occur.
 pub(crate) fn lines(notes: &[Note]) -> Vec<String> {
     let line = |(why, same): (&str, Vec<&Note>)| {
         let fields = grouped(same, |note| {
@@ -22,7 +22,7 @@ pub(crate) fn lines(notes: &[Note]) -> Vec<String> {
         .collect()
 }
 
-/// `model_list[*].tags (lines 4, 9 of models.yaml)`, for notes about one field in several items.
+/// Formats where notes about one field apply, such as `model_list[*].tags (lines 4, 9 of models.yaml)`.
 fn place(file: Option<&str>, general_path: &str, notes: &[&Note]) -> String {
     let path = match notes {
         [only] => &only.path,

@@ -1,4 +1,8 @@
 //! Adds the prices that many entries of a price list omit, although their vendors charge them.
+//!
+//! A service tier often has only an input price. Its other token rates are scaled by the same ratio: with
+//! standard rates of $2 for input and $8 for output, a batch input rate of $1 gives a batch output rate of
+//! $4. Stated rates are never replaced.
 
 use gateway_protocol::vendor::price_gaps;
 use policy::{
@@ -58,7 +62,7 @@ pub fn with_tool_fees(price: &Price, listed: &ListedModel) -> Price {
     })
 }
 
-/// Sets the input rate. [`fill_tier`] derives the other rates.
+/// Adds a priority tier with only an input rate, unless it exists. [`fill_tier`] derives its other rates.
 fn add_priority_tier(price: &mut PartialPrice, percent: u64) {
     if price.tiers.iter().all(|(name, _)| **name != *"priority") {
         let mut tier = PartialRateTable::default();
@@ -68,8 +72,8 @@ fn add_priority_tier(price: &mut PartialPrice, percent: u64) {
     }
 }
 
-/// Returns the price of a model in one region. If reading the cache has no rate of its own there, it
-/// gets the discount that it has in the `general` price.
+/// Returns a model's regional price. Where that price has no rate for cache reads, they get the same discount
+/// on the input rate as in the `general` price.
 pub fn with_cache_discount(regional: &Price, general: &Price) -> Price {
     let (mut price, general) = (regional.clone(), &general.standard.rates);
     let tiers = price.tiers.iter_mut().map(|(_, table)| table);
@@ -84,7 +88,8 @@ pub fn with_cache_discount(regional: &Price, general: &Price) -> Price {
     price
 }
 
-/// A service tier changes the rates of all tokens alike, at each length of the prompt.
+/// Derives the missing rates of a service tier from the standard rates. A tier is assumed to change all token
+/// rates by the same ratio, at every prompt length.
 fn fill_tier(tier: &mut PartialRateTable, standard: &PartialRateTable) {
     let long_change = |(tokens, long): &(u64, PartialRates)| {
         let (_, in_tier) = tier.above.iter().find(|(it, _)| it == tokens)?;
@@ -108,14 +113,15 @@ fn fill_tier(tier: &mut PartialRateTable, standard: &PartialRateTable) {
     }
 }
 
-/// Returns the standard rate and that of the tier, for a kind of token that has both.
+/// Returns the standard rate and the tier's rate, for the first kind of token that has both.
 fn change(standard: &PartialRates, tier: &PartialRates) -> Option<RateChange> {
     let both = standard.with(tier, Option::zip);
     let (before, after) = both.input.or(both.output).or(both.image_output)?;
     Some(RateChange { before, after })
 }
 
-/// Not every vendor extends a discount to its cache.
+/// Fills a tier's missing token rates by scaling the standard rates. Cache rates are scaled only by a
+/// surcharge, because not every vendor extends a discount to its cache.
 fn fill_rates(
     tier: &mut PartialRates,
     standard: &PartialRates,

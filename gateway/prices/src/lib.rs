@@ -44,7 +44,7 @@ pub use status::{PriceStatus, PriceStatusPublisher};
 pub struct Pricing {
     /// The `catalogue` section of the configuration.
     pub source: Option<Arc<PriceSource>>,
-    /// The list in use; empty until one was loaded.
+    /// The price list in use, which is empty until a list has been loaded.
     pub list: Arc<PriceList>,
     /// When the list was applied. Its scheduled prices are in effect up to this time.
     pub applied_at: Timestamp,

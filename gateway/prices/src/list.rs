@@ -12,7 +12,7 @@ use super::builtin::builtin;
 use super::facts::{ModelFacts, StoredFacts};
 use super::litellm;
 use super::names::{fine_tuned_class, is_real, undated};
-use super::stored_price::{self, More};
+use super::stored_price::{self, ExtraRates};
 
 /// Maximum size of a published list, in bytes.
 pub(super) const RAW_MAX: usize = 16 << 20;
@@ -130,7 +130,7 @@ struct KeptModel {
     /// write for an hour, output, reasoning.
     price: [u64; 6],
     /// All other parts of the price.
-    more: Option<More>,
+    more: Option<ExtraRates>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     scheduled: Vec<ScheduledPrice>,
     max_output_tokens: Option<u64>,
@@ -146,7 +146,7 @@ struct ScheduledPrice {
     from: u64,
     price: [u64; 6],
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    more: Option<More>,
+    more: Option<ExtraRates>,
 }
 
 impl PriceList {

@@ -16,8 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use policy::{
-    Capabilities, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price, PriceMultiplier,
-    Timestamp,
+    Capabilities, PartialPrice, PartialRates, PerMillion, Price, PriceMultiplier, Timestamp,
 };
 use serde_json::value::RawValue;
 
@@ -72,7 +71,7 @@ const KINDS: [(&str, Bucket); 15] = [
     }),
 ];
 
-/// Stands for the region in the multiplier for all locations of Vertex AI but `global`.
+/// The pseudo-region whose price multiplier applies to every Vertex AI location except `global`.
 pub const REGIONAL_ENDPOINT: &str = "regional_endpoint";
 
 /// Fields with price multipliers for the region of the inference.
@@ -127,7 +126,7 @@ fn listed(entry: &Entry<'_>) -> Option<ListedModel> {
     }
     let mode = text("mode").unwrap_or_default();
     let scheduled = scheduled_prices(entry, vendor, mode);
-    // Some entries cost nothing until their first change.
+    // Some entries have no price until their first scheduled change, whose price is used instead.
     let first_change = || Some(scheduled.first()?.1.clone());
     let most = text("max_output_tokens").and_then(|text| text.parse().ok());
     Some(ListedModel {
@@ -141,8 +140,8 @@ fn listed(entry: &Entry<'_>) -> Option<ListedModel> {
     })
 }
 
-/// Returns the price after each scheduled change, earliest first. A change names only the fields that
-/// it replaces, and `null` removes one. One that is unreadable or leaves no price is skipped.
+/// Returns the price after each scheduled change, earliest first. A change names only the fields that it
+/// replaces, and `null` removes a field. A change that is unreadable or leaves no price is skipped.
 fn scheduled_prices(entry: &Entry<'_>, vendor: &str, mode: &str) -> Vec<(Timestamp, Price)> {
     let changes = objects(entry, "scheduled_pricing").unwrap_or_default();
     let dated = changes.into_iter().filter_map(|change| {
@@ -162,14 +161,14 @@ fn scheduled_prices(entry: &Entry<'_>, vendor: &str, mode: &str) -> Vec<(Timesta
     prices.collect()
 }
 
-/// Returns the objects in a field that is a list or absent; `None` if it is something else.
+/// Parses a field as a list of objects. An absent field gives an empty list, and any other type `None`.
 fn objects<'a>(entry: &Entry<'a>, name: &str) -> Option<Vec<Entry<'a>>> {
     let text = entry.get(name).map_or("null", |raw| raw.get());
     let objects: Option<_> = serde_json::from_str(text).ok()?;
     Some(objects.unwrap_or_default())
 }
 
-/// Returns the price with all rates; `None` if the entry lacks a required one.
+/// Returns an entry's price with all rates filled in, or `None` if a required rate is missing.
 fn complete_price(entry: &Entry<'_>, vendor: &str, mode: &str) -> Option<Price> {
     let mut price = price(entry)?;
     super::gaps::fill(vendor, mode, &mut price);
@@ -193,7 +192,7 @@ fn complete_price(entry: &Entry<'_>, vendor: &str, mode: &str) -> Option<Price> 
     (!is_unknown).then(|| price.complete())
 }
 
-/// Reads what else an entry says. Unreadable values are unknown.
+/// Reads an entry's mode, context size, capabilities and successor. Unreadable values count as unknown.
 fn facts(entry: &Entry<'_>) -> ModelFacts {
     let text = |name: &str| entry.get(name).map(|raw| unquoted(raw));
     let known = CAPABILITIES.iter().filter_map(|(field, capability)| {
@@ -216,8 +215,8 @@ fn facts(entry: &Entry<'_>) -> ModelFacts {
     }
 }
 
-/// Returns `None` if any price is unreadable, so that it is not replaced by the price of
-/// another kind of token.
+/// Reads the rates that an entry states. Returns `None` if any rate is unreadable, so that the rate of
+/// another kind of token is not used in its place.
 fn price(entry: &Entry<'_>) -> Option<PartialPrice> {
     let mut price = PartialPrice::default();
     read_rates(entry, None, &mut price)?;
@@ -238,8 +237,8 @@ fn price(entry: &Entry<'_>) -> Option<PartialPrice> {
     Some(price)
 }
 
-/// Reads the rates of tokens. They apply to prompts longer than `from`, unless their names have a
-/// length.
+/// Reads the token rates of an entry. They apply to prompts longer than `from`, unless a rate's name has its
+/// own threshold.
 fn read_rates(entry: &Entry<'_>, from: Option<u64>, price: &mut PartialPrice) -> Option<()> {
     for (name, raw) in entry {
         let Some((bucket, rest)) = kind(name) else {
@@ -252,18 +251,18 @@ fn read_rates(entry: &Entry<'_>, from: Option<u64>, price: &mut PartialPrice) ->
         let (above, tier) = conditions(rest)?;
         let table = match tier {
             None => &mut price.standard,
-            Some(tier) => table_of(&mut price.tiers, tier),
+            Some(tier) => value_or_default(&mut price.tiers, tier.into()),
         };
         let rates = match above.or(from) {
             None => &mut table.rates,
-            Some(tokens) => rates_above(table, tokens),
+            Some(tokens) => value_or_default(&mut table.above, tokens),
         };
         *bucket(rates) = Some(amount);
     }
     Some(())
 }
 
-/// Reads the price per image, second, character or search of a model that is sold by them.
+/// Reads the price per image, second, character or search. Returns true if the model has such a price.
 fn read_unit(entry: &Entry<'_>, mode: &str, rates: &mut PartialRates) -> bool {
     let (names, rate) = match mode {
         "image_generation" | "image_edit" => (
@@ -297,7 +296,8 @@ fn kind(name: &str) -> Option<(Bucket, &str)> {
     })
 }
 
-/// Parses the rest of a name: `_above_272k_tokens`, then the service tier.
+/// Parses the suffix of a price's name, such as `_above_272k_tokens_priority`, into a prompt length and a
+/// service tier.
 fn conditions(rest: &str) -> Option<(Option<u64>, Option<&str>)> {
     let (above, tier) = match rest.strip_prefix("_above_") {
         None => (None, rest),
@@ -317,25 +317,14 @@ fn conditions(rest: &str) -> Option<(Option<u64>, Option<&str>)> {
     Some((above, tier))
 }
 
-fn table_of<'a>(
-    tiers: &'a mut Vec<(Box<str>, PartialRateTable)>,
-    tier: &str,
-) -> &'a mut PartialRateTable {
-    let at = tiers.iter().position(|(name, _)| **name == *tier);
+/// Returns the value of `key` in a list of pairs, after adding a default value if the key is new.
+fn value_or_default<K: PartialEq, V: Default>(pairs: &mut Vec<(K, V)>, key: K) -> &mut V {
+    let at = pairs.iter().position(|(known, _)| *known == key);
     let at = at.unwrap_or_else(|| {
-        tiers.push((tier.into(), PartialRateTable::default()));
-        tiers.len() - 1
+        pairs.push((key, V::default()));
+        pairs.len() - 1
     });
-    &mut tiers[at].1
-}
-
-fn rates_above(table: &mut PartialRateTable, tokens: u64) -> &mut PartialRates {
-    let at = table.above.iter().position(|(known, _)| *known == tokens);
-    let at = at.unwrap_or_else(|| {
-        table.above.push((tokens, PartialRates::default()));
-        table.above.len() - 1
-    });
-    &mut table.above[at].1
+    &mut pairs[at].1
 }
 
 /// Reads multipliers: Anthropic's for `speed` and `inference_geo`, and OpenAI's for the

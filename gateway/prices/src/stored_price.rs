@@ -1,7 +1,7 @@
 //! The format of a price on disk and between nodes.
 //!
-//! The first version of the format is an array of six rates. Everything else is in an
-//! optional field beside it, so that old and new nodes can read each other's lists.
+//! The first version of the format is an array of six rates. Everything else is in an optional field beside
+//! it, so that old and new nodes can read each other's lists.
 
 use policy::{PerMillion, Price, PriceMultiplier, RateTable, Rates};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ type VideoRow = [u64; 2];
 
 /// The parts of a price that do not follow from the first six rates.
 #[derive(Deserialize, Serialize)]
-pub(super) struct More {
+pub(super) struct ExtraRates {
     #[serde(flatten)]
     standard: StoredRateTable,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -35,20 +35,20 @@ struct StoredRateTable {
     rates: RateRow,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     above: Vec<(u64, RateRow)>,
-    /// The same for all lengths of a prompt.
+    /// The rates per image, second, character and search, which apply at every prompt length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     units: Option<UnitRow>,
-    /// For `rates` and then for each of `above`. Empty if video costs as much as text.
+    /// The video rates for `rates`, and then for each item of `above`. Empty if video costs as much as text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     video: Vec<VideoRow>,
 }
 
 /// Splits a price into the first six rates and the rest, if there is any.
-pub(super) fn parts(price: &Price) -> ([u64; 6], Option<More>) {
+pub(super) fn parts(price: &Price) -> ([u64; 6], Option<ExtraRates>) {
     let (row, _) = rows(&price.standard.rates);
     let [input, read, write, write_1h, output, reasoning, ..] = row;
     let first = [input, read, write, write_1h, output, reasoning];
-    let more = (from_first(first) != *price).then(|| More {
+    let more = (from_first(first) != *price).then(|| ExtraRates {
         standard: table(&price.standard),
         tiers: price
             .tiers
@@ -66,8 +66,8 @@ pub(super) fn parts(price: &Price) -> ([u64; 6], Option<More>) {
     (first, more)
 }
 
-/// The inverse of [`parts`].
-pub(super) fn price(first: [u64; 6], more: Option<More>) -> Price {
+/// Rebuilds a price from the first six rates and the rest that [`parts`] has split it into.
+pub(super) fn price(first: [u64; 6], more: Option<ExtraRates>) -> Price {
     let Some(more) = more else {
         return from_first(first);
     };
@@ -109,7 +109,7 @@ fn rows(rates: &Rates) -> (RateRow, Option<UnitRow>) {
         seconds,
         characters,
         rerank,
-        // The fees of these tools are the vendor's, and no part of a list.
+        // File search and container fees are not stored, because they come from `vendors.yaml`.
         _file_search,
         _containers,
     ] = rates.map(|rate| rate.0).to_array();
@@ -183,7 +183,7 @@ impl From<StoredRateTable> for RateTable {
 mod tests {
     use super::*;
 
-    /// Rates that all differ, with the same ones for units.
+    /// Returns token rates that all differ and depend on `start`, with fixed rates for units.
     fn distinct(start: u64) -> Rates {
         let mut all = Rates::default().to_array();
         for (rate, number) in all.iter_mut().zip(start..).take(14) {

@@ -8,7 +8,7 @@ use crate::plan::{BudgetNode, Limits};
 use crate::source::SourceNode;
 use crate::yaml::plain;
 
-/// A list of the source whose items are looked up by a field, once for each owner.
+/// Bifrost's shared list of budgets or rate limits, indexed so that each owner can look up its items.
 pub(super) struct SharedList<'a> {
     nodes: &'a [SourceNode],
     /// The positions of the items, by field and value. A field is indexed at its first use.
@@ -35,7 +35,7 @@ impl<'a> SharedList<'a> {
     }
 }
 
-/// The owner of limits.
+/// The entity in Bifrost's file whose budgets and rate limits are being converted.
 #[derive(Clone, Copy)]
 pub(super) struct Owner<'a> {
     pub(super) node: &'a SourceNode,
@@ -47,7 +47,7 @@ pub(super) struct Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
-    /// An owner whose own `calendar_aligned` decides when periods start.
+    /// Creates an owner whose own `calendar_aligned` field decides when its periods start.
     pub(super) fn new(node: &'a SourceNode, field: &'static str, id: &'a str) -> Self {
         Owner {
             node,

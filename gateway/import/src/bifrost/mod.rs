@@ -38,26 +38,26 @@ use crate::source::{Notes, SourceNode};
 use crate::vendor::vendor;
 use crate::yaml::plain;
 
-/// State of an import.
+/// The state of one conversion of Bifrost's `config.json`.
 struct BifrostImport<'a> {
     notes: &'a mut Notes,
     plan: ImportPlan,
     /// True if absent and empty model lists allow all models (`version: 1`).
     empty_is_all: bool,
     provider_names: NameAllocator,
-    /// Provider names in the source.
+    /// The names of all providers in Bifrost's file.
     sources: Vec<&'a str>,
-    /// For each provider of the plan: its name in the source.
+    /// The Bifrost name of each provider in the plan, by the provider's index.
     places: Vec<&'a str>,
-    /// For each provider of the plan: its name in the price list.
+    /// The vendor name in the price list of each provider in the plan, by the provider's index.
     listed: Vec<Option<&'static str>>,
-    /// Indices of the plan's providers by name in the source. A provider with
-    /// several addresses has several.
+    /// The indices of the plan's providers by their Bifrost name. A Bifrost provider with several addresses
+    /// becomes several providers.
     providers: BTreeMap<&'a str, Vec<usize>>,
     /// Provider index and key index of credentials, by id and by name.
     credentials: BTreeMap<&'a str, Vec<(usize, usize)>>,
-    /// Model lists, written at the end.
-    rights: Vec<(ModelListOwner, Permissions)>,
+    /// The allowed models of each owner. They are written last, once all models are known.
+    permissions: Vec<(ModelListOwner, Permissions)>,
     splits: Vec<Split>,
     /// Names of customers, teams and virtual keys by (kind, id).
     owners: BTreeMap<(&'static str, &'a str), String>,
@@ -80,7 +80,7 @@ pub(crate) fn plan(root: &SourceNode, notes: &mut Notes) -> ImportPlan {
         listed: Vec::new(),
         providers: BTreeMap::new(),
         credentials: BTreeMap::new(),
-        rights: Vec::new(),
+        permissions: Vec::new(),
         splits: Vec::new(),
         owners: BTreeMap::new(),
         keys: BTreeMap::new(),
@@ -237,9 +237,8 @@ impl<'a> BifrostImport<'a> {
         Some(name.to_owned())
     }
 
-    /// Removes a provider's name from the start of a model name, because Bifrost also
-    /// finds `openai/gpt-4o` as `gpt-4o`. Returns the full name too if the provider of
-    /// the model may need it.
+    /// Removes a provider's name from the start of a model name, because Bifrost also finds `openai/gpt-4o`
+    /// as `gpt-4o`. Also returns the full name if the provider may need it in requests.
     fn without_provider<'n>(&self, provider: usize, name: &'n str) -> (&'n str, Option<&'n str>) {
         let Some((first, rest)) = name.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
             return (name, None);
@@ -251,8 +250,8 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Returns true if a provider knows a model without the provider's own name in front. Others have
-    /// it as a part of their names, as in `nvidia/nemotron` and `openrouter/auto`.
+    /// Returns true if a provider knows a model without the provider's name as a prefix. Some providers need
+    /// the prefix, as in `nvidia/nemotron` and `openrouter/auto`.
     fn is_name_at(&self, provider: usize, name: &str) -> bool {
         let (source, plan) = (self.places[provider], &self.plan.providers[provider]);
         let mut models = self.plan.models.iter();

@@ -81,26 +81,26 @@ impl Permissions {
 impl<'a> BifrostImport<'a> {
     /// Reads the list `field` and `blacklisted_models` of `owner`. Names are added to
     /// the models of the providers. An empty list allows `aliases`.
-    pub(super) fn rights(
+    pub(super) fn permissions(
         &mut self,
         owner: &'a SourceNode,
         field: &str,
         providers: &[usize],
         aliases: Vec<String>,
     ) -> Permissions {
-        let mut rights = Permissions::default();
+        let mut permissions = Permissions::default();
         let list = owner.field(field);
         let items = list.map_or(&[][..], SourceNode::as_items);
         for item in items {
             match self.list_entry(item) {
-                Some(ModelMatcher::All) => rights.all = true,
+                Some(ModelMatcher::All) => permissions.all = true,
                 Some(ModelMatcher::Name(name)) => {
                     for provider in providers {
                         let known = self.model(item, *provider, &name, None);
-                        rights.allowed.extend(known.map(ModelMatcher::Name));
+                        permissions.allowed.extend(known.map(ModelMatcher::Name));
                     }
                 }
-                Some(pattern) => rights.allowed.push(pattern),
+                Some(pattern) => permissions.allowed.push(pattern),
                 None => {
                     let why = "invalid pattern: it allows no model";
                     self.notes.add(item, why);
@@ -108,13 +108,13 @@ impl<'a> BifrostImport<'a> {
             }
         }
         if items.is_empty() {
-            rights
+            permissions
                 .allowed
                 .extend(aliases.into_iter().map(ModelMatcher::Name));
         }
-        if rights.allowed.is_empty() && items.is_empty() {
-            rights.all = self.empty_is_all;
-            if !rights.all {
+        if permissions.allowed.is_empty() && items.is_empty() {
+            permissions.all = self.empty_is_all;
+            if !permissions.all {
                 let why = format!(
                     "`{field}` is empty or absent, which allows no model since Bifrost 1.5; list \
                      the allowed models, or `[\"*\"]` for all"
@@ -128,14 +128,14 @@ impl<'a> BifrostImport<'a> {
                 self.notes.add(item, why);
                 ModelMatcher::All
             });
-            rights.denied.push(entry);
+            permissions.denied.push(entry);
         }
-        if rights.is_open() {
+        if permissions.is_open() {
             let why =
                 "converted to the names of the allowed models; add models that you configure later";
             self.notes.at(&list.unwrap_or(owner).at, why);
         }
-        rights
+        permissions
     }
 
     /// Returns `None` for an invalid pattern.
@@ -157,14 +157,15 @@ impl<'a> BifrostImport<'a> {
 
     /// Writes the lists. All models must be known.
     pub(super) fn finish_permissions(&mut self) {
-        let rights = std::mem::take(&mut self.rights);
+        let permissions = std::mem::take(&mut self.permissions);
         let is_key = |holder: &ModelListOwner| matches!(holder, ModelListOwner::Key(..));
-        let (keys, grants): (Vec<_>, Vec<_>) =
-            rights.into_iter().partition(|(holder, _)| is_key(holder));
+        let (keys, grants): (Vec<_>, Vec<_>) = permissions
+            .into_iter()
+            .partition(|(holder, _)| is_key(holder));
         // A key for all models serves what the price list has.
-        for (holder, rights) in &keys {
+        for (holder, permissions) in &keys {
             if let ModelListOwner::Key(provider, _) = holder
-                && rights.allows_others()
+                && permissions.allows_others()
             {
                 let provider = &mut self.plan.providers[*provider];
                 if provider.models.is_empty() && !listed_models(provider).is_empty() {
@@ -175,16 +176,16 @@ impl<'a> BifrostImport<'a> {
                 }
             }
         }
-        for (holder, rights) in keys {
-            self.finish_list(holder, &rights);
+        for (holder, permissions) in keys {
+            self.finish_list(holder, &permissions);
         }
         self.finish_splits();
-        for (holder, rights) in grants {
-            self.finish_list(holder, &rights);
+        for (holder, permissions) in grants {
+            self.finish_list(holder, &permissions);
         }
     }
 
-    fn finish_list(&mut self, holder: ModelListOwner, rights: &Permissions) {
+    fn finish_list(&mut self, holder: ModelListOwner, permissions: &Permissions) {
         let plan = &mut self.plan;
         let name = match holder {
             ModelListOwner::Key(provider, _) => plan.providers[provider].name.clone(),
@@ -200,7 +201,7 @@ impl<'a> BifrostImport<'a> {
             ..Model::default()
         });
         let listed: Vec<Model> = listed.collect();
-        let allowed = rights.names(own.chain(&listed));
+        let allowed = permissions.names(own.chain(&listed));
         match holder {
             ModelListOwner::Key(provider, key) if plan.providers[provider].auth.is_none() => {
                 plan.providers[provider].keys[key].models = allowed;

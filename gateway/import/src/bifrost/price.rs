@@ -127,8 +127,9 @@ impl<'a> BifrostImport<'a> {
         kinds: &[&str],
         is_wanted: impl Fn(&str) -> bool,
     ) {
-        let serves_all = self.rights.iter().any(|(owner, rights)| {
-            matches!(owner, ModelListOwner::Key(at, _) if *at == provider) && rights.allows_others()
+        let serves_all = self.permissions.iter().any(|(owner, permissions)| {
+            matches!(owner, ModelListOwner::Key(at, _) if *at == provider)
+                && permissions.allows_others()
         });
         if !serves_all {
             return;

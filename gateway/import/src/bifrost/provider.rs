@@ -195,9 +195,9 @@ impl<'a> BifrostImport<'a> {
         }
         node.mark_read(&["id"]);
         let aliases = self.aliases(node, provider);
-        let rights = self.rights(node, "models", &[provider], aliases);
-        self.rights
-            .push((ModelListOwner::Key(provider, index), rights));
+        let permissions = self.permissions(node, "models", &[provider], aliases);
+        self.permissions
+            .push((ModelListOwner::Key(provider, index), permissions));
         if let Some(auth) = &self.plan.providers[provider].auth {
             let credential = Credential::of_cloud(auth);
             let called = format!("logs and metrics call the credential `{}`", credential.name);

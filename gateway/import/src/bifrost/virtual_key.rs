@@ -1,4 +1,4 @@
-//! `governance.virtual_keys`.
+//! Converts Bifrost's `governance.virtual_keys`.
 
 use super::BifrostImport;
 use super::limits::Owner;
@@ -8,13 +8,13 @@ use crate::names::{Alphabet, NameAllocator};
 use crate::plan::{self, Grant, VirtualKey};
 use crate::source::SourceNode;
 
-/// A provider of a virtual key whose weight is not final.
+/// A virtual key's grant of one provider, before the weights of all its grants are scaled.
 struct GrantDraft {
     grant: Grant,
-    rights: Option<Permissions>,
+    permissions: Option<Permissions>,
     /// Weight of the provider in the source.
     weight: u64,
-    /// Fraction of the weight that belongs to this address.
+    /// The numerator and the denominator of this address's share of the provider's weight.
     part: (u64, u64),
 }
 
@@ -55,8 +55,7 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Sets the expiry. If it is invalid, the key is disabled, because it must not be
-    /// valid longer than in the source.
+    /// Sets a virtual key's expiry. An invalid expiry disables the key, which must not outlive the original.
     fn expiry(&mut self, key: &mut VirtualKey, node: &'a SourceNode) {
         let Some(field) = node.field("expires_at") else {
             return;
@@ -73,7 +72,7 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Adds the providers of the last virtual key.
+    /// Grants the providers in `provider_configs` to the virtual key that was added last.
     fn grants(&mut self, key: &'a SourceNode, aligned: bool) {
         let nodes = key.items("provider_configs");
         let weights = self.grant_weights(nodes);
@@ -93,7 +92,7 @@ impl<'a> BifrostImport<'a> {
             self.drafts(node, *weight, aligned, &providers, &mut drafts);
         }
         if key.flag("allow_all_providers") == Some(true) {
-            // If others have weights, a provider without one is used only as a fallback.
+            // If any listed provider has a weight, the unlisted providers get 0 and serve only as fallbacks.
             let weight = u64::from(nodes.iter().all(|node| node.field("weight").is_none()));
             let others = self.providers.values().flatten().copied();
             let mut others: Vec<usize> = others.filter(|other| !named.contains(other)).collect();
@@ -101,7 +100,7 @@ impl<'a> BifrostImport<'a> {
             for provider in others {
                 drafts.push(GrantDraft {
                     grant: Grant::new(&self.plan.providers[provider].name),
-                    rights: None,
+                    permissions: None,
                     weight,
                     part: (1, 1),
                 });
@@ -138,9 +137,9 @@ impl<'a> BifrostImport<'a> {
             return;
         };
         for (draft, weight) in drafts.into_iter().zip(weights) {
-            if let Some(rights) = draft.rights {
+            if let Some(permissions) = draft.permissions {
                 let holder = ModelListOwner::Grant(index, key.grants.len());
-                self.rights.push((holder, rights));
+                self.permissions.push((holder, permissions));
             }
             key.grants.push(Grant {
                 weight,
@@ -179,7 +178,7 @@ impl<'a> BifrostImport<'a> {
         let all: u64 = parts.iter().sum();
         let id = node.peek("id").unwrap_or_default();
         for (index, (provider, keys)) in keys.into_iter().enumerate() {
-            let rights = self.rights(node, "allowed_models", &[provider], Vec::new());
+            let permissions = self.permissions(node, "allowed_models", &[provider], Vec::new());
             let name = match keys {
                 Some(keys) => self.split(node, provider, keys),
                 None => self.plan.providers[provider].name.clone(),
@@ -204,7 +203,7 @@ impl<'a> BifrostImport<'a> {
             };
             drafts.push(GrantDraft {
                 grant,
-                rights: Some(rights),
+                permissions: Some(permissions),
                 weight,
                 part: if all == 0 {
                     (1, 1)
@@ -215,8 +214,8 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Returns the weights of the providers. Without any weights, all are equal. If
-    /// others have one, a provider without a weight is used only as a fallback.
+    /// Returns the weights of a key's providers, which are equal if none has a weight. Otherwise a provider
+    /// without a weight gets 0, and serves only as a fallback.
     fn grant_weights(&mut self, nodes: &'a [SourceNode]) -> Vec<u64> {
         let none = nodes.iter().all(|node| node.field("weight").is_none());
         let mut numbers = Vec::new();

@@ -8,7 +8,7 @@ use crate::names::is_model;
 use crate::plan::{Rule, Target};
 use crate::source::SourceNode;
 
-/// Priority after the rules for single models.
+/// The priority of the default fallback rule, which must run after the rules for single models.
 const LAST: u64 = 1_000;
 
 /// LiteLLM's default for how many fallbacks deep it follows a chain.
@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 5;
 /// The fallbacks that the source states for each model name.
 type Fallbacks<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
-/// Lists of fallbacks for a provider's refusal, each with the codes of that error.
+/// LiteLLM's fallback lists for specific refusals, each with the error codes that trigger it.
 pub(super) const ON_REFUSAL: [(&str, &str); 2] = [
     ("context_window_fallbacks", "context_length_exceeded"),
     (
@@ -26,7 +26,7 @@ pub(super) const ON_REFUSAL: [(&str, &str); 2] = [
     ),
 ];
 
-/// Returns the rule for the fallbacks of a model that only a pattern serves.
+/// Returns the routing rule with the fallbacks of a model that only a wildcard entry serves.
 fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
     let (provider, model) = full.split_once('/').unwrap_or_default();
     // Names are printable, so only quotes and backslashes need escapes.
@@ -49,7 +49,7 @@ fn by_full_name(name: &str, full: &str, fallbacks: Vec<String>) -> Rule {
     }
 }
 
-/// Adds `names` in the order in which LiteLLM tries them: each is followed by its own fallbacks.
+/// Adds `names` to `tried` in LiteLLM's order, in which each model is followed by its own fallbacks.
 fn follow<'a>(names: &[&'a str], stated: &Fallbacks<'a>, depth: usize, tried: &mut Vec<&'a str>) {
     for name in names {
         if depth < DEPTH_MAX && !tried.contains(name) {
@@ -162,8 +162,8 @@ impl<'a> LiteLlmImport<'a> {
         }
     }
 
-    /// Returns the full names of the fallbacks `names` of the model `failed`, with their own fallbacks.
-    /// Tyr tries only those of the rule that has matched, so that rule needs the whole chain.
+    /// Returns the full names of the models in `names`, each followed by its own fallbacks, without `failed`.
+    /// Tyr does not follow fallbacks of fallbacks, so one rule must list the whole chain.
     fn chain(
         &self,
         failed: Option<&'a str>,
@@ -197,7 +197,7 @@ impl<'a> LiteLlmImport<'a> {
         names
     }
 
-    /// Returns the imported models in a list of fallbacks, in place of their aliases.
+    /// Returns the imported models in a list of fallbacks, with aliases replaced by their models.
     fn names_in(&mut self, node: &'a SourceNode) -> Vec<&'a str> {
         let mut names = Vec::new();
         let one = std::slice::from_ref(node);

@@ -1,4 +1,4 @@
-//! `mcp_servers`.
+//! Converts LiteLLM's `mcp_servers`.
 
 use super::LiteLlmImport;
 use crate::amount::{dollars, seconds};
@@ -8,7 +8,8 @@ use crate::plan::Limits;
 use crate::source::SourceNode;
 use crate::yaml::{Block, plain, text};
 
-/// Values of `auth_type` for a fixed header: its name, and how its value differs from `auth_value`.
+/// Each `auth_type` that means a fixed header, with the header's name and, if the value is not just
+/// `auth_value`, a description of it.
 const FIXED_HEADERS: [(&str, &str, Option<&str>); 5] = [
     ("api_key", "x-api-key", None),
     ("authorization", "authorization", None),

@@ -1,11 +1,11 @@
-//! Guardrails, the cache and the content log, as both sources have them.
+//! Writes the guardrails, the cache and the content log that Bifrost and LiteLLM have in common.
 
 use super::{Grant, ImportPlan};
 use crate::source::{Notes, SourceNode};
 use crate::yaml::{Block, YamlValue, plain, text};
 
 impl ImportPlan {
-    /// Adds a guardrail with the fields of its type. Both sources let pass what they cannot read.
+    /// Adds a guardrail. It allows content that cannot be checked, as Bifrost and LiteLLM do.
     pub(crate) fn add_guardrail(
         &mut self,
         name: &str,
@@ -31,8 +31,8 @@ impl ImportPlan {
         self.guardrails.push(YamlValue::Block(block));
     }
 
-    /// Lets keys and their owners use the providers of their guardrails, as both sources do. They get
-    /// none of the models there.
+    /// Grants keys and their owners the providers that their guardrails call, because Bifrost and LiteLLM
+    /// allow those calls. The grants include no models.
     pub(crate) fn grant_providers_of_guardrails(
         &mut self,
         guardrails: &[(String, Option<String>)],
@@ -72,7 +72,8 @@ impl ImportPlan {
         }
     }
 
-    /// The fields of a guardrail at Bedrock; `None` if no provider has the credentials for it.
+    /// Returns the fields of a Bedrock guardrail. Returns `None` if no Bedrock provider was imported, or if
+    /// the id or the version is invalid.
     pub(crate) fn bedrock_guardrail(
         &self,
         id: &SourceNode,

@@ -25,7 +25,7 @@ pub(super) struct Limit {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BudgetNode<'a> {
     pub(crate) amount: &'a SourceNode,
-    /// `None` if the source never resets the budget.
+    /// The budget's reset period, or `None` if the budget never resets.
     pub(crate) period: Option<&'a SourceNode>,
     pub(crate) start: PeriodStart,
     pub(crate) fiscal_start: Option<u64>,
@@ -34,7 +34,7 @@ pub(crate) struct BudgetNode<'a> {
 
 const REFUSES_ALL: &str = "0 in the source: refuses every request";
 
-/// Consequence of an invalid amount or period.
+/// The end of the note about a limit with an invalid amount or period.
 const UNLIMITED: &str = "the limit is not imported";
 
 impl Limits {
@@ -60,7 +60,7 @@ impl Limits {
             let zone = budget.timezone.and_then(SourceNode::as_text);
             options.extend(zone.map(|zone| ("timezone", text(zone))));
         }
-        // Tyr refuses these for a budget, because people write them for months.
+        // Tyr refuses `1m`, `3m` and `12m` for a budget, because people mistake them for months.
         let every = match every.as_str() {
             "1m" => "60s".to_owned(),
             "3m" => "180s".to_owned(),
@@ -121,7 +121,7 @@ impl Limits {
     pub(crate) fn rate_of(&mut self, unit: &'static str, most: u64, every: Option<String>) {
         let zero = most == 0;
         self.0.push(Limit {
-            // Every request needs more than one token, so a strict limit refuses it.
+            // A limit of 0 becomes a strict limit of 1 token, which refuses every request.
             unit: if zero { "tokens" } else { unit },
             amount: most.max(1).to_string(),
             every: if zero {
@@ -188,7 +188,7 @@ fn budget_period(notes: &mut Notes, budget: BudgetNode<'_>) -> Option<String> {
         .and_then(|text| every(text, LimitKind::Budget(budget.start)));
     let ConvertedPeriod { text, note } = match period {
         Some(every) => every,
-        // LiteLLM resets such a budget at the next midnight.
+        // LiteLLM resets a budget with an invalid period at the next midnight.
         None if budget.start == PeriodStart::LiteLlm => ConvertedPeriod {
             text: "1d".to_owned(),
             note: Some("not a valid period: the budget resets every day, as in LiteLLM".to_owned()),

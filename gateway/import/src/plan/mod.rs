@@ -22,20 +22,20 @@ pub(crate) struct ImportPlan {
     /// Comment lines at the top of the file.
     pub(crate) head: Vec<String>,
     pub(crate) server: Block,
-    /// `server.outbound_proxy`.
+    /// The settings that are written as `server.outbound_proxy`.
     pub(crate) outbound_proxy: Block,
     pub(crate) store: Block,
     pub(crate) retention: Block,
     pub(crate) catalogue: Block,
-    /// `admin` without its tokens.
+    /// The settings of the `admin` section, except its tokens.
     pub(crate) admin: Block,
-    /// `telemetry.otlp`.
+    /// The settings that are written as `telemetry.otlp`.
     pub(crate) otlp: Block,
     pub(crate) alerts: Vec<YamlValue>,
     pub(crate) mcp_servers: Vec<McpServer>,
     /// Name and secret reference of each token.
     pub(crate) admin_tokens: Vec<(String, String)>,
-    /// Secret references. The first key encrypts.
+    /// References to the encryption keys. The first key encrypts, and all keys decrypt.
     pub(crate) encryption_keys: Vec<String>,
     pub(crate) providers: Vec<Provider>,
     pub(crate) models: Vec<Model>,
@@ -44,22 +44,22 @@ pub(crate) struct ImportPlan {
     pub(crate) customers: Vec<Owner>,
     pub(crate) teams: Vec<Owner>,
     pub(crate) guardrails: Vec<YamlValue>,
-    /// The provider of each guardrail that has one, and its name unless it is global.
+    /// For each guardrail that calls a provider: the provider, and the guardrail's name unless it is global.
     pub(crate) guardrail_providers: Vec<(String, Option<String>)>,
     pub(crate) access_profiles: Vec<YamlValue>,
     pub(crate) keys: Vec<VirtualKey>,
     pub(crate) rules: Vec<(SourcePosition, Rule)>,
     pub(crate) global: Limits,
     pub(crate) users: Option<Users>,
-    /// By model name without provider.
+    /// Limits that apply to a model at all providers, by the model's name.
     pub(crate) model_limits: Vec<(String, Limits)>,
     pub(crate) cluster: Option<Block>,
-    /// The names and patterns of models that the source's clients request. They are not written.
+    /// The model names and patterns that the source's clients request. They are only checked, not written.
     pub(crate) requested: Vec<(SourcePosition, String)>,
 }
 
 impl ImportPlan {
-    /// Uses the source's Postgres, in a schema that keeps Tyr's tables apart. Returns `store`.
+    /// Configures the source's Postgres as Tyr's store, in a separate schema. Returns the `store` block.
     pub(crate) fn share_postgres(&mut self, notes: &mut Notes, at: &SourcePosition) -> &mut Block {
         let why = "Tyr creates its tables in the schema `tyr` of this database and reads no others; \
                    remove `store` to use SQLite instead";
@@ -74,15 +74,16 @@ impl ImportPlan {
 pub(crate) struct Provider {
     pub(crate) name: String,
     pub(crate) kind: &'static str,
-    /// Empty if it follows from the region in `auth`.
+    /// The provider's URL, or empty if the URL follows from the region in `auth`.
     pub(crate) base_url: String,
     pub(crate) comment: String,
-    /// Allows a private address.
+    /// True if the provider may have a private IP address.
     pub(crate) private: bool,
-    /// With `auth`, there is one, which has the name of the cloud and is not written.
+    /// The provider's credentials. With `auth`, this is one placeholder named after the cloud, which is not
+    /// written.
     pub(crate) keys: Vec<Credential>,
     pub(crate) auth: Option<CloudAuth>,
-    /// Models that need no entry: names, or patterns with `*`.
+    /// The models that the provider serves without an entry in `models`: names, or patterns with `*`.
     pub(crate) models: Vec<String>,
     pub(crate) network: Network,
     pub(crate) limits: Limits,
@@ -93,11 +94,11 @@ pub(crate) struct Provider {
 pub(crate) struct Network {
     /// Timeout for the first byte of the response.
     pub(crate) first_byte: Option<String>,
-    /// The same for streams, if it differs.
+    /// The timeout for the first byte of a stream, if it differs from `first_byte`.
     pub(crate) stream_first_byte: Option<String>,
     pub(crate) idle: Option<String>,
     pub(crate) retries: Option<u64>,
-    /// In milliseconds.
+    /// The delay before the first retry, in milliseconds.
     pub(crate) backoff_min: Option<u64>,
     pub(crate) backoff_max: Option<u64>,
     /// CA certificates in PEM, or a reference to them.
@@ -117,7 +118,7 @@ pub(crate) struct Credential {
     pub(crate) name: String,
     pub(crate) value: String,
     pub(crate) weight: u64,
-    /// `None` allows all models.
+    /// The models that the credential may be used for, or `None` for all models.
     pub(crate) models: Option<Vec<String>>,
     pub(crate) comment: String,
 }
@@ -134,7 +135,7 @@ impl Credential {
         }
     }
 
-    /// What Tyr calls the credential of a provider with `auth`.
+    /// Returns the placeholder credential of a provider with `auth`, which is named after the cloud.
     pub(crate) fn of_cloud(auth: &CloudAuth) -> Self {
         Self::new(auth.kind, "", "")
     }
@@ -148,13 +149,13 @@ pub(crate) struct Model {
     pub(crate) provider: String,
     /// The provider's name for the model, if it differs.
     pub(crate) upstream: Option<String>,
-    /// The model behind a deployment or profile, if `listed` does not say it to Tyr.
+    /// The `base_model` behind a deployment or inference profile, if Tyr cannot derive it from `listed`.
     pub(crate) base: Option<String>,
-    /// `None` uses the price list.
+    /// The model's own price, or `None` to use the price list.
     pub(crate) price: Option<Price>,
     /// The name in the price list, if Tyr does not find it automatically.
     pub(crate) listed: Option<String>,
-    /// Why it has this price, if the source does not say it.
+    /// A YAML comment that explains a price which the source has not stated.
     pub(crate) comment: &'static str,
     pub(crate) max_output_tokens: Option<u64>,
     pub(crate) parameters: Block,
@@ -182,7 +183,7 @@ pub(crate) struct Owner {
     pub(crate) name: String,
     pub(crate) comment: String,
     pub(crate) customer: Option<String>,
-    /// What its keys may use at most; `None` allows everything.
+    /// The providers that the owner's keys may use at most, or `None` for no restriction.
     pub(crate) providers: Option<Vec<Grant>>,
     pub(crate) guardrails: Vec<String>,
     pub(crate) limits: Limits,
@@ -193,7 +194,7 @@ pub(crate) struct VirtualKey {
     pub(crate) name: String,
     pub(crate) comment: String,
     pub(crate) value: String,
-    /// Replaces `value` if the source has only the hash.
+    /// The hash of the key, which is written instead of `value` if the source stores only the hash.
     pub(crate) sha256: Option<String>,
     pub(crate) guardrails: Vec<String>,
     pub(crate) team: Option<String>,
@@ -201,9 +202,9 @@ pub(crate) struct VirtualKey {
     pub(crate) active: bool,
     pub(crate) expires_at: Option<String>,
     pub(crate) grants: Vec<Grant>,
-    /// `server/tool` or `server/*`.
+    /// The MCP tools that the key may call, as `server/tool` or `server/*`.
     pub(crate) tools: Vec<String>,
-    /// Set if Tyr runs the tools in requests to models.
+    /// The maximum rounds of tool calls, if Tyr itself runs the key's MCP tools in model requests.
     pub(crate) tool_rounds: Option<u64>,
     pub(crate) access_profile: Option<String>,
     pub(crate) cache_ttl: Option<String>,
@@ -214,7 +215,7 @@ pub(crate) struct VirtualKey {
 #[derive(Debug)]
 pub(crate) struct Grant {
     pub(crate) provider: String,
-    /// `None` allows all models.
+    /// The provider's models that the grant allows, or `None` for all models.
     pub(crate) models: Option<Vec<String>>,
     pub(crate) weight: u64,
     pub(crate) limits: Limits,

@@ -13,11 +13,12 @@ use crate::address::{host, is_private};
 use crate::source::Notes;
 
 impl ImportPlan {
-    /// Sets `catalogue_name` for models that Tyr would not find automatically. A model
-    /// that is not in the list costs what a listed one costs whose name is part of its
-    /// name, as deployments often have. Any other is free on the operator's own server, and elsewhere
-    /// is not served until it has a price. Notes name all three. A price of the source is completed
-    /// from the list.
+    /// Gives each model a price, and sets `catalogue_name` where Tyr would not find the model automatically.
+    /// A price in the source is completed from the price list.
+    ///
+    /// An unlisted model is free on the operator's own server. Elsewhere it costs as much as a listed model
+    /// whose name is part of its name, as is common for deployments. Otherwise it is not served. Each case
+    /// gets a note.
     pub(crate) fn find_prices(&mut self, notes: &mut Notes) {
         let list = builtin();
         for model in &mut self.models {
@@ -44,14 +45,15 @@ impl ImportPlan {
                 }
                 continue;
             }
-            // With `catalogue_name`, a profile would not have the price of its region.
+            // Try `base_model` too: with `catalogue_name`, an inference profile would lose its regional
+            // price.
             let found = found.or_else(|| by_itself(&list, provider, model.base.as_deref()?));
             match (named, found) {
                 (Some((_, one)), Some(other)) if one == other => model.listed = None,
                 (Some((name, _)), _) => model.listed = Some(name),
                 (None, Some(_)) => model.listed = None,
                 (None, None) => {
-                    // Only software that operators run themselves is known without a key.
+                    // A known vendor without a key variable is a model server that operators run themselves.
                     let is_server =
                         vendor::find(&provider.name).is_some_and(|it| it.key_variable.is_none());
                     let is_own = is_server || is_private(&provider.base_url);
@@ -78,7 +80,8 @@ impl ImportPlan {
     }
 }
 
-/// Returns the `base_model` of a deployment or profile, unless its `catalogue_name` has that effect.
+/// Returns the `base_model` of an Azure deployment or a Bedrock inference profile, unless its
+/// `catalogue_name` already implies the base model.
 fn base_model(provider: &Provider, model: &Model, listed: &str) -> Option<String> {
     let is_profile = upstream(model).starts_with("arn:");
     let is_implied = model.price.is_none() && listed.starts_with("azure");
@@ -90,8 +93,7 @@ fn base_model(provider: &Provider, model: &Model, listed: &str) -> Option<String
         .map(str::to_owned)
 }
 
-/// Returns the name in the price list of the vendor behind a provider: by its address, else
-/// by its name in the source.
+/// Returns the price list's name for a provider's vendor, found by the provider's URL or else by its name.
 pub(crate) fn vendor_of(name: &str, url: &str) -> Option<&'static str> {
     if host(url).is_some_and(|host| vendor::is_mantle(&host)) {
         return Some(vendor::MANTLE);
@@ -101,9 +103,8 @@ pub(crate) fn vendor_of(name: &str, url: &str) -> Option<&'static str> {
     known.map(|known| known.listed_name())
 }
 
-/// Returns the models that the price list has for a provider, by the names that its API
-/// knows: those that Tyr serves and that were current when the list was made. Empty for
-/// servers of the operator.
+/// Returns the provider's models in the price list, by their names at the provider. Retired models and kinds
+/// that Tyr does not serve are left out. A provider with a private address has none.
 pub(crate) fn listed_models(provider: &Provider) -> Vec<String> {
     let list = builtin();
     let vendor = vendor_of(&provider.name, &provider.base_url).or(match provider.kind {
@@ -120,7 +121,7 @@ pub(crate) fn listed_models(provider: &Provider) -> Vec<String> {
     models.map(|(name, _)| name.to_owned()).collect()
 }
 
-/// Returns the kind of requests that a model answers, if the price list has it.
+/// Returns a model's mode, such as chat or embedding, if the price list has the model.
 pub(crate) fn listed_mode(provider: &Provider, upstream_name: &str) -> Option<ModelMode> {
     by_itself(&builtin(), provider, upstream_name).map(|listed| listed.facts.mode)
 }
@@ -140,7 +141,7 @@ fn by_itself<'l>(
     })
 }
 
-/// The protocol of a `kind`.
+/// Returns the protocol that a provider of this `kind` speaks.
 pub(super) fn dialect(kind: &str) -> Dialect {
     match kind {
         "anthropic" => Dialect::Anthropic,
@@ -171,8 +172,8 @@ pub(crate) fn find_listed<'l>(
     found.or_else(|| Some((model.to_owned(), list.entry(model).filter(bare)?)))
 }
 
-/// Returns the listed model whose name is the longest part of a model's name, at the
-/// provider or for clients: `gpt-4o-mini` for `team-a-gpt-4o-mini-eu`.
+/// Returns the listed model whose name is the longest part of a model's upstream name or client name, such as
+/// `gpt-4o-mini` for `team-a-gpt-4o-mini-eu`.
 fn similar(list: &PriceList, provider: &Provider, model: &Model) -> Option<String> {
     let of_protocol = match provider.kind {
         "bedrock" => "bedrock_converse",

@@ -10,10 +10,10 @@ use gateway_config::encoding::decode;
 use super::{Notes, SourceNode, SourcePosition, Value, yaml};
 use crate::ImportError;
 
-/// Most files that are included.
+/// The maximum number of files that one configuration may include.
 const FILES_MAX: usize = 1_000;
 
-/// The configuration in the values of the chart.
+/// The field of the Helm chart's values that contains LiteLLM's configuration.
 const CHART_FIELD: &str = "proxy_config";
 
 /// Parses the `text` of the file at `path`, and adds the files in its `include`. As in LiteLLM, their
@@ -54,7 +54,7 @@ pub(crate) fn litellm_files(
 }
 
 fn read(file: &Path) -> Result<SourceNode, ImportError> {
-    // A device or a pipe may never end.
+    // Only regular files are read, because reading a device or a pipe may never end.
     if !file.is_file() {
         return Err(io::Error::other("not a regular file").into());
     }
@@ -70,13 +70,14 @@ fn take_chart_config(root: &mut SourceNode) -> Option<SourceNode> {
         Value::Map(charts) => charts.iter_mut().find_map(|(_, it)| it.take(CHART_FIELD)),
         _ => None,
     })?;
-    // The reasons of notes are found by paths within the configuration.
+    // Strip the chart's prefix from all paths, because the reasons for notes are looked up by path.
     let prefix = format!("{}.", inner.at.path);
     inner.change_positions(&|at| at.path = at.path.replacen(&prefix, "", 1));
     Some(inner)
 }
 
-/// Returns the files that `node` includes. They are next to its `file`, else next to the `first` one.
+/// Removes `include` from `node`, and returns the paths that it lists. A path is relative to the including
+/// `file` or, if it exists only there, to the `first` file.
 fn take_includes(
     node: &mut SourceNode,
     file: &Path,

@@ -9,12 +9,12 @@ use crate::secret::{EnvVariables, variable};
 /// The notes for the operator, including the environment variables to set.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
-    /// Each note with the numbers of its file and value.
+    /// Each note with its sort key: the number of its file, and the position of its value in that file.
     all: Vec<((Option<usize>, usize), Note)>,
     pub(crate) env: EnvVariables,
 }
 
-/// Note for a value without a specific reason.
+/// The default note for a value that the import has not read.
 const NONE: &str = "not imported: Tyr has no such setting";
 
 /// Why a reference to an environment variable is not imported.
@@ -85,7 +85,7 @@ impl Notes {
         }
     }
 
-    /// Returns each note once.
+    /// Returns the notes in source order, without duplicates.
     pub(crate) fn in_order(mut self) -> Vec<Note> {
         let mut seen = HashSet::new();
         self.all.retain(|note| seen.insert(note.clone()));

@@ -47,30 +47,30 @@ pub struct LiteLlmDatabase {
 pub struct OpeningBalance {
     /// The budget's ID in the admin API.
     pub limit: String,
-    /// US dollars.
+    /// The spent amount in US dollars, as a decimal number.
     pub amount_usd: String,
     /// The end of the period that the amount belongs to, in RFC 3339.
     pub until: Option<String>,
 }
 
-/// State of an import.
+/// The state of one conversion of LiteLLM's database.
 struct DatabaseImport<'a> {
     tables: &'a Tables,
-    /// LiteLLM's file.
+    /// The parsed `config.yaml` of LiteLLM.
     root: &'a SourceNode,
     now: Timestamp,
-    /// Restrictions that the operator gives up.
+    /// The restrictions that the operator has chosen to ignore, so that they deactivate no key.
     ignored: &'a [String],
     models: ModelIndex,
     /// Tyr's name of each imported guardrail.
     guardrails: BTreeMap<String, String>,
-    /// Those of the file and of the database.
+    /// The policy attachments from both LiteLLM's file and its database.
     policy_attachments: Vec<Value>,
-    /// By table and ID.
+    /// The imported owners of keys, such as teams, by their table and id in LiteLLM's database.
     owners: BTreeMap<(&'a str, &'a str), ImportedOwner>,
     plan: ImportPlan,
     balances: Vec<OpeningBalance>,
-    /// The entities that each message is about.
+    /// Each message for the operator, with the entities that the message is about.
     notes: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -83,8 +83,8 @@ impl LiteLlmDatabase {
         PRIMARY_KEYS.iter().map(|(table, _)| *table).collect()
     }
 
-    /// Converts the snapshot for the configuration that [`crate::import`] makes of the same `file`.
-    /// The restrictions in `ignored` deactivate no key.
+    /// Converts the snapshot into entities that fit the configuration which [`crate::import`] makes of
+    /// `file`. The restrictions in `ignored` deactivate no key.
     ///
     /// # Errors
     /// If the file cannot be parsed, or the database is not LiteLLM's.
@@ -96,7 +96,7 @@ impl LiteLlmDatabase {
     ) -> Result<(Imported, Vec<OpeningBalance>), ImportError> {
         let tables = Tables::parse(&self.rows)?;
         let text = gateway_config::encoding::decode(file)?;
-        // The import of the file has already shown these notes.
+        // Notes about `config.yaml` are discarded, because the import of that file has shown them.
         let mut file_notes = Notes::default();
         let mut root = source::litellm_files(&text, path, &mut file_notes)?;
         super::resolve_variables(&mut root);
@@ -151,14 +151,15 @@ impl DatabaseImport<'_> {
             == Some(true)
     }
 
-    /// Writes the entities, and checks them together with those of the file.
+    /// Writes the imported entities as YAML, and validates them together with the converted `config.yaml`.
     fn finish(mut self, mut file_plan: ImportPlan) -> (Imported, Vec<OpeningBalance>) {
         self.plan.head = vec!["Imported from LiteLLM's database, for `tyr apply`.".to_owned()];
         let guardrails = file_plan.guardrail_providers.clone();
         self.plan.grant_providers_of_guardrails(&guardrails);
         file_plan.grant_providers_of_guardrails(&guardrails);
         let yaml = self.plan.to_yaml();
-        // Keys do not depend on rules, and the import of the file leaves out the invalid ones.
+        // Routing rules are not checked: keys do not depend on them, and the file's import drops invalid
+        // rules.
         file_plan.rules.clear();
         let problems = crate::problems_of(&[
             ("imported.yaml".into(), file_plan.to_yaml()),
