@@ -1,7 +1,11 @@
 //! `GET /api/audit`.
 //!
-//! The log has no index but its numbers. A filtered list therefore reads one window of rows after
-//! the other, until its page is full or its time is over. The caller continues at `next`.
+//! The audit log is indexed only by row number. A filtered list therefore scans consecutive windows of rows
+//! until the page is full or 400 ms have passed. A page can thus be short or empty. Its `next` cursor never
+//! skips a row.
+//!
+//! For example, with `limit=50` the first window has 50 rows, of which 3 match. The next has 500 rows, of
+//! which 60 match. The page gets the first 50 matches, and `next` is the number of the 50th.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,22 +28,22 @@ use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::usage_report::{ReportError, ReportQuery, time};
 
-/// The rows of each read after the first one, which has the size of the page.
+/// Rows per read after the first read, which fetches one page.
 const WINDOW_ROWS: usize = 500;
-/// No further window is read after this time.
+/// A search that has run this long returns what it has found.
 const SEARCH_TIME: Duration = Duration::from_millis(400);
 
 /// The store is unreachable or failed. The caller may retry.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the audit log: {reason}")]
 pub struct AuditUnavailable {
-    /// For the log and the caller; contains no secret.
+    /// The cause, for the log and the caller. Contains no secret.
     pub reason: String,
 }
 
 /// Reads the audit log. Called on a thread that may block.
 pub trait AuditReader: Send + Sync {
-    /// At most `most` changes after number `after`, oldest first.
+    /// Returns at most `most` changes with a number above `after`, oldest first.
     fn after(&self, after: u64, most: usize) -> Result<Vec<AuditedChange>, AuditUnavailable>;
     /// The number of the newest change; 0 without any.
     fn last(&self) -> Result<u64, AuditUnavailable>;
@@ -48,13 +52,13 @@ pub trait AuditReader: Send + Sync {
 /// One row of the audit log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedChange {
-    /// Its number, without gaps.
+    /// The row number. Numbers have no gaps.
     pub seq: u64,
     /// When the change was made, RFC 3339.
     pub at: String,
-    /// The admin token that made it, or the virtual key that called a tool.
+    /// The admin token that made the change, or the virtual key that called a tool.
     pub actor: String,
-    /// The address that it came from.
+    /// The caller's IP address.
     pub peer: String,
     /// The action, such as `create`, `rotate` or `call`.
     pub action: String,
@@ -76,8 +80,8 @@ pub struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Returns the entities that an apply, a rollback or a reload has changed. Such a row has their fields
-    /// by paths such as `teams[search].budgets[0].limit_usd`.
+    /// Returns the entities that an apply, a rollback or a reload has changed. The audit row of these
+    /// actions lists changed fields by paths such as `teams[search].budgets[0].limit_usd`.
     pub fn entities(&self) -> impl Iterator<Item = (EntityKind, &str)> {
         let fields = self
             .after
@@ -233,7 +237,7 @@ fn search(
     }
 }
 
-/// Consecutive changes, and the number of the last one if more follow.
+/// Consecutive audit rows, and the cursor for the next read if more rows follow.
 type AuditWindow = (Vec<AuditedChange>, Option<u64>);
 
 /// The oldest changes after the number `after`.
@@ -260,7 +264,7 @@ fn newest(
     let mut data = reader.after(after, limit)?;
     data.retain(|change| change.seq < end);
     data.reverse();
-    // The oldest changes may have been removed.
+    // Retention may have removed the oldest rows, so the log need not begin at row 1.
     let oldest = data.last().map(|change| change.seq);
     let next = oldest.filter(|oldest| after > 0 && *oldest > 1);
     Ok((data, next))

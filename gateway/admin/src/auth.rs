@@ -25,45 +25,44 @@ use crate::AdminContext;
 use crate::response::ApiError;
 use crate::session::{self, Session};
 
-/// Largest body of a call.
+/// The default limit on the size of a request body.
 pub(crate) const MAX_BODY_BYTES: usize = 1024 * 1024;
 
 /// Who may call a route, and with how large a body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requirement {
-    /// `None`: any caller.
+    /// The permission that the route requires. `None` admits any authenticated caller.
     pub(crate) permission: Option<(AdminResource, AdminOperation)>,
-    /// The permission for some teams is enough, because the handler applies an `AccessScope`.
+    /// If true, a permission for only some teams suffices, because the handler applies an `AccessScope`.
     pub(crate) is_scoped: bool,
     pub(crate) max_body: usize,
 }
 /// How long a body may take to arrive.
-const BODY_PATIENCE: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The address a call comes from, as the listener saw it.
+/// The peer address of the admin connection.
 pub(crate) type ClientIp = ConnectInfo<IpAddr>;
 
-/// The caller, once its token is known.
+/// The authenticated caller of the admin API.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminCaller {
-    /// The token's name.
+    /// The name of the admin token, or `issuer/person`.
     pub(crate) name: Arc<str>,
-    /// Its permissions, limited by the ceiling of the token.
+    /// The permissions that apply everywhere, limited by the token's ceiling.
     pub(crate) rights: Permissions,
-    /// Its further permissions for some teams and customers.
+    /// Further permissions that apply only to some teams and customers.
     pub(crate) scoped: Vec<ScopedPermissions>,
-    /// The keys of `tyr login`; `None` if the caller is no person.
+    /// The names of the person's keys from `tyr login`. `None` if the caller uses an admin token.
     pub(crate) own_keys: Option<Vec<String>>,
-    /// Where the call comes from.
     pub(crate) peer: IpAddr,
-    /// The accounts of the person, or the holders of the token, its owner first.
+    /// The accounts whose lock-out affects the caller: the person's, or the token's owner and other
+    /// holders.
     pub(crate) accounts: Vec<String>,
-    /// When the token expires.
     pub(crate) expires_at: Option<Timestamp>,
 }
 
 impl AdminCaller {
-    /// Returns an error if the caller lacks this right.
+    /// Returns 403 unless the caller has this permission everywhere.
     pub(crate) fn needs(
         &self,
         resource: AdminResource,
@@ -108,7 +107,7 @@ pub(crate) async fn require_tls(
     Ok(next.run(request).await)
 }
 
-/// Admits calls with a known token, and logs each change.
+/// Middleware that authenticates the caller, and logs each request other than GET and HEAD.
 pub(crate) async fn guard(
     State(shared): State<AdminContext>,
     mut request: Request,
@@ -131,14 +130,14 @@ pub(crate) async fn guard(
     Ok(response)
 }
 
-/// Admits calls with this permission, once their whole body has arrived.
+/// Middleware that checks the route's permission, and reads the whole body before the handler runs.
 pub(crate) async fn authorise(
     State((shared, requirement)): State<(AdminContext, Requirement)>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let caller = request.extensions().get::<AdminCaller>();
-    // Without a caller the guard is missing, so the call is refused.
+    // Only `guard` inserts the caller. If a route lacks that middleware, fail closed.
     let caller = caller.ok_or_else(ApiError::internal)?;
     match requirement.permission {
         Some((resource, operation)) if requirement.is_scoped => {
@@ -170,24 +169,27 @@ fn authenticate(
         None => session::of_browser(shared, method, headers)
             .map(|(session, _)| session)
             .ok_or_else(|| {
-                // A call without a token is no guess, so it does not count as a failure.
+                // A request without a token is not a guess, so it does not count toward the throttle.
                 let none = || unauthorized("an admin token is needed");
-                is_open(shared, peer).err().unwrap_or_else(none)
+                check_access_allowed(shared, peer)
+                    .err()
+                    .unwrap_or_else(none)
             })?,
     };
     match session {
         Session::Token(hash) => {
             let mut token = [0; 32];
-            // The session is signed, so this is a hash.
+            // This node or a peer signed the session, so the hash is valid hexadecimal.
             let _ = hex::decode_to_slice(hash, &mut token);
-            // It is no guess either: a forgotten page would lock its address out.
+            // A session of a deleted token must not count toward the throttle. Otherwise a page left open
+            // would lock its address out.
             if find(&shared.state.live.load().admin.tokens, &KeyHash(token)).is_none() {
                 return Err(unauthorized("this session has ended"));
             }
             identify(shared, &KeyHash(token), peer)
         }
         Session::Person { issuer, person } => {
-            is_open(shared, peer)?;
+            check_access_allowed(shared, peer)?;
             let live = shared.state.live.load();
             let issuer = live
                 .admin
@@ -221,13 +223,13 @@ fn authenticate(
     }
 }
 
-/// Returns the caller with this token.
+/// Returns the caller whose admin token has this hash. An unknown token counts toward the throttle.
 pub(crate) fn identify(
     shared: &AdminContext,
     hash: &KeyHash,
     peer: IpAddr,
 ) -> Result<AdminCaller, ApiError> {
-    is_open(shared, peer)?;
+    check_access_allowed(shared, peer)?;
     let live = shared.state.live.load();
     let now = shared.state.clock.now();
     let Some(token) = find(&live.admin.tokens, hash) else {
@@ -237,7 +239,7 @@ pub(crate) fn identify(
         return Err(unauthorized("the admin token is wrong"));
     };
     let accounts = live.token_holders(token);
-    // A token that has ended is no guess, so it does not count as a failure.
+    // A revoked or expired token is not a guess, so it does not count toward the throttle.
     if live.policy.is_revoked(hash) || live.is_locked_out(&accounts) {
         return Err(unauthorized("the admin token is revoked"));
     }
@@ -256,7 +258,7 @@ pub(crate) fn identify(
 }
 
 /// Returns an error if no token or issuer is configured, or if this address has sent too many wrong tokens.
-fn is_open(shared: &AdminContext, peer: IpAddr) -> Result<(), ApiError> {
+fn check_access_allowed(shared: &AdminContext, peer: IpAddr) -> Result<(), ApiError> {
     let live = shared.state.live.load();
     if live.admin.tokens.is_empty() && live.admin.issuers.is_empty() {
         return Err(ApiError::new(
@@ -297,8 +299,8 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     (scheme.eq_ignore_ascii_case(b"Bearer ") && !token.is_empty()).then_some(token)
 }
 
-/// Compares the hash with that of every token in constant time, so that the
-/// response time does not reveal how close a guess was.
+/// Finds the token with this hash in constant time, so that the response time does not reveal how close a
+/// guess was.
 fn find<'a>(tokens: &'a [AdminToken], hash: &KeyHash) -> Option<&'a AdminToken> {
     let none = u64::MAX;
     let found = (0_u64..).zip(tokens).fold(none, |found, (index, token)| {
@@ -308,14 +310,14 @@ fn find<'a>(tokens: &'a [AdminToken], hash: &KeyHash) -> Option<&'a AdminToken> 
     tokens.get(usize::try_from(found).ok()?)
 }
 
-/// Reads the whole body before the call runs, so that a slow or large one cannot
-/// leave a call half done.
+/// Reads the whole body before the handler runs, so that a slow or oversized body cannot leave a change
+/// half done.
 async fn with_whole_body(request: Request, most: usize) -> Result<Request, ApiError> {
     let (parts, body) = request.into_parts();
-    let whole = tokio::time::timeout(BODY_PATIENCE, to_bytes(body, most))
+    let whole = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most))
         .await
         .map_err(|_| {
-            let message = format!("the body did not arrive within {BODY_PATIENCE:?}");
+            let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
             ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message)
         })?
         .map_err(|_| {

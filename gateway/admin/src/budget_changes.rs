@@ -1,7 +1,12 @@
 //! The budgets that a proposed configuration adds, changes or removes, with their spend.
 //!
-//! A counter keeps its usage when its amount changes, an override hides that amount, and a new or
-//! edited budget begins with the spend of its period. The comparison needs no replay.
+//! A plan must show whether a budget would refuse requests right after the change. Three rules decide that,
+//! without a replay: a counter keeps its usage when its amount changes, an override takes precedence over
+//! the configured amount, and a new or edited budget begins with the recorded spend of its period. The
+//! comparison only reads counters.
+//!
+//! For example, a team has spent $80 of $100, and the plan lowers the budget to $50. The plan lists
+//! `$100.00 -> $50.00; $80.00 spent`, and warns that the budget would refuse requests at once.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -17,7 +22,7 @@ use crate::AdminState;
 use crate::budget_count::{GAPS, Shortfalls};
 use crate::display::{self, money};
 
-/// One edit of an access profile can change the budgets of a million keys.
+/// A plan lists at most this many budgets. One edit of an access profile can change a million.
 const LINES_MAX: usize = 100;
 const WARNINGS_MAX: usize = 20;
 
@@ -25,19 +30,19 @@ pub(crate) struct BudgetChange {
     pub(crate) id: CounterId,
     before: Option<Limit>,
     after: Option<Limit>,
-    /// What it will have counted after the change.
+    /// The budget's spend after the change, in nano-dollars.
     used: u64,
-    /// The part of that which it has yet to count.
+    /// The part of `used` that is in the usage records, but not yet in the budget's counter.
     earlier: u64,
 }
 
-/// The changes, the largest spend first.
+/// The budgets that differ between two configurations, the largest spend first.
 pub(crate) struct BudgetChanges {
     changes: Vec<BudgetChange>,
     /// The new names of keys, teams and customers.
     renamed: HashMap<(ScopeKind, Arc<str>), Arc<str>>,
-    /// Why new budgets may begin with more than is shown.
-    doubt: Option<String>,
+    /// A warning if new budgets may begin with more spend than the plan shows.
+    caveat: Option<String>,
     now: Timestamp,
 }
 
@@ -71,7 +76,7 @@ impl BudgetChanges {
         Self::between(before, after, &keys.collect(), state)
     }
 
-    /// Compares all keys, which takes seconds if there are millions.
+    /// Compares the budgets of all keys, which takes seconds if there are millions.
     pub(crate) fn of_file(
         live: &LiveConfig,
         proposed: &Arc<LiveConfig>,
@@ -93,19 +98,19 @@ impl BudgetChanges {
         state: &AdminState,
     ) -> Self {
         let (policies, now) = ([&live.policy, &proposed.policy], state.clock.now());
-        let (shortfalls, doubt) = match state.budgets.as_ref().map(|it| it.preview(live, proposed))
+        let (shortfalls, caveat) = match state.budgets.as_ref().map(|it| it.preview(live, proposed))
         {
             Some(Ok(found)) => {
-                let doubt = found.has_gaps.then(|| GAPS.to_owned());
-                (found, doubt)
+                let caveat = found.has_gaps.then(|| GAPS.to_owned());
+                (found, caveat)
             }
             Some(Err(error)) => {
-                let doubt = format!("cannot tell what new budgets will begin with: {error}");
-                (Shortfalls::default(), Some(doubt))
+                let caveat = format!("cannot read the earlier spend of new budgets: {error}");
+                (Shortfalls::default(), Some(caveat))
             }
             None => Default::default(),
         };
-        // End users have no scope until their first request.
+        // The configuration does not list end users, so their budgets are found through the counters.
         let of_users = live
             .counters
             .ids(|id| id.unit == Unit::Usd && id.scope == ScopeKind::User);
@@ -161,17 +166,18 @@ impl BudgetChanges {
         Self {
             changes,
             renamed: renamed(policies, keys),
-            doubt,
+            caveat,
             now,
         }
     }
 
-    /// Returns the budgets that the change makes refuse requests.
+    /// Returns the budgets that would refuse requests because of the change.
     pub(crate) fn spent(&self) -> impl Iterator<Item = &BudgetChange> {
         self.changes.iter().filter(|change| change.is_spent())
     }
 
-    /// Returns a line for each budget. They state the spend only with `shows_spend`.
+    /// Returns a line of the plan for each budget. The lines include the spend only if `shows_spend` is
+    /// true.
     pub(crate) fn lines(&self, shows_spend: bool) -> Vec<String> {
         let shown = self.changes.iter().take(LINES_MAX);
         let mut lines = Vec::from_iter(shown.map(|change| self.line(change, shows_spend)));
@@ -202,7 +208,7 @@ impl BudgetChanges {
                 "the same applies to {more} more of the lowered budgets"
             ));
         }
-        warnings.extend(self.doubt.clone());
+        warnings.extend(self.caveat.clone());
         warnings
     }
 
@@ -254,8 +260,8 @@ impl BudgetChanges {
         parts.join("; ")
     }
 
-    /// Returns the new budget that takes the place of a removed one with spend, if their owner has got
-    /// another name. The records of its period have the old one.
+    /// If a removed budget has spend and its owner was renamed, returns the budget that replaces it. That
+    /// budget starts at zero, because the usage records carry the old name.
     fn successor(&self, old: &BudgetChange) -> Option<&CounterId> {
         if old.after.is_some() || old.used == 0 {
             return None;
@@ -277,7 +283,8 @@ impl BudgetChanges {
         let renamed = self.renamed.get(&(kind, entity.into()));
         let entity = renamed.map_or_else(|| old.entity.to_string(), |name| format!("{name}{rest}"));
         let mut own = similar.iter().filter(|new| *new.entity == entity);
-        // Nothing links the two names of a provider, model or server.
+        // Only owners with keys or members can be traced through a rename. For a provider, model or server,
+        // a single similar new budget is taken as the successor.
         let has_members = matches!(
             kind,
             ScopeKind::VirtualKey | ScopeKind::Person | ScopeKind::Team | ScopeKind::Customer
@@ -295,7 +302,8 @@ impl BudgetChanges {
     }
 }
 
-/// Finds new names by what stays: the value of a key, and the members of a team or customer that is gone.
+/// Maps old names to new ones. A renamed key is recognized by its value, and a renamed team or customer by
+/// its members.
 fn renamed(
     [before, after]: [&Snapshot; 2],
     keys: &BTreeSet<Arc<str>>,

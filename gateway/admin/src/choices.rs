@@ -17,7 +17,7 @@ use crate::input::{ApiQuery, unknown};
 use crate::response::ApiError;
 use crate::scope::AccessScope;
 
-/// What the caller's keys can have.
+/// The owners, providers and models that the caller's keys can have.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct KeyChoices {
     pub teams: BTreeSet<String>,
@@ -32,10 +32,10 @@ pub struct KeyChoices {
     /// With `key`: one message for each of its providers that its team or customer does not allow.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// With `key`: true if the first of `models` makes embeddings.
+    /// With `key`: true if the first of `models` is an embedding model.
     #[serde(default)]
     pub embeds: bool,
-    /// Where clients send their requests.
+    /// The URL to which clients send their requests.
     pub gateway_url: String,
 }
 
@@ -65,7 +65,7 @@ impl KeyChoices {
 pub(crate) struct KeyOwners<'a> {
     policy: &'a policy::Snapshot,
     is_unrestricted: bool,
-    /// Each is a team or a customer.
+    /// Pairs of a team name and a customer name, of which exactly one is set.
     owners: Vec<(Option<&'a str>, Option<&'a str>)>,
 }
 
@@ -156,7 +156,7 @@ pub(crate) async fn for_keys(
             ));
         }
         let mut visible = policy::visible_models(policy, &key);
-        // The first one serves as the example, so it should be able to chat.
+        // The first model appears in the example request, so prefer chat models.
         visible.sort_by_cached_key(|it| {
             let model = policy
                 .model_of(&it.owned_by, &it.name)
@@ -242,11 +242,11 @@ fn gateway_url(config: &Value, headers: &HeaderMap) -> String {
 pub(crate) struct ServedModel {
     pub(crate) provider: String,
     pub(crate) name: String,
-    /// False if only the provider's `models` has it.
+    /// False if the model is listed only in its provider's `models`.
     pub(crate) has_entry: bool,
     /// The standard price of a million input tokens.
     pub(crate) input_nano_usd: u64,
-    /// The same for output tokens.
+    /// The standard price of a million output tokens.
     pub(crate) output_nano_usd: u64,
 }
 

@@ -16,42 +16,34 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
 
 /// Maximum wait for a response, or for the next part of a streamed one.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Maximum size of a response, and of a line of a streamed one.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response, or of one line of a streamed response.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Why a call of the admin API failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminClientError {
-    /// `TYR_ADMIN_TOKEN` is not set.
     #[error("set TYR_ADMIN_TOKEN to a token of the admin API")]
     NoToken,
-    /// The token cannot be sent in a header.
     #[error("TYR_ADMIN_TOKEN is invalid: it has a line break or another control character")]
     InvalidToken,
-    /// `--admin` is not an address.
     #[error("--admin is not an http or https address: {0}")]
     Address(String),
     /// The node is unreachable or does not respond.
     #[error("cannot reach the admin API at {address}: {reason}")]
     Unreachable {
-        /// As it was given.
+        /// The value of `--admin`.
         address: String,
-        /// The cause.
         reason: String,
     },
-    /// The node returned an error.
     #[error("the node returned {status}: {message}")]
     Refused {
-        /// Its HTTP status.
+        /// The HTTP status of the response.
         status: u16,
-        /// Its error message.
         message: String,
     },
-    /// The response has an unexpected format.
     #[error("unexpected response of the admin API: {0}")]
     Unreadable(#[source] serde_json::Error),
-    /// A download cannot be written.
     #[error("cannot write the output: {0}")]
     Output(#[source] io::Error),
 }
@@ -90,8 +82,8 @@ impl<'a> AdminClient<'a> {
     ) -> Result<Value, AdminClientError> {
         let request = self.request(method, path, body)?;
         self.wait(async {
-            let response = self.in_time(call(request)).await?;
-            self.whole(response).await
+            let response = self.with_timeout(call(request)).await?;
+            self.read_json(response).await
         })
     }
 
@@ -108,7 +100,7 @@ impl<'a> AdminClient<'a> {
 
         let request = self.request(Method::POST, path, Some(body))?;
         let (status, body) = self.wait(async {
-            let response = self.in_time(call(request)).await?;
+            let response = self.with_timeout(call(request)).await?;
             Ok((response.status(), self.body_of(response).await?))
         })?;
         if status.is_client_error()
@@ -127,8 +119,8 @@ impl<'a> AdminClient<'a> {
             .map_err(AdminClientError::Unreadable)
     }
 
-    /// Sends a request and calls `each` with every line of the response as it
-    /// arrives, until that returns false.
+    /// Posts a request and calls `each` with every line of the response as it arrives. Stops when `each`
+    /// returns false.
     pub fn send_and_stream(
         &self,
         path: &str,
@@ -137,13 +129,13 @@ impl<'a> AdminClient<'a> {
     ) -> Result<(), AdminClientError> {
         let request = self.request(Method::POST, path, body)?;
         self.wait(async {
-            let response = self.in_time(call(request)).await?;
+            let response = self.with_timeout(call(request)).await?;
             if response.status() != 200 {
-                return self.whole(response).await.map(|_| ());
+                return self.read_json(response).await.map(|_| ());
             }
             let mut lines = Lines::new(response.into_body(), MAX_RESPONSE_BYTES);
             while let Some(line) = lines
-                .next(PATIENCE)
+                .next(TIMEOUT)
                 .await
                 .map_err(|error| self.unreachable(error.to_string()))?
             {
@@ -163,9 +155,9 @@ impl<'a> AdminClient<'a> {
     ) -> Result<HeaderMap, AdminClientError> {
         let request = self.request(Method::GET, path, None)?;
         self.wait(async {
-            let response = self.in_time(call(request)).await?;
+            let response = self.with_timeout(call(request)).await?;
             if !response.status().is_success() {
-                return self.whole(response).await.map(|_| HeaderMap::new());
+                return self.read_json(response).await.map(|_| HeaderMap::new());
             }
             let (head, mut body) = response.into_parts();
             while let Some(chunk) = self.next_chunk(&mut body).await? {
@@ -185,7 +177,7 @@ impl<'a> AdminClient<'a> {
                 )
             })
         };
-        let frame = self.in_time(frame).await?;
+        let frame = self.with_timeout(frame).await?;
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
@@ -229,18 +221,18 @@ impl<'a> AdminClient<'a> {
         runtime.block_on(work)
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, String>>,
     ) -> Result<T, AdminClientError> {
-        match tokio::time::timeout(PATIENCE, work).await {
+        match tokio::time::timeout(TIMEOUT, work).await {
             Ok(done) => done.map_err(|reason| self.unreachable(reason)),
             Err(_) => Err(self.unreachable("no response in time".to_owned())),
         }
     }
 
-    /// Reads a whole response. One without success is an error.
-    async fn whole(&self, response: Response<Incoming>) -> Result<Value, AdminClientError> {
+    /// Reads a whole response as JSON. A status other than 2xx becomes an error.
+    async fn read_json(&self, response: Response<Incoming>) -> Result<Value, AdminClientError> {
         parse_response(response.status(), &self.body_of(response).await?)
     }
 
@@ -249,11 +241,11 @@ impl<'a> AdminClient<'a> {
             let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
             body.await.map_err(|error| error.to_string())
         };
-        Ok(self.in_time(body).await?.to_bytes())
+        Ok(self.with_timeout(body).await?.to_bytes())
     }
 
     fn unreachable(&self, mut reason: String) -> AdminClientError {
-        // That is how the TLS alert of a port with `admin_tls` reads.
+        // A plain HTTP client gets this error when a port with `admin_tls` responds with a TLS alert.
         if reason.contains("invalid HTTP version") {
             reason.push_str(" (if the port uses TLS, pass `--admin https://…`)");
         }
@@ -268,8 +260,8 @@ fn parse_response(status: http::StatusCode, body: &[u8]) -> Result<Value, AdminC
     let response = serde_json::from_slice::<Value>(body);
     if !status.is_success() {
         let status = status.as_u16();
-        let said = response.as_ref().ok().and_then(error_message);
-        let message = said.unwrap_or_else(|| "no error message; check --admin".to_owned());
+        let reported = response.as_ref().ok().and_then(error_message);
+        let message = reported.unwrap_or_else(|| "no error message; check --admin".to_owned());
         return Err(AdminClientError::Refused { status, message });
     }
     if status == http::StatusCode::NO_CONTENT {
@@ -278,7 +270,7 @@ fn parse_response(status: http::StatusCode, body: &[u8]) -> Result<Value, AdminC
     response.map_err(AdminClientError::Unreadable)
 }
 
-/// The message of an error, with all problems if the body has several.
+/// Returns the message of an error response, followed by its problems if there are several.
 fn error_message(response: &Value) -> Option<String> {
     let mut message = response.pointer("/error/message")?.as_str()?.to_owned();
     let problems = response["problems"]
@@ -294,12 +286,12 @@ fn error_message(response: &Value) -> Option<String> {
 }
 
 fn tls_config() -> Result<ClientConfig, String> {
-    // A second call changes nothing.
+    // This fails only if the crypto provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut roots = RootCertStore {
         roots: webpki_roots::TLS_SERVER_ROOTS.to_vec(),
     };
-    // The name that curl and OpenSSL use for the same purpose.
+    // curl and OpenSSL read additional CAs from this variable too.
     read_pem("SSL_CERT_FILE", |path| {
         CertificateDer::pem_slice_iter(&outbound::read_pem(path)?)
             .try_for_each(|it| Ok(roots.add(it?)?))
@@ -334,11 +326,11 @@ fn read_pem<T>(
 }
 
 async fn call(request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
-    let response = http_client(tls_config()?, PATIENCE).request(request).await;
+    let response = http_client(tls_config()?, TIMEOUT).request(request).await;
     response.map_err(|error| gateway_net::upstream::Causes(&error).to_string())
 }
 
-/// Returns `path` with those parameters that are not empty.
+/// Appends the parameters to `path` as a query string. Parameters with an empty value are omitted.
 pub fn url<'a>(path: &str, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let parameters = parameters
         .into_iter()
@@ -353,7 +345,8 @@ pub fn url<'a>(path: &str, parameters: impl IntoIterator<Item = (&'a str, &'a st
     }
 }
 
-/// Returns the body of an override. The API explains what is wrong with an amount.
+/// Returns the request body that overrides a limit. An invalid amount is passed on, so that the API reports
+/// the error.
 pub fn limit_override(id: &str, amount: &str) -> Value {
     let amount = amount.trim().trim_start_matches('$');
     if id

@@ -23,7 +23,7 @@ use crate::{AdminContext, opening_balance, run_blocking};
 pub struct ReloadProblem {
     /// The file, as given on the command line.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, from 1.
     pub line: u32,
     /// The field, like `virtual_keys[0].team`.
     pub path: String,
@@ -61,7 +61,7 @@ pub(crate) struct ReloadErrorResponse {
     errors: Vec<ReloadProblem>,
 }
 
-/// Returns the configuration in use. `redacted` has its secrets masked already.
+/// Returns the configuration in use, with its secrets masked.
 pub(crate) async fn show(State(shared): State<AdminContext>, headers: HeaderMap) -> Response {
     let live = shared.state.live.load();
     let tag = entity_tag(&*live.redacted);

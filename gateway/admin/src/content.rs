@@ -30,7 +30,7 @@ pub(crate) struct PurgeRequest {
 /// The result of a purge.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct PurgeResponse {
-    /// How many of the live nodes have applied it, such as `2/3`. The others follow.
+    /// How many of the live nodes have applied the purge, such as `2/3`. The rest follow later.
     applied_on: AppliedCount,
 }
 
@@ -69,7 +69,7 @@ impl EraseRequest {
 /// The result of an erasure.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct EraseResponse {
-    /// The random name that the user's usage has now.
+    /// The random name that replaces the user's name in usage records.
     pseudonym: Option<String>,
     /// The number of usage records that had the user's name.
     records: u64,
@@ -105,7 +105,7 @@ pub(crate) async fn show(
         ContentError::NotFound => missing(),
         error => ApiError::unavailable(format!("cannot read the content: {error}")),
     })?;
-    // Without its row in the audit log, nothing is shown.
+    // The content is returned only after its read is in the audit log.
     shared
         .change(move |entities| entities.note_content("read", &id, &caller.actor()))
         .await??;

@@ -4,7 +4,8 @@ use cluster_store::{AttemptDetails, EndReason, Phase, RequestOutcome, UsageRecor
 use gateway_proxy::limit_status::{Amount, LimitStanding};
 use policy::{CounterId, NanoUsd, Period, Timestamp};
 
-/// Dollars, rounded to cents, or to two significant digits if that is finer.
+/// Formats nano-dollars as dollars, rounded to cents or to two significant digits, whichever is more
+/// precise.
 pub fn money(nano_usd: u64) -> String {
     let decimals = nano_usd
         .checked_ilog10()
@@ -27,7 +28,7 @@ pub fn count(number: u64) -> String {
     }
 }
 
-/// `1 request` or `2 requests`.
+/// Formats a number with its noun, such as `1 request` or `2 requests`.
 pub fn counted(number: u64, noun: &str) -> String {
     format!(
         "{} {noun}{}",
@@ -50,12 +51,12 @@ pub fn duration(millis: u64) -> String {
     }
 }
 
-/// `2026-11-30 18:00:00`, from RFC 3339.
+/// Shortens an RFC 3339 time to the form `2026-11-30 18:00:00`.
 pub fn time(rfc3339: &str) -> String {
     rfc3339.get(..19).unwrap_or(rfc3339).replace('T', " ")
 }
 
-/// Requests, tokens or nano-dollars.
+/// Returns an amount as a number of requests, tokens or nano-dollars.
 pub fn number(amount: &Amount) -> u64 {
     match amount {
         Amount::Count(count) => *count,
@@ -70,14 +71,14 @@ pub fn amount(amount: &Amount) -> String {
     }
 }
 
-/// The part of a limit that is used.
+/// Returns the used percentage of a limit, including stranded leases. A limit of zero is 100 % used.
 pub fn percent_used(limit: &LimitStanding) -> u64 {
     let used = number(limit.used()).saturating_add(limit.stranded.as_ref().map_or(0, number));
     let percent = (u128::from(used) * 100).checked_div(number(limit.limit()).into());
     percent.and_then(|it| it.try_into().ok()).unwrap_or(100)
 }
 
-/// `$6.31 of $60.00`, or `$6.31 + $2.00 stranded of $60.00`.
+/// Formats a limit's usage, such as `$6.31 of $60.00` or `$6.31 + $2.00 stranded of $60.00`.
 pub fn used(limit: &LimitStanding) -> String {
     let stranded = limit.stranded.as_ref();
     let stranded = stranded.map(|it| format!(" + {} stranded", amount(it)));
@@ -85,7 +86,7 @@ pub fn used(limit: &LimitStanding) -> String {
     format!("{used}{} of {limit}", stranded.unwrap_or_default())
 }
 
-/// What edge sites hold of a limit; empty if they cannot lease it.
+/// Formats the amount that edge sites have leased of a limit; empty if sites cannot lease the limit.
 pub fn held_by_sites(limit: &LimitStanding) -> String {
     match limit.held_by_sites.as_ref().map(|held| &held.amount) {
         None => String::new(),
@@ -99,7 +100,7 @@ pub fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-/// `Budget per month` or `Requests per minute (burst)`.
+/// Names a limit for people, such as `Budget per month` or `Requests per minute (burst)`.
 pub fn limit_name(id: &CounterId) -> String {
     let what = match id.unit.as_str() {
         "usd" => "Budget",
@@ -120,7 +121,7 @@ pub fn limit_name(id: &CounterId) -> String {
     format!("{what}{when}{name}")
 }
 
-/// `month` for `1M`.
+/// Returns the word for a period, such as `month` for `1M`.
 pub fn period_name(every: &str) -> &str {
     match every {
         "1s" => "second",
@@ -135,7 +136,8 @@ pub fn period_name(every: &str) -> &str {
     }
 }
 
-/// When a budget is spent at the average rate of its period so far; `None` if it lasts until its reset.
+/// Predicts when a budget runs out at the average rate of its period so far. Returns `None` if it lasts
+/// until its reset.
 pub fn runs_out(limit: &LimitStanding, now: Timestamp) -> Option<Timestamp> {
     let id = limit
         .id
@@ -161,7 +163,7 @@ pub struct Step {
     pub phase: Phase,
     pub began_ms: u64,
     pub ms: u64,
-    /// For the phase of a provider.
+    /// The attempt, if the step's phase is `Phase::Provider`.
     pub attempt: Option<AttemptDetails>,
 }
 
@@ -196,7 +198,8 @@ pub fn phase(phase: Phase) -> &'static str {
     }
 }
 
-/// For a provider's health, an error that the request has caused is an answer. For people it is not.
+/// Returns the outcome of an attempt for display. Health tracking records an error that the request caused
+/// as `answered`, which is shown as `rejected`.
 pub fn attempt_outcome(attempt: &AttemptDetails) -> &str {
     match (&*attempt.outcome, &attempt.error) {
         _ if attempt.is_quota_exhausted => "out_of_credit",
@@ -205,7 +208,7 @@ pub fn attempt_outcome(attempt: &AttemptDetails) -> &str {
     }
 }
 
-/// Why a request did not succeed; empty if it did.
+/// Describes why a request did not succeed; empty for a successful request.
 pub fn cause(record: &UsageRecord) -> String {
     let details = record.details.as_deref();
     let of_provider = details.and_then(|details| {

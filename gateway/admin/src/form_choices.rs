@@ -23,7 +23,7 @@ use crate::scope::AccessScope;
 /// The names that the caller may see.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct FormChoices {
-    /// By the path of their kind, such as `access-profiles`.
+    /// Entity names by the path of their kind, such as `access-profiles`.
     names: BTreeMap<String, BTreeSet<String>>,
     /// The served models, by provider.
     pub(crate) models: BTreeMap<String, BTreeSet<String>>,

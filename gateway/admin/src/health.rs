@@ -24,8 +24,8 @@ pub(crate) struct DrainResponse {
     in_flight: u64,
 }
 
-/// Responds while the process and this thread work. It checks nothing else: the
-/// loss of a dependency must not restart the process.
+/// Responds as long as the process and this thread run. Dependencies are not checked, because their failure
+/// must not restart the process.
 pub(crate) async fn livez() -> &'static str {
     "ok"
 }
@@ -57,7 +57,7 @@ pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
             body["members"][&warning.reason] = warning.nodes.len().into();
         }
     }
-    // Callers have no token, so they get no names.
+    // `/readyz` needs no token, so it reports only counts of conditions, and no names.
     let mut counts = BTreeMap::<String, usize>::new();
     for condition in shared.conditions(&health) {
         *counts.entry(condition.reason).or_default() += 1;
@@ -68,8 +68,8 @@ pub(crate) async fn readyz(State(shared): State<AdminContext>) -> Response {
     (status, Json(body)).into_response()
 }
 
-/// Counts the members that each reason concerns. Callers have no token here, so
-/// the names are only in `GET /api/cluster`.
+/// Counts the members that each degraded reason affects. `/readyz` needs no token, so their names are only
+/// in `GET /api/cluster`.
 fn concerned(view: &ClusterView) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for reason in &view.degraded {

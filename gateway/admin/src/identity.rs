@@ -14,9 +14,9 @@ use crate::auth::AdminCaller;
 pub(crate) struct Identity {
     /// The name of the token, or `issuer/person`.
     pub(crate) name: String,
-    /// Such as `virtual-keys:read`.
+    /// The permissions that apply everywhere, such as `virtual-keys:read`.
     permissions: Vec<String>,
-    /// Those that hold only for some teams, customers or keys.
+    /// The permissions that apply only to some teams, customers or keys.
     scoped_permissions: Vec<String>,
     /// True if a role of the caller is limited to teams or customers.
     has_scoped_role: bool,

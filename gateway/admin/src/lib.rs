@@ -106,17 +106,17 @@ pub use usage_report::{
     ReportRefusals, ReportRow, ReportTotals,
 };
 
-/// The kinds of reads of the store. Each has its own turns, so none waits for one of another kind.
+/// The kinds of store reads. Each kind has its own semaphore, so a slow report cannot delay a lookup.
 #[derive(Clone, Copy, Debug)]
 enum ReadKind {
     Report,
-    /// Single records and pages of lists, including those that lead to a revocation.
+    /// Single records and pages of lists, which operators need to find a key to revoke.
     Lookup,
     Status,
 }
 
-/// Concurrent reads of each [`ReadKind`]. With one change and one reload, this leaves
-/// threads of the port for calls that do not wait.
+/// Maximum concurrent reads of each [`ReadKind`]. Together with one change and one reload, they leave some
+/// of the port's blocking threads free.
 const STORE_READS: [usize; 3] = [2, 2, 1];
 
 /// Reloads the configuration. Returns the new revision, or the problems for which
@@ -134,7 +134,7 @@ pub struct AdminState {
     pub live: Arc<ArcSwap<LiveConfig>>,
     /// The registry behind `GET /metrics`.
     pub metrics: Arc<Metrics>,
-    /// The time for windows and for the throttle.
+    /// The clock for limit windows and for the throttle of wrong tokens.
     pub clock: Arc<dyn Clock>,
     /// Readiness of this node.
     pub readiness: Arc<Readiness>,
@@ -150,17 +150,16 @@ pub struct AdminState {
     pub store_status: StoreStatus,
     /// The name of this node.
     pub node: Arc<str>,
-    /// Has the temporary files of large downloads.
+    /// The directory for the temporary files of large downloads.
     pub data_dir: Arc<std::path::Path>,
     /// The entities of the file and of the store.
     pub entities: Arc<dyn EntityBackend>,
-    /// The audit log.
     pub audit: Arc<dyn AuditReader>,
     /// Predicts the length of responses, for `POST /api/explain`.
     pub predictor: Arc<UsagePredictor>,
-    /// The other nodes; `None` without a cluster.
+    /// The view of the other nodes; `None` without a cluster.
     pub cluster: Option<Arc<dyn ClusterBackend>>,
-    /// Usage records; without it `/api/usage` answers 503.
+    /// Reads usage records. If `None`, `/api/usage` returns 503.
     pub usage: Option<Arc<dyn UsageReader>>,
     /// Counts the earlier spend of new budgets; `None` without usage records.
     pub budgets: Option<Arc<budget_count::BudgetCounter>>,
@@ -170,9 +169,9 @@ pub struct AdminState {
     pub mcp: Arc<McpServerPool>,
     /// Signs sessions while there are no `encryption.keys`.
     pub local_signer: SessionSigner,
-    /// True if the port needs HTTPS.
+    /// True if the admin port serves HTTPS.
     pub has_tls: bool,
-    /// Knows the edge sites; `None` without a cluster.
+    /// The hub of the edge sites; `None` without a cluster.
     pub hub: Option<Arc<::cluster::hub::Hub>>,
 }
 
@@ -189,11 +188,11 @@ impl fmt::Debug for AdminState {
 struct AdminContext {
     state: AdminState,
     throttle: Arc<Throttle>,
-    /// One reload at a time; those behind it wait without holding a thread.
+    /// Serializes reloads. A waiting reload occupies no thread.
     reload_lock: Arc<tokio::sync::Mutex<()>>,
-    /// One change of entities at a time; those behind it wait without holding a thread.
+    /// Serializes changes of entities. A waiting change occupies no thread.
     change_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Bounds reads of the store, so that slow ones leave threads for other calls.
+    /// Bounds concurrent store reads, so that slow reads leave threads for other calls.
     store_read_permits: [Arc<tokio::sync::Semaphore>; STORE_READS.len()],
     /// Bounds the CSV downloads that have a temporary file.
     download_permits: Arc<tokio::sync::Semaphore>,
@@ -205,7 +204,7 @@ struct AdminContext {
     plan_permit: Arc<tokio::sync::Semaphore>,
     /// One diagnosis at a time.
     diagnosis_permit: Arc<tokio::sync::Semaphore>,
-    /// Bounds calls of OpenID issuers.
+    /// Bounds concurrent requests to OpenID issuers.
     sign_in_permits: Arc<tokio::sync::Semaphore>,
 }
 
@@ -266,7 +265,7 @@ pub fn router(state: AdminState) -> Router {
         .route("/session/callback", get(oidc::callback))
         .route("/session/login", post(login::allow))
         .route("/session/key", post(login::key)).route("/session/logout", post(login::logout))
-        // These need no token.
+        // The session routes need no token, so their bodies are kept small.
         .layer(DefaultBodyLimit::max(16 * 1024));
     let signed_in =
         console
@@ -284,7 +283,7 @@ pub fn router(state: AdminState) -> Router {
         .method_not_allowed_fallback(async || ApiError::method_not_allowed())
         .layer(middleware::from_fn(harden))
         .with_state(shared.clone());
-    // The layers of a router run after it has chosen the route.
+    // A router's layers run after routing, so rewriting the path needs an outer router.
     Router::new()
         .fallback_service(routes)
         .layer(middleware::from_fn_with_state(shared, path_prefix::apply))
@@ -304,7 +303,7 @@ async fn harden(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     for (name, value) in HEADERS {
-        // Pages have a policy of their own.
+        // Keep the headers that console pages have set themselves.
         headers
             .entry(name)
             .or_insert(HeaderValue::from_static(value));
@@ -337,9 +336,8 @@ impl AdminContext {
         run_blocking(read).await
     }
 
-    /// Records an action on the node itself in the audit log. The action is done
-    /// even if that fails: a node must be able to drain while its store is
-    /// unreachable.
+    /// Records an action on the node itself in the audit log. A failure is only logged, because a node must
+    /// be able to drain while its store is unreachable.
     async fn note(&self, action: &'static str, caller: &AdminCaller) {
         let actor = caller.actor();
         let noted = self

@@ -54,7 +54,7 @@ pub(crate) fn entity_statuses(
     scope.map_or_else(Vec::new, |scope| scope_statuses(&scope, now).collect())
 }
 
-/// What failed nodes have leased, by the id of the limit.
+/// The amounts that failed nodes have leased, by limit id.
 pub(crate) struct StrandedAmounts(BTreeMap<String, (Unit, u64)>);
 
 impl StrandedAmounts {
@@ -76,11 +76,11 @@ impl StrandedAmounts {
     }
 }
 
-/// Adds what failed nodes and edge sites hold of the strict limits among `limits`.
+/// Fills in the amounts that failed nodes and edge sites have leased of each strict limit.
 pub(crate) async fn add_leases(shared: &AdminContext, limits: &mut [LimitStanding]) {
     StrandedAmounts::new(shared).add_to(limits);
     let live = shared.state.live.load_full();
-    // The leases of a deleted site outlast it.
+    // A hub without sites can still have leases, because the leases of a deleted site remain.
     let has_port = shared.state.hub.as_ref().is_some_and(|hub| hub.has_port());
     if !has_port && live.sites.0.is_empty() {
         return;
@@ -106,7 +106,8 @@ pub(crate) async fn add_leases(shared: &AdminContext, limits: &mut [LimitStandin
     }
 }
 
-/// Returns the counter of a strict budget, with the generation that its `id` leaves out.
+/// Returns the counter id of a strict budget, including the generation that `id` omits. Returns `None` for
+/// other limits.
 fn strict_budget(snapshot: &Snapshot, id: &str, now: Timestamp) -> Option<CounterId> {
     let id: CounterId = id.parse().ok()?;
     let limit = current_limit(snapshot, &id, now)?;

@@ -1,6 +1,7 @@
 //! `GET /api/limits` and `POST /api/limits/reset`.
 //!
-//! Limits are listed by their id. Those of end users are found only by a search: they come and go with the users.
+//! Limits are listed by their id. The limits of end users appear only in a search, because they come and go
+//! with the users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(crate) struct LimitPage {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Reset")]
 pub(crate) struct ResetLimitRequest {
-    /// Its `id` in `GET /api/limits`.
+    /// The limit's `id` in `GET /api/limits`.
     limit: String,
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct ResetLimitRequest {
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ResetDone")]
 pub(crate) struct ResetLimitResponse {
-    /// Its `id`.
+    /// The limit's `id`.
     limit: String,
     /// How many of the live nodes apply the reset, such as `2/3`.
     applied_on: AppliedCount,
@@ -62,7 +63,7 @@ pub(crate) async fn list(
     let limit = page_size(query.limit)?;
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
-    // A million keys take a while: not on the thread that serves the port.
+    // Scanning a million keys is slow, so keep it off the thread that serves the port.
     let mut page = run_blocking(move || page(&live, &scope, &query, limit, now)).await?;
     add_leases(&shared, &mut page.data).await;
     Ok(Json(page))
@@ -99,9 +100,8 @@ pub(crate) fn refusal(error: EntityWriteError) -> ApiError {
     }
 }
 
-/// At most `limit` limits after the one with the id `after`: first those of
-/// everything except keys, by id, then those of each key and of its providers, by
-/// key.
+/// Returns the page of limits after the id `query.after`. Limits that belong to no key come first, ordered
+/// by id. The limits of each key and of its providers follow, ordered by key.
 fn page(
     live: &LiveConfig,
     scope: &AccessScope,
@@ -153,7 +153,7 @@ fn page(
     let begun = begun.map_or_else(Vec::new, |key| {
         let all = of_key(snapshot, &key, now);
         let shown = all.iter().position(|one| Some(one.id.as_str()) == after);
-        // If that limit no longer exists, the page begins with the first of the key.
+        // If the cursor's limit no longer exists, the page begins with the key's first limit.
         all.into_iter().skip(shown.map_or(0, |at| at + 1)).collect()
     });
     let keys = snapshot.keys_after(after_key.as_deref()).filter(has_key);
@@ -166,7 +166,7 @@ fn page(
     LimitPage { data, next }
 }
 
-/// The limits of a person are listed with the first of their keys.
+/// Returns the limits of a key. A person's shared limits are listed only with that person's first key.
 fn of_key(snapshot: &policy::Snapshot, key: &VirtualKey, now: Timestamp) -> Vec<LimitStanding> {
     let first = key
         .person()

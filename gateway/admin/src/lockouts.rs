@@ -27,8 +27,8 @@ use crate::{AdminContext, run_blocking};
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LockoutRequest {
-    /// A person as the audit log names them, such as `corp/ann@example.com`, their issuer and `sub`
-    /// in the same form, or the `owner` of admin tokens.
+    /// A person as the audit log names them, such as `corp/ann@example.com`, or `ISSUER/SUB`, or the
+    /// `owner` of admin tokens.
     owner: String,
     /// If true, lists the credentials and changes nothing.
     #[serde(default)]
@@ -42,8 +42,8 @@ pub(crate) struct LockoutResponse {
     holdings: Holdings,
     /// How many of the live nodes apply the lock-out, such as `2/3`; null after a dry run.
     applied_on: Option<AppliedCount>,
-    /// The edge sites that have one of the keys, and have not confirmed its revocation. They may serve it
-    /// until they connect again.
+    /// The edge sites that have not confirmed the revocation of a key. They may serve the key until they
+    /// reconnect.
     unconfirmed_sites: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ pub(crate) async fn create(
         })
         .into_response());
     }
-    // Completes even if the caller disconnects.
+    // A separate task completes the lock-out even if the caller disconnects.
     let locking = tokio::spawn(lock_out(shared, caller, owner, holdings));
     locking.await.map_err(|_| ApiError::internal())?
 }
@@ -106,7 +106,7 @@ async fn lock_out(
     holdings: Holdings,
 ) -> Result<Response, ApiError> {
     let sites = AwaitedSites::of(&shared, &holdings.virtual_keys);
-    // First, because everything below may wait for the store.
+    // Revoke the credentials first, because every later step may wait for the store.
     let (account, actor) = (owner.clone(), caller.actor());
     shared
         .without_store(move |entities| entities.revoke_holdings(&account, &actor))
@@ -142,7 +142,7 @@ pub(crate) async fn delete(
     Ok((StatusCode::NO_CONTENT, in_force.header()).into_response())
 }
 
-/// Returns what the account holds, if the caller may lock it out.
+/// Checks that the caller may lock the account out, and returns the account's credentials.
 fn check(live: &LiveConfig, caller: &AdminCaller, owner: &str) -> Result<Holdings, ApiError> {
     AdminTokenEntry::check_owner(owner).map_err(|error| problem("/owner", &error.to_string()))?;
     let holdings = live.holdings(owner);
@@ -166,8 +166,8 @@ fn check(live: &LiveConfig, caller: &AdminCaller, owner: &str) -> Result<Holding
     Ok(holdings)
 }
 
-/// A caller cannot give or take more permissions than it has. Only the issuer knows the groups of
-/// a person, so all of its roles count.
+/// Returns 403 if the owner may have permissions that the caller lacks. Only the issuer knows a person's
+/// groups, so every role of that issuer counts.
 fn check_permissions(
     live: &LiveConfig,
     caller: &AdminCaller,

@@ -1,7 +1,11 @@
 //! Gives people virtual keys of their own, for `tyr login`.
 //!
-//! The command opens a page and waits on a port of its machine. The page sends a code there, which
-//! the command exchanges for the key. The code is useless without the verifier that the command has.
+//! This is an authorization code flow with PKCE (RFC 7636). The command opens a page and listens on a local
+//! port. The page sends a signed code to that port, and the command exchanges the code for the key. The
+//! code is useless without the verifier, which only the command has.
+//!
+//! For example, a person who signed in at 09:00 can request a code until 09:10. The code is valid for 60 s,
+//! and the key for 30 days.
 
 use std::time::Duration;
 
@@ -35,7 +39,7 @@ const KEY_LIFE: Duration = Duration::from_secs(30 * 86_400);
 /// The form of the page `/login`.
 #[derive(Deserialize)]
 pub(crate) struct LoginRequest {
-    /// Where the command waits.
+    /// The local port on which `tyr login` waits for the code.
     port: u16,
     challenge: String,
     state: String,
@@ -43,7 +47,7 @@ pub(crate) struct LoginRequest {
     device: String,
 }
 
-/// What a code stands for.
+/// The signed content of an authorization code.
 #[derive(Deserialize, Serialize)]
 struct Grant {
     issuer: String,
@@ -143,7 +147,9 @@ pub(crate) async fn key(
     };
     let session = grant.session();
     let actor = session.actor(&shared, peer);
-    let written = shared.change(move |entities| entities.issue_personal_key(&request, &actor));
+    let written = shared.change(move |entities| {
+        Ok::<_, ApiError>(crate::apply::service(entities)?.issue_personal_key(&request, &actor)?)
+    });
     let written = written.await??;
     let in_force = shared.wait_applied(written.shown.revision).await;
     let body = json!({
@@ -160,8 +166,8 @@ pub(crate) struct LogoutRequest {
     value: String,
 }
 
-/// `POST /session/logout`: revokes a personal key, which also ends its owner's sessions. The key
-/// outlives the session, so its value is the proof. As in RFC 7009, an unknown one is no error.
+/// `POST /session/logout`: revokes a personal key, which also ends its owner's sessions. The key outlives
+/// the session, so the key's value authenticates the call. As in RFC 7009, an unknown key is not an error.
 pub(crate) async fn logout(
     State(shared): State<AdminContext>,
     peer: Option<Extension<ClientIp>>,

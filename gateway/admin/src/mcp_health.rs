@@ -19,28 +19,28 @@ pub(crate) struct McpServersHealthResponse {
 /// The state of one MCP server.
 #[derive(Debug, Serialize, JsonSchema)]
 struct McpServerHealth {
-    /// Its name.
+    /// The server's name.
     name: String,
-    /// `connected`; `connecting`: for the first time; `stale`: it is unavailable, and its last lists are
-    /// offered; `unavailable`: it is unavailable, and offers nothing; `per_caller`: only callers connect.
+    /// `connected`; `connecting` for the first time; `stale`: unavailable, but its last lists are offered;
+    /// `unavailable`: nothing is offered; `per_caller`: connected only on behalf of callers.
     state: &'static str,
-    /// Since when it has been in this state.
+    /// When the server entered this state.
     since: String,
-    /// The last problem, also one that it has recovered from.
+    /// The last problem, even if the server has recovered.
     last_error: Option<String>,
-    /// The version of the protocol.
+    /// The MCP version in use.
     protocol_version: Option<String>,
-    /// The name and version that it gives itself.
+    /// The name and version that the server reports.
     software: Option<String>,
-    /// Tools that it offers.
+    /// The number of tools.
     tools: usize,
-    /// Resources and resource templates.
+    /// The number of resources and resource templates.
     resources: usize,
-    /// Prompts.
+    /// The number of prompts.
     prompts: usize,
     /// Open connections on behalf of virtual keys.
     sessions: usize,
-    /// What was left out of its lists, has changed in them, or looks suspicious.
+    /// Entries of the server's lists that were omitted, have changed, or look suspicious.
     warnings: Vec<String>,
 }
 

@@ -29,7 +29,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 pub(crate) struct ModelTestRequest {
     /// A model or an alias.
     model: String,
-    /// The most dollars that the test may cost, such as "0.50". Default: "2".
+    /// The maximum cost of the test in dollars, such as "0.50". Default: "2".
     max_cost_usd: Option<String>,
 }
 

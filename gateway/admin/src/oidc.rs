@@ -11,14 +11,14 @@ use serde::Deserialize;
 use crate::AdminContext;
 use crate::session::{self, Session};
 
-/// Holds the signed attempt while the browser is at the issuer.
+/// The cookie that holds the signed sign-in attempt while the browser is at the issuer.
 const COOKIE: &str = "tyr_sign_in";
 const PURPOSE: &str = "sign-in";
 
-/// How long people may take at the issuer.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// How long a person may take to sign in at the issuer.
+const ATTEMPT_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Sign-ins that call an issuer at a time.
+/// Maximum number of sign-ins that call an issuer concurrently.
 pub(crate) const SIGN_INS: usize = 8;
 
 #[derive(Deserialize)]
@@ -42,9 +42,9 @@ pub(crate) async fn begin(
     let redirect = format!("{}/session/callback", own_url(&shared, &headers));
     match issuer.begin(redirect, query.next).await {
         Ok((url, attempt)) => {
-            let until = shared.state.clock.now().plus(PATIENCE);
+            let until = shared.state.clock.now().plus(ATTEMPT_LIFETIME);
             let signed = session::signer(&shared).sign(PURPOSE, &attempt, until);
-            let cookie = session::cookie(&shared, COOKIE, &signed, PATIENCE);
+            let cookie = session::cookie(&shared, COOKIE, &signed, ATTEMPT_LIFETIME);
             ([(header::SET_COOKIE, cookie)], Redirect::to(&url)).into_response()
         }
         Err(error) => refuse(&name, &error),
@@ -82,10 +82,10 @@ pub(crate) async fn callback(
         tracing::warn!(target: "tyr::audit", "sign-in refused: its state is unknown, too old or used");
         return session::refused("state");
     };
-    // Otherwise one issuer could obtain the code of another.
+    // Checking `iss` prevents mix-up attacks, in which one issuer obtains a code meant for another.
     let needs_iss = attempt.expects_iss && query.error.is_none();
     if query.iss.map_or(needs_iss, |url| !issuer.has_url(&url)) {
-        tracing::warn!(target: "tyr::audit", issuer = %issuer.name, "sign-in refused: its code is of another issuer");
+        tracing::warn!(target: "tyr::audit", issuer = %issuer.name, "sign-in refused: its code comes from another issuer");
         return refused_once(&shared, "sso");
     }
     if let Some(error) = query.error {
@@ -101,7 +101,7 @@ pub(crate) async fn callback(
         Ok(person) => person,
         Err(error) => return without_attempt(&shared, refuse(&issuer.name, &error)),
     };
-    // A new address does not end the lock-out of the former one.
+    // A changed email address must not end a lock-out, so also check the person's stored accounts.
     let known = live.entries.find_person(&issuer.name, &person.subject);
     if live.is_locked_out(&person.accounts(&issuer.name))
         || known.is_some_and(|(_, it)| live.is_locked_out(&it.accounts()))
@@ -110,7 +110,7 @@ pub(crate) async fn callback(
             "sign-in refused: the person is locked out");
         return refused_once(&shared, "locked");
     }
-    // First, so that the keys of someone who has lost all their groups stop working.
+    // Store the groups before admission, so that the keys of someone who has lost all groups stop working.
     crate::people::record_sign_in(
         &shared,
         &issuer.name,
@@ -135,7 +135,7 @@ pub(crate) async fn callback(
     }
 }
 
-/// Each attempt counts once.
+/// Deletes the cookie of the sign-in attempt, so that the attempt cannot be used twice.
 fn without_attempt(shared: &AdminContext, mut response: Response) -> Response {
     let gone = session::cookie(shared, COOKIE, "", Duration::ZERO);
     response.headers_mut().append(header::SET_COOKIE, gone);
@@ -146,7 +146,7 @@ fn refused_once(shared: &AdminContext, reason: &str) -> Response {
     without_attempt(shared, session::refused(reason))
 }
 
-/// People learn what they can do about it, and operators the reason.
+/// Refuses a sign-in. The log gets the exact cause, and the person gets advice on the sign-in page.
 fn refuse(issuer: &str, error: &SsoError) -> Response {
     let cause = std::error::Error::source(error).map(ToString::to_string);
     tracing::warn!(target: "tyr::audit", issuer, %error, cause, "sign-in refused");

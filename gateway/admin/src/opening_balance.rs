@@ -7,7 +7,6 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use gateway_config::file::Money;
 use gateway_config::live::LiveConfig;
-use gateway_entities::EntityWriteError;
 use gateway_proxy::limit_status::LimitStanding;
 use policy::{NanoUsd, TimeZone};
 use schemars::JsonSchema;
@@ -36,7 +35,7 @@ pub(crate) struct OpeningBalanceRequest {
 /// A budget with its new opening balance.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct OpeningBalanceResponse {
-    /// Its `id`.
+    /// The budget's `id`.
     limit: String,
     /// The opening balance in US dollars.
     amount_usd: String,
@@ -61,12 +60,14 @@ pub(crate) async fn set(
     };
     let id = limit.clone();
     let revision = shared.change(move |entities| {
-        let (revision, charge) = entities.set_opening_balance(&id, amount, &caller.actor())?;
+        let stored =
+            crate::apply::service(entities)?.set_opening_balance(&id, amount, &caller.actor());
+        let (revision, charge) = stored.map_err(limits::refusal)?;
         book_opening_balance(&services, charge);
-        Ok::<_, EntityWriteError>(revision)
+        Ok::<_, ApiError>(revision)
     });
-    let revision = revision.await?.map_err(limits::refusal)?;
-    // Other nodes lease strict budgets by what the store has.
+    let revision = revision.await??;
+    // Other nodes compute leases of strict budgets from the store, so the balance must be there.
     flush_records(&shared).await?;
     let applied_on = shared.wait_applied(revision).await;
     let live = shared.state.live.load();
@@ -78,11 +79,12 @@ pub(crate) async fn set(
     }))
 }
 
-/// Returns the recorded spend of a budget's period, without the requests that the budget has counted.
+/// Returns the recorded spend of a budget's period, minus the requests that the budget has already counted.
 async fn uncounted_spend(shared: &AdminContext, id: &str) -> Result<NanoUsd, ApiError> {
     let live = shared.state.live.load_full();
     let now = shared.state.clock.now();
-    // Read before the records, so that a request which ends meanwhile counts twice rather than never.
+    // Read the counter before the records, so that a request that ends in between counts twice rather than
+    // never.
     let budget = gateway_entities::budget_balance(&live, id, now).map_err(limits::refusal)?;
     flush_records(shared).await?;
     let mut query = spend_query(&live.policy, &budget.counter, budget.period, now);
@@ -121,7 +123,7 @@ pub(crate) async fn flush_records(shared: &AdminContext) -> Result<(), ApiError>
     flushed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// Makes the budgets that `before` did not have count their period. Returns a warning if that is late
+/// Books the earlier spend of budgets that are new since `before`. Returns a warning if the count is late
 /// or incomplete.
 pub(crate) async fn count_new_budgets(
     shared: &AdminContext,

@@ -23,42 +23,42 @@ use crate::scope::AccessScope;
 use crate::session::Session;
 use crate::{AdminContext, entities, run_blocking};
 
-/// How long a sign-in waits for the store. Administrators must get in while it is down.
+/// How long a sign-in waits for the store. Administrators must be able to sign in while the store is down.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Someone who has signed in as the member of a team.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PersonView {
-    /// Their name in reports, limits and the names of their keys.
+    /// The person's name in reports, limits and key names.
     pub name: String,
     /// The `owner` for a lock-out.
     pub account: String,
-    /// `active`, `locked`, or `no_team` if none of their groups gives them a key.
+    /// `active`, `locked`, or `no_team` if no group gives the person a key.
     pub state: String,
-    /// The team that their groups give them.
+    /// The team that the person's groups select.
     pub team: Option<String>,
-    /// Their customer, if they have no team.
+    /// The customer of a person without a team.
     pub customer: Option<String>,
-    /// The access profile whose limits count for them.
+    /// The access profile whose limits apply to the person.
     pub access_profile: Option<String>,
-    /// The groups of their latest sign-in. Empty for a caller whose role is limited to teams.
+    /// The groups of the latest sign-in. Empty for a caller whose role is limited to teams.
     pub groups: Vec<String>,
-    /// Their keys of `tyr login`.
+    /// The person's keys from `tyr login`.
     pub machines: Vec<Machine>,
-    /// The limits that these keys share.
+    /// The limits that the person's keys share.
     pub standing: Vec<LimitStanding>,
-    /// What these keys have cost on the last 30 UTC days; null if that cannot be read.
+    /// The cost of the person's keys in the last 30 UTC days; null if unavailable.
     pub cost_nano_usd: Option<u64>,
 }
 
 /// A machine on which a person has run `tyr login`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Machine {
-    /// The name of its virtual key.
+    /// The name of the machine's virtual key.
     pub key: String,
-    /// The state of that key, such as `active` or `expired`.
+    /// The key's state, such as `active` or `expired`.
     pub state: String,
-    /// When its newest request began; null if that is unknown.
+    /// When the key's newest request began; null if unknown.
     pub last_used_at: Option<String>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct PeoplePage {
 }
 
 impl PersonView {
-    /// The number of their keys that work.
+    /// Returns the number of the person's keys that are active.
     pub fn active_machines(&self) -> usize {
         self.machines
             .iter()
@@ -126,7 +126,7 @@ pub(crate) async fn show(
     Ok(Json(person))
 }
 
-/// Returns `None` unless the caller may see the person, and their team is wanted.
+/// Describes a person. Returns `None` if the caller may not see them, or if `is_wanted` rejects their team.
 fn view(
     live: &LiveConfig,
     scope: &AccessScope,
@@ -182,7 +182,8 @@ fn view(
     })
 }
 
-/// Adds nothing if the caller may not read usage or the store is down: a lock-out must still find its person.
+/// Adds spend and last use to each person. Does nothing if the caller may not read usage or the store is
+/// down, so that a person can still be found for a lock-out.
 async fn add_usage(
     shared: &AdminContext,
     caller: &AdminCaller,

@@ -14,8 +14,8 @@ const NAMED_MAX: usize = 100;
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "CatalogueShown")]
 pub(crate) struct PriceListResponse {
-    /// The file or address that it comes from, without credentials and query;
-    /// null if no `catalogue` is configured.
+    /// The file or URL of the price list, without credentials and query; null if no `catalogue` is
+    /// configured.
     source: Option<String>,
     /// Seconds between two fetches.
     every_seconds: Option<u64>,
@@ -23,9 +23,9 @@ pub(crate) struct PriceListResponse {
     revision: u64,
     /// Models in the list that have a price; 0 if there is no list yet.
     models: usize,
-    /// When a node last found the list to be the same as its source.
+    /// When a node last confirmed that the list matches its source.
     fetched_at: Option<String>,
-    /// When this node last tried to fetch it.
+    /// When this node last tried to fetch the list.
     tried_at: Option<String>,
     /// Why the last fetch failed; null if it succeeded.
     error: Option<String>,
@@ -34,7 +34,7 @@ pub(crate) struct PriceListResponse {
     unpriced: Vec<String>,
     /// Models that the list has dropped, which are served at their last known price; the first hundred.
     delisted: Vec<String>,
-    /// The number of all such models.
+    /// The total number of delisted models.
     delisted_count: usize,
 }
 

@@ -36,16 +36,16 @@ pub(crate) struct ProvidersHealthResponse {
 /// The health of one provider.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct ProviderHealth {
-    /// Its name.
+    /// The provider's name.
     name: String,
-    /// The best state of its endpoints, or `unknown` in place of `healthy` until a request of this node
-    /// has succeeded.
+    /// The best state of the provider's endpoints. `unknown` replaces `healthy` until a request of this
+    /// node has succeeded.
     state: &'static str,
-    /// Its addresses.
+    /// The provider's endpoints.
     endpoints: Vec<EndpointHealth>,
-    /// Its credentials.
+    /// The provider's credentials.
     keys: Vec<KeyHealth>,
-    /// The rate limits in the headers of its latest responses to this node.
+    /// The rate limits in the provider's latest response headers to this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     quotas: Vec<ReportedQuota>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct ReportedQuota {
     pub(crate) tokens: Option<u64>,
     /// Input tokens per period, if they have a limit of their own.
     pub(crate) input_tokens: Option<u64>,
-    /// The same for output tokens.
+    /// Output tokens per period, if they have a limit of their own.
     pub(crate) output_tokens: Option<u64>,
     /// True if Tyr knows how the provider counts `tokens`, so that a limit can have `count: provider`.
     pub(crate) has_formula: bool,
@@ -72,44 +72,44 @@ pub(crate) struct ReportedQuota {
 /// The health of one address.
 #[derive(Debug, Serialize, JsonSchema)]
 struct EndpointHealth {
-    /// The address.
+    /// The endpoint's URL.
     base_url: String,
     /// Endpoints with a higher number are used only while none with a lower one works.
     priority: u32,
     #[serde(flatten)]
     health: TargetHealthResponse,
-    /// Why requests avoid it.
+    /// Why requests avoid the endpoint.
     cooldowns: Vec<CooldownResponse>,
 }
 
 /// The health of one credential.
 #[derive(Debug, Serialize, JsonSchema)]
 struct KeyHealth {
-    /// Its name.
+    /// The credential's name.
     name: String,
     #[serde(flatten)]
     health: TargetHealthResponse,
-    /// Why requests avoid it.
+    /// Why requests avoid the credential.
     cooldowns: Vec<CooldownResponse>,
 }
 
-/// What requests showed lately.
+/// The health that recent requests have shown.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "TargetHealth")]
 struct TargetHealthResponse {
-    /// `healthy`; `degraded`: it gets fewer requests; `failed`: it gets none if there is
-    /// another choice; `recovering`: it gets more step by step.
+    /// `healthy`; `degraded`: gets fewer requests; `failed`: gets none if there is another choice;
+    /// `recovering`: gets more step by step.
     state: &'static str,
     /// Why: `errors`, `latency`, `rate_limit`, `health_check`, `cooldown` or, if a cloud has
     /// issued no valid credential, `no_credential`; null if it is healthy.
     reason: Option<&'static str>,
-    /// The part of its usual requests that it gets, from 0 to 1.
+    /// The share of its usual requests that the target gets, from 0 to 1.
     load: f64,
-    /// The part of its requests that fails, from 0 to 1.
+    /// The share of requests that fail, from 0 to 1.
     error_rate: f64,
-    /// Its latency as a multiple of that of the provider.
+    /// The target's latency as a multiple of the provider's.
     latency: f64,
-    /// What is left of the provider's rate limit, from 0 to 1; null if it did not say.
+    /// The remaining share of the provider's rate limit, from 0 to 1; null if not reported.
     rate_limit_left: Option<f64>,
     /// Requests of this node that still run.
     in_flight: u32,
@@ -125,12 +125,12 @@ struct CooldownResponse {
     endpoint: Option<String>,
     /// The model, as the provider names it; null for all.
     model: Option<String>,
-    /// True if the provider asked for the pause. It receives no request before the
-    /// end, even if there is no other choice.
+    /// True if the provider requested the pause. It then gets no request until the end, even without
+    /// another choice.
     requested: bool,
-    /// When it began.
+    /// When the cooldown began.
     since: String,
-    /// When it ends.
+    /// When the cooldown ends.
     until: String,
 }
 

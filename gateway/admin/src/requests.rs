@@ -146,19 +146,19 @@ pub(crate) struct LatencyReport {
     pub(crate) models: Vec<ModelAttempts>,
 }
 
-/// The attempts at one model. Each counts where it was made, whichever model has served its request.
+/// The attempts sent to one model, even if another model finally served the request.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ModelAttempts {
     pub(crate) provider: String,
     pub(crate) model: String,
     pub(crate) attempts: u64,
-    /// Those that have failed by a fault that is not the request's.
+    /// The attempts that failed through no fault of the request.
     pub(crate) failed: u64,
-    /// The percentiles of the others, from their start to their first token or their whole response.
+    /// Percentiles of the time to the first token or whole response, for attempts that did not fail.
     pub(crate) response_ms: Option<[u64; 3]>,
 }
 
-/// For each provider and model: the number of failed attempts, and the times of the others.
+/// For each provider and model: the number of failed attempts, and the durations of the other attempts.
 #[derive(Default)]
 struct AttemptTimes(BTreeMap<(String, String), (u64, Vec<u64>)>);
 
@@ -202,7 +202,7 @@ pub(crate) struct PeriodLatency {
     /// The size of the sample, at most 1,000.
     samples: usize,
     pub(crate) first_byte_ms: Option<[u64; 3]>,
-    /// Until the first generated output, for the streams in the sample.
+    /// The time to the first generated output, for the streams in the sample.
     pub(crate) first_token_ms: Option<[u64; 3]>,
     pub(crate) duration_ms: Option<[u64; 3]>,
 }
@@ -211,17 +211,11 @@ pub(crate) async fn latency(
     State(shared): State<AdminContext>,
     ApiQuery(query): ApiQuery<LatencyQuery>,
 ) -> Result<Json<LatencyReport>, ApiError> {
-    let LatencyQuery {
-        from,
-        to,
-        every,
-        timezone,
-    } = query;
     let query = ReportQuery {
-        from,
-        to,
-        every,
-        timezone,
+        from: query.from,
+        to: query.to,
+        every: query.every,
+        timezone: query.timezone,
         ..ReportQuery::default()
     };
     let (mut data, mut attempts) = (Vec::new(), AttemptTimes::default());
@@ -249,7 +243,7 @@ pub(crate) async fn latency(
     Ok(Json(LatencyReport { data, models }))
 }
 
-/// By the nearest rank.
+/// Returns the 50th, 95th and 99th percentiles by the nearest-rank method.
 fn percentiles(mut values: Vec<u64>) -> Option<[u64; 3]> {
     values.sort_unstable();
     (!values.is_empty())

@@ -37,7 +37,7 @@ pub(crate) struct ApiErrorResponse {
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "RefusalReason")]
 pub(crate) struct ApiErrorDetail {
-    /// A fixed word, for programs.
+    /// A stable error code, for programs.
     #[serde(rename = "type")]
     kind: &'static str,
     /// A description; contains no secret.
@@ -93,7 +93,7 @@ impl ApiError {
         self.message
     }
 
-    /// Returns true if the caller sent too many wrong tokens.
+    /// Returns true if this error refuses a caller who has sent too many wrong tokens.
     pub(crate) fn is_throttled(&self) -> bool {
         self.status == StatusCode::TOO_MANY_REQUESTS
     }

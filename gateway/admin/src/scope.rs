@@ -1,7 +1,7 @@
 //! What a call may see and change: everything, or what belongs to some teams, customers and keys.
 //!
-//! A route is closed to roles of teams unless the route table marks it as scoped. Its handler then
-//! gets an [`AccessScope`]. What lies outside of it looks as if it did not exist.
+//! A route is closed to team roles unless the route table marks it as scoped. Its handler then gets an
+//! [`AccessScope`]. An entity outside that scope appears not to exist.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,14 @@ use serde_json::Value;
 use crate::auth::AdminCaller;
 use crate::response::ApiError;
 
-/// What people may read about their own keys, without any role.
+/// The resources that people may read about their own keys, without any role.
 const OWN: [AdminResource; 3] = [
     AdminResource::VirtualKeys,
     AdminResource::Usage,
     AdminResource::Limits,
 ];
 
-/// The default has nothing.
+/// The teams, customers and keys for which a caller has a permission. The default scope is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AccessScope {
     pub(crate) is_all: bool,
@@ -33,7 +33,8 @@ pub(crate) struct AccessScope {
 }
 
 impl AdminCaller {
-    /// Returns the author of a change for which the caller has this scope.
+    /// Returns the caller as the author of a change. With a limited scope, the author counts as a team
+    /// lead.
     pub(crate) fn actor_in(&self, scope: &AccessScope) -> Actor {
         Actor {
             is_lead: !scope.is_all,
@@ -41,7 +42,7 @@ impl AdminCaller {
         }
     }
 
-    /// Returns where the caller has a permission, or an error if it has it nowhere.
+    /// Returns the scope in which the caller has a permission, or 403 if that scope is empty.
     pub(crate) fn scope(
         &self,
         policy: &Snapshot,
@@ -125,7 +126,7 @@ impl AccessScope {
                 .is_some_and(|it| self.keys.contains(it))
     }
 
-    /// The same as a filter for the store.
+    /// Returns the scope as a filter on usage records; `None` if the scope is unrestricted.
     pub(crate) fn usage_filter(&self) -> Option<Vec<(UsageGroup, String)>> {
         let groups = [
             (UsageGroup::Team, &self.teams),
@@ -138,7 +139,7 @@ impl AccessScope {
         (!self.is_all).then(|| all.collect())
     }
 
-    /// A team sees the prompts that it may use.
+    /// Returns true if the entity is visible in this scope. A team sees the prompts that it may use.
     pub(crate) fn sees(&self, live: &LiveConfig, entity: &EntityView) -> bool {
         let may_use = |teams: Option<&[String]>| {
             teams.is_none_or(|all| all.iter().any(|it| self.teams.contains(it)))
@@ -171,11 +172,12 @@ impl AccessScope {
         };
         let problem = match kind {
             _ if self.is_all => return Ok(()),
-            // The error for a value that is taken would name the other key.
+            // A chosen value could match another team's key, and the error would reveal that key's name.
             EntityKind::VirtualKey if sets_value(body) => {
                 "Tyr generates the values of a team's keys"
             }
-            // Revoking such a key would end the sessions of that person, in whichever team.
+            // Revoking a key with a personal name ends that person's sessions, even if they are in another
+            // team.
             EntityKind::VirtualKey if body["name"].as_str().is_some_and(is_new_personal_key) => {
                 "only `tyr login` creates keys with such a name"
             }

@@ -1,11 +1,12 @@
 //! The listener of the admin port, with its own thread and runtime.
 //!
-//! It runs on the thread `tyr-admin`, and on `tyr-health` for
-//! `server.health_listen`. The number of connections, the size of a head, and the
-//! time for a head, a call and a connection are bounded. Two processes can bind
-//! the address, so that a new one can start before the old one ends. An address
-//! that cannot be bound is an error at the start; a broken connection affects
-//! only its client.
+//! It runs on the thread `tyr-admin`, and on `tyr-health` for `server.health_listen`. Two processes can
+//! bind the address, so that a new process can start before the old one ends.
+//!
+//! Slow or idle clients must not block health checks. So the number of connections, the size of a request
+//! head, and the time for a head, a call and a connection are bounded. For example, if 256 connections are
+//! open, the next one replaces the connection that has been idle longest. It is refused only if all 256 are
+//! running a call.
 
 use std::convert::Infallible;
 use std::io;
@@ -42,23 +43,22 @@ const BACKLOG: i32 = 256;
 const MAX_CONNECTIONS: usize = 256;
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
-/// Also the idle timeout; longer than the usual scrape interval.
-const HEAD_PATIENCE: Duration = Duration::from_secs(20);
-/// The longest call is a reload of a large configuration.
-const CALL_PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for a request head, and thus for an idle connection. It exceeds the usual scrape interval.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout of a call. It must allow for the reload of a large configuration.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A connection closes after this time, once its current call has ended.
 const CONNECTION_LIFE: Duration = Duration::from_secs(300);
 /// Maximum time for the current call when a connection closes.
-const LAST_CALL_PATIENCE: Duration = Duration::from_secs(5);
-/// The pause after an accept that failed, as when descriptors run out.
+const LAST_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The admin port did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The listener, its thread or its runtime could not be started.
     #[error("cannot start the admin port")]
-    Start(#[source] io::Error),
+    Start(#[from] io::Error),
 }
 
 /// The running admin port.
@@ -68,7 +68,7 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Waits until the port has closed; send `true` on the watch before.
+    /// Waits until the port has closed. The caller must first send `true` on the shutdown channel.
     pub fn join(self) {
         if self.thread.join().is_err() {
             tracing::error!("the thread of the admin port panicked");
@@ -87,18 +87,15 @@ pub fn serve(
     shutdown: watch::Receiver<bool>,
 ) -> Result<AdminServer, ServeError> {
     let runtime = cluster::control_plane_runtime()
-        // One change, one reload, five reads of the store, three waits for other
-        // nodes, one diagnosis and one plan. The rest is for calls that do not wait.
+        // Enough for one change, one reload, five store reads, three waits for other nodes, one diagnosis
+        // and one plan, with threads to spare for short calls.
         .max_blocking_threads(16)
         .thread_name(format!("{thread}-io"))
-        .build()
-        .map_err(ServeError::Start)?;
-    SockRef::from(&listener)
-        .listen(BACKLOG)
-        .map_err(ServeError::Start)?;
+        .build()?;
+    SockRef::from(&listener).listen(BACKLOG)?;
     let listener = {
         let _inside = runtime.enter();
-        tokio::net::TcpListener::from_std(listener).map_err(ServeError::Start)?
+        tokio::net::TcpListener::from_std(listener)?
     };
     let thread = std::thread::Builder::new()
         .name(thread.to_owned())
@@ -107,8 +104,7 @@ pub fn serve(
             runtime.block_on(accept(listener, router, tls, shutdown));
             // A reload that is still running must not delay the exit.
             runtime.shutdown_background();
-        })
-        .map_err(ServeError::Start)?;
+        })?;
     Ok(AdminServer { thread })
 }
 
@@ -120,14 +116,14 @@ async fn accept(
 ) {
     let mut stop = shutdown.clone();
     let mut connections = JoinSet::new();
-    let mut places = ConnectionSlots::default();
+    let mut slots = ConnectionSlots::default();
     loop {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
             Some(ended) = connections.join_next() => note_panic(ended),
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    if !places.make_room() {
+                    if !slots.make_room() {
                         tracing::warn!(%peer, "admin connection refused: all connections are busy");
                         continue;
                     }
@@ -144,7 +140,7 @@ async fn accept(
                             }
                         }
                     };
-                    places.take(connections.spawn(served), activity);
+                    slots.take(connections.spawn(served), activity);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept an admin connection");
@@ -159,22 +155,23 @@ async fn accept(
     }
 }
 
-/// The open connections. A new one replaces the one that has been idle for
-/// longest, so that silent clients cannot block a health check.
+/// The open connections. At the limit, a new connection replaces the one that has been idle longest, so
+/// that idle clients cannot block a health check.
 #[derive(Default)]
 struct ConnectionSlots(Vec<(AbortHandle, Arc<Activity>)>);
 
-/// The running calls of a connection, and since when it is idle.
+/// The number of running calls on a connection, and the time at which the last call ended.
 struct Activity {
     calls: AtomicUsize,
     idle_since: Mutex<Instant>,
 }
 
-/// Counts a call as running.
+/// Counts a call as running until this guard is dropped.
 struct ActiveCall(Arc<Activity>);
 
 impl ConnectionSlots {
-    /// Returns false if every connection has a running call.
+    /// Closes the longest-idle connection if all slots are taken. Returns false if every connection has a
+    /// running call.
     fn make_room(&mut self) -> bool {
         if self.0.len() < MAX_CONNECTIONS {
             return true;
@@ -227,7 +224,7 @@ impl Drop for ActiveCall {
 }
 
 fn note_panic(ended: Result<(), tokio::task::JoinError>) {
-    // A cancelled one was replaced by a new connection.
+    // A cancelled task is not an error: its connection was closed to make room for a new one.
     if let Err(error) = ended
         && error.is_panic()
     {
@@ -235,9 +232,9 @@ fn note_panic(ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Returns `None` if the handshake fails or takes too long. This affects only its client.
+/// Returns `None` if the TLS handshake fails or times out.
 async fn handshake(tls: TlsAcceptor, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-    match tokio::time::timeout(HEAD_PATIENCE, tls.accept(stream)).await {
+    match tokio::time::timeout(HEAD_TIMEOUT, tls.accept(stream)).await {
         Ok(Ok(stream)) => Some(stream),
         Ok(Err(error)) => {
             tracing::debug!(%error, "admin port: TLS handshake failed");
@@ -256,28 +253,28 @@ async fn connection(
 ) {
     let service = service_fn(move |request| {
         let running = ActiveCall::new(&activity);
-        let answered = call(router.clone(), peer, request);
+        let responding = call(router.clone(), peer, request);
         async move {
-            let response = answered.await;
+            let response = responding.await;
             drop(running);
             response
         }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_PATIENCE)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_headers(MAX_HEADERS)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let mut served = std::pin::pin!(served);
-    // An error of one connection affects only its client.
+    // Connection errors are ignored, because they affect only that client.
     tokio::select! {
         _ = served.as_mut() => return,
         _ = shutdown.wait_for(|stop| *stop) => {}
         () = tokio::time::sleep(CONNECTION_LIFE) => {}
     }
     served.as_mut().graceful_shutdown();
-    let _ = tokio::time::timeout(LAST_CALL_PATIENCE, served).await;
+    let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, served).await;
 }
 
 async fn call(
@@ -287,7 +284,7 @@ async fn call(
 ) -> Result<Response, Infallible> {
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(ConnectInfo(peer.ip()));
-    match tokio::time::timeout(CALL_PATIENCE, router.call(request)).await {
+    match tokio::time::timeout(CALL_TIMEOUT, router.call(request)).await {
         Ok(response) => response,
         Err(_) => {
             let message = "the call timed out but continues; check its effect before you retry";

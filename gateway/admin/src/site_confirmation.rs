@@ -1,4 +1,9 @@
 //! Finds the edge sites that have not confirmed the revocation of some keys.
+//!
+//! A site reports only the revision of the bundle that it serves. It has confirmed a revocation once that
+//! revision equals the hub's current one, and differs from the one before the revocation. For example, the
+//! hub's bundle changes from revision 7 to 9. A site that reports 9 within five seconds has confirmed. A
+//! site that still reports 7, or is offline, is listed as unconfirmed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,16 +12,16 @@ use cluster_store::site_overview::SiteOverview;
 
 use crate::AdminContext;
 
-/// A connected site reports its bundle within a few seconds.
+/// How often the sites are checked. A connected site reports its bundle within a few seconds.
 const ROUNDS: u32 = 25;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
-/// The sites that have one of the keys, by name. Each has the revision of its bundle before the
-/// revocation, unless all its keys were revoked already.
+/// The sites that have one of the revoked keys, by name. The value is the revision of the site's bundle
+/// before the revocation, or `None` if its keys were already revoked.
 pub(crate) struct AwaitedSites(BTreeMap<String, Option<u64>>);
 
 impl AwaitedSites {
-    /// Must be called before the keys are revoked.
+    /// Finds the sites that have any of these keys. Must be called before the keys are revoked.
     pub(crate) fn of(shared: &AdminContext, keys: &[String]) -> Self {
         let live = shared.state.live.load();
         let keys = Vec::from_iter(keys.iter().filter_map(|name| live.policy.seen_key(name)));
@@ -37,7 +42,8 @@ impl AwaitedSites {
         Self(awaited.collect())
     }
 
-    /// Waits briefly for those that are connected, and returns the names of the rest.
+    /// Waits up to five seconds for connected sites, and returns the names of the sites that have not
+    /// confirmed.
     pub(crate) async fn unconfirmed(mut self, shared: &AdminContext) -> Vec<String> {
         for _ in 0..ROUNDS {
             let mut is_any_connected = false;
@@ -45,7 +51,8 @@ impl AwaitedSites {
                 let Some(outdated) = self.0.get(&site.terms.name) else {
                     continue;
                 };
-                // Its latest installation speaks for a site. One without any has never had a key.
+                // The latest installation represents the site. A site without installations has never
+                // received a key.
                 let latest = site.installations.first();
                 let applied = latest
                     .and_then(|it| it.health.as_ref())
@@ -67,12 +74,7 @@ impl AwaitedSites {
     }
 }
 
-/// Only a node of the hub knows any.
+/// Returns the state of all edge sites; none if this node has no hub.
 fn overviews(shared: &AdminContext) -> Vec<SiteOverview> {
-    shared
-        .state
-        .hub
-        .as_ref()
-        .map(|hub| hub.overview())
-        .unwrap_or_default()
+    Vec::from_iter(shared.state.hub.iter().flat_map(|hub| hub.overview()))
 }

@@ -20,11 +20,12 @@ use crate::conditions::{Condition, ResolvedCondition, budgets};
 use crate::limit_status::StrandedAmounts;
 use crate::{AdminContext, Degraded, ReadKind, provider_health, usage};
 
-/// The budgets of further keys show once they have refused a request.
+/// Maximum number of keys whose budgets are checked. Budgets of further keys appear once they refuse a
+/// request.
 const KEYS_CHECKED: usize = 10_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What needs attention. A part is empty if the caller may not read it.
+/// The problems that need attention. A field is empty if the caller may not read it.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Status {
     /// The conditions of all nodes, as webhooks and metrics report them.
@@ -41,7 +42,7 @@ pub(crate) struct Status {
     pub(crate) sites: Vec<String>,
     /// By provider: what is wrong with its endpoints and credentials.
     pub(crate) providers: BTreeMap<String, Vec<String>>,
-    /// The providers from which this node has had no successful response, and that show no problem.
+    /// The providers that show no problem, but have not yet served a request of this node.
     #[serde(default)]
     pub(crate) unreached_providers: Vec<String>,
     /// The budgets that are spent, or have too little left for a request of the last hour.
@@ -135,7 +136,7 @@ pub(crate) async fn show(
                     refusals.extend(stored);
                 }
                 Ok(Err(_)) => status.has_store = false,
-                // The store is slow, but may still be reachable.
+                // A timeout does not prove that the store is down, so `has_store` stays true.
                 Err(_) => {}
             }
         }

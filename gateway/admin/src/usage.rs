@@ -25,7 +25,7 @@ use crate::{AdminContext, ReadKind};
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read usage records: {reason}")]
 pub struct UsageUnavailable {
-    /// For the log and the caller; contains no secret.
+    /// The cause, for the log and the caller. Contains no secret.
     pub reason: String,
 }
 
@@ -40,7 +40,7 @@ impl From<StoreError> for UsageUnavailable {
 /// One page of records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UsagePage {
-    /// Newest first. May have fewer records than `limit` although `next` is set.
+    /// The records, newest first. There may be fewer than `limit` even if `next` is set.
     pub records: Vec<Value>,
     /// The `after` of the next page; `None` on the last one.
     pub next: Option<String>,
@@ -56,10 +56,11 @@ pub trait UsageReader: Send + Sync {
     ) -> Result<HashMap<String, u64>, UsageUnavailable>;
     /// The record of one request.
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
-    /// The newest records.
+    /// Returns the newest records that pass the filter, at most `limit`.
     fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable>;
 
-    /// The next records of a period, oldest first; none at its end.
+    /// Returns the next page of a period's records after the request id `after`, oldest first. The page is
+    /// empty at the end.
     fn oldest(
         &self,
         period: &Range<Timestamp>,
@@ -82,21 +83,21 @@ pub trait UsageReader: Send + Sync {
     fn budget_refusals(&self, since: Timestamp) -> Result<Vec<UsageRecord>, UsageUnavailable>;
     /// The usage records and totals of limits. Takes seconds if there are many.
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, UsageUnavailable>;
-    /// The tokens of the UTC day that begins then. Takes seconds if there are many records.
+    /// Returns the tokens of the UTC day that begins at `day`. Takes seconds if there are many records.
     fn day(&self, day: Timestamp) -> Result<DailyUsage, UsageUnavailable>;
-    /// Usage by period and group. The rows go to `sink`, and the result has none.
+    /// Sums usage by period and group. The rows go to `sink`, and the returned summary has only the totals.
     fn summarise_into(
         &self,
         query: &SummaryQuery,
         sink: RowSink<'_>,
     ) -> Result<UsageSummary, UsageUnavailable>;
-    /// The refusals of a report; `None` if they are not counted by one of its filters.
+    /// Returns the refusals of a report; `None` if it has a filter by which refusals are not counted.
     fn refusals(&self, query: &SummaryQuery) -> Result<Option<RefusalSummary>, UsageUnavailable>;
-    /// What retention has left of the usage of a report.
+    /// Returns which parts of a report's range retention has removed.
     fn coverage(&self, query: &SummaryQuery) -> Result<UsageCoverage, UsageUnavailable>;
     /// The time from which the store has every record; `None` if none was removed.
     fn records_from(&self) -> Result<Option<Timestamp>, UsageUnavailable>;
-    /// How long records are kept; `None` for ever.
+    /// How long usage records are kept; `None` if forever.
     fn kept_for(&self) -> Option<Duration>;
 }
 
@@ -108,26 +109,26 @@ pub struct DayResponse {
     pub day: String,
     /// False if there are too many records to add up, or if retention has removed some.
     pub complete: bool,
-    /// By provider and model.
+    /// One entry for each provider and model.
     pub data: Vec<ModelDay>,
 }
 
 /// What requests to one model used on one day.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelDay {
-    /// The provider.
+    /// The provider's name in Tyr.
     pub provider: String,
     /// The model's name in Tyr.
     pub model: String,
-    /// The provider's name for it.
+    /// The provider's name for the model.
     pub upstream_model: String,
     /// The number of requests that began on this day.
     pub requests: u64,
-    /// Their tokens.
+    /// The tokens of all requests.
     pub tokens: TokenTotals,
     /// The number of requests whose usage is partly an estimate.
     pub estimated_requests: u64,
-    /// Their tokens.
+    /// The tokens of the estimated requests.
     pub estimated: TokenTotals,
     /// The tokens of requests that ran when the day began or ended. The provider may
     /// count them on the other day.
@@ -146,7 +147,7 @@ pub struct TokenTotals {
 }
 
 impl TokenTotals {
-    /// Adds other tokens.
+    /// Adds `other` to these totals, saturating on overflow.
     pub fn add(&mut self, other: TokenTotals) {
         self.input = self.input.saturating_add(other.input);
         self.cached = self.cached.saturating_add(other.cached);
@@ -239,21 +240,21 @@ pub(crate) async fn show(
 /// Reads usage in a way that may take long.
 pub(crate) async fn read<T: Send + 'static>(
     shared: &AdminContext,
-    ask: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
+    query_store: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
 ) -> Result<T, ApiError> {
-    read_as(shared, ReadKind::Report, ask).await
+    read_as(shared, ReadKind::Report, query_store).await
 }
 
 pub(crate) async fn read_as<T: Send + 'static>(
     shared: &AdminContext,
     kind: ReadKind,
-    ask: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
+    query_store: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,
 ) -> Result<T, ApiError> {
     let reader = shared.state.usage.as_ref().map(Arc::clone);
     let reader =
         reader.ok_or_else(|| ApiError::unavailable("usage records cannot be read on this node"))?;
     shared
-        .read_as(kind, move || ask(reader.as_ref()))
+        .read_as(kind, move || query_store(reader.as_ref()))
         .await?
         .map_err(|error| {
             tracing::warn!(%error, "the admin API cannot read usage records");

@@ -32,9 +32,9 @@ pub(crate) struct WatchlistQuery {
 /// The limits that are half used, and the budgets that run out before their reset.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Watchlist {
-    /// The fullest first.
+    /// The limits, the fullest first.
     pub(crate) data: Vec<LimitStanding>,
-    /// Their number, including those beyond `limit`.
+    /// The number of matching limits, including those beyond `limit`.
     pub(crate) total: usize,
 }
 

@@ -16,7 +16,7 @@ use crate::response::ApiError;
 use crate::{AdminContext, opening_balance, run_blocking, usage};
 
 const RECENT_MS: u64 = 24 * 3_600_000;
-/// A plan must not hang with the store, because its apply may be the repair.
+/// A plan must not wait long for the store, because the apply may be what repairs the store.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(5);
 const WARNINGS_MAX: usize = 100;
 
@@ -47,7 +47,7 @@ pub(super) async fn complete(
     Ok(planned.plan)
 }
 
-/// Names the removed keys, models and providers that have had requests lately.
+/// Returns a warning for each removed key, model or provider that had requests in the last 24 hours.
 async fn removals_in_use(
     shared: &AdminContext,
     caller: &AdminCaller,
@@ -62,7 +62,7 @@ async fn removals_in_use(
     let removed = removals.filter_map(|change| {
         let kind = EntityKind::from_path(&change.kind)?;
         let is_gone = match kind {
-            // A renamed key keeps its value.
+            // A key whose value still exists was only renamed.
             EntityKind::VirtualKey => after.key(&before.seen_key(&change.name)?.hash).is_none(),
             EntityKind::Model | EntityKind::Provider => true,
             _ => false,

@@ -1,5 +1,5 @@
-//! Reserves the memory of request bodies, rollbacks and exports. An apply reserves for its changes itself,
-//! as it finds them. `loadtest/benchmarks/memory` checks that the sizes suffice.
+//! Reserves memory for request bodies, rollbacks and exports. An apply reserves memory for each of its
+//! changes separately. `loadtest/benchmarks/memory` checks that the estimates suffice.
 
 use gateway_config::{MemoryGrant, MemoryUse, NoMemory};
 use gateway_entities::apply::{CHANGE_BYTES, applies};

@@ -1,7 +1,7 @@
 //! `/api/applies` and `/api/export`: changes of many entities at once, their history and rollback.
 //!
-//! These routes need no permission of their own. Each entity needs that of its single write or read
-//! (`authority`), so the pipeline of a team can apply its keys and nothing else.
+//! These routes need no permission of their own. For each entity, the caller needs the permission to write
+//! or read that entity (`authority`). So a team's pipeline can apply the team's keys and nothing else.
 
 mod authority;
 mod effects;
@@ -32,21 +32,21 @@ use crate::response::ApiError;
 use crate::watch::{self, PredictedRefusals, Watch};
 use crate::{AdminContext, opening_balance};
 
-/// An apply.
+/// The body of an apply.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ApplyBody {
     desired: ApplyRequest,
     /// The `state` of the plan. The call fails with 409 if the entities have changed since.
     state: Option<String>,
-    /// For this time, such as `5m`, the fleet undoes the apply if it harms traffic.
+    /// For this duration, such as `5m`, Tyr undoes the apply if it harms traffic.
     watch: Option<String>,
-    /// The `refusals` of a replay of this apply. The watch leaves them out.
+    /// The `refusals` that a replay of this apply predicted. The watch ignores them.
     #[serde(default)]
     announced: PredictedRefusals,
 }
 
-/// A rollback.
+/// The body of a rollback.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RollbackBody {
@@ -227,7 +227,7 @@ pub(crate) async fn details(
     Ok(Json(ApplyDetails { record, changes }))
 }
 
-/// Without the permission to read the audit log, callers see their own applies and their rollbacks.
+/// Returns the history. Callers without `audit:read` see only their own applies and the rollbacks of these.
 fn visible_applies(live: &LiveConfig, caller: &AdminCaller) -> Vec<ApplyRecord> {
     let mut records = applies(live);
     if !caller.rights.contains(AdminResource::Audit, Read) {
@@ -269,7 +269,7 @@ fn exported(
         };
         for (name, body) in live.exported(kind) {
             let is_wanted = match (source, live.source_of(kind, name)) {
-                // `tyr login` maintains personal keys.
+                // Personal keys are not exported, because `tyr login` maintains them.
                 (None, None) => {
                     kind != EntityKind::VirtualKey || policy::person_of_key(name).is_none()
                 }

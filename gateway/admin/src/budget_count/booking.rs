@@ -1,7 +1,7 @@
 //! Books the opening balance of a budget.
 //!
-//! It takes the path of any settled request: into the counter, and into a usage record. So restarts,
-//! leases, edge sites, audits and nodes of earlier versions count it without knowing what it is.
+//! The balance is booked like a settled request: into the counter, and as a usage record. So restarts,
+//! leases, edge sites and audits count it without special handling.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use policy::{Cell, Charge, CounterId, NanoUsd, ScopeKind, Usage};
 
 const ENDPOINT: &str = "opening_balance";
 
-/// Adds a charge to its counter, even beyond the limit, and records it.
+/// Adds a charge to its counter, even beyond the limit, and writes a usage record for the charge.
 pub(crate) fn book_opening_balance(services: &Services, charge: Charge) {
     if charge.amount == 0 {
         return;
@@ -28,7 +28,7 @@ pub(crate) fn book_opening_balance(services: &Services, charge: Charge) {
         let budget = budget.as_ref().filter(|budget| budget.scope == kind)?;
         Some(budget.entity.to_string())
     };
-    // Reports count neither a request, because the id has a suffix, nor a cost.
+    // Reports ignore this record: the suffix of its id marks it as not a request, and its cost is zero.
     services.recorder.record(UsageRecord {
         request_id: format!("{}.{ENDPOINT}", new_record_id(services, now)),
         key: owner(ScopeKind::VirtualKey).unwrap_or_default(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use policy::{CounterId, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
-/// Stands for all end users, who have the same budgets.
+/// The owner name that stands for every end user, because all end users have the same budgets.
 pub(super) const ANY_USER: &str = "";
 
 /// The part of the configuration in which a change may have added budgets.
@@ -25,7 +25,8 @@ pub(super) struct BudgetList(BTreeMap<CounterId, Vec<String>>);
 pub(super) type NewBudgets = BTreeMap<CounterId, Option<CounterId>>;
 
 impl BudgetList {
-    /// [`ChangedPart::All`] takes seconds if there are millions of keys.
+    /// Lists the budgets in a part of the configuration. With [`ChangedPart::All`], this takes seconds if
+    /// there are millions of keys.
     pub(super) fn of(policy: &Snapshot, part: &ChangedPart, now: Timestamp) -> Self {
         let mut list = BTreeMap::new();
         let mut add = |scope: &Arc<Scope>| {
@@ -60,7 +61,8 @@ impl BudgetList {
             let similar = removed.get(&(id.scope, &id.entity, id.period));
             let similar = similar.filter(|_| !before.0.contains_key(id));
             let mut similar = similar.into_iter().flatten();
-            // Prepaid credit has no period to count, so it goes on from its predecessor or from zero.
+            // Prepaid credit has no period whose spend could be counted. It continues the count of its
+            // predecessor, or starts at zero.
             let is_prepaid = id.period == Some(Period::Never);
             let renamed = similar.clone().find(|(_, theirs)| *theirs == models);
             let predecessor = renamed.or(similar.next().filter(|_| is_prepaid));

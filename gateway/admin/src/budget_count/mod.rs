@@ -1,12 +1,13 @@
 //! Makes a new or edited budget count what its owner has already spent in its period.
 //!
-//! A counter is named after its budget's owner, period and name, so an edit can begin an empty one. The
-//! node that makes the change then compares the usage records of the period with the counter in the
-//! store, and books the difference like an opening balance. For example, a team that has spent $80 this
-//! month gets a monthly budget of $100: the records show $80, the counter nothing, and $80 are booked.
+//! A counter is named after its budget's owner, period and name, so an edit can create an empty counter.
+//! The node that makes the change then compares the period's usage records with the counter in the store,
+//! and books the difference like an opening balance. For example, a team that has spent $80 this month gets
+//! a monthly budget of $100: the records show $80, the counter shows nothing, and $80 are booked.
 //!
-//! A second comparison finds nothing, so any number of nodes may make one, one at a time. It is repeated
-//! for a while, for the requests that were running and for nodes that get the change later.
+//! Booking is idempotent, because a second comparison finds no difference. Any node may therefore compare,
+//! and a lock in the store lets only one do so at a time. The comparison is repeated for ten minutes, to
+//! include requests that were still running and nodes that receive the change later.
 
 mod booking;
 mod list;
@@ -33,12 +34,13 @@ pub(crate) use self::spend::{SERVED_MODEL, Shortfalls, covers_record, spend_quer
 const ROUNDS: [u64; 6] = [0, 2, 10, 60, 180, 600];
 
 /// How long a write, a plan or a start waits for the store.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often the list of budgets is saved, if the configuration has changed.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
-/// The budgets that the node has had, so that a start notices an edit of its files.
+/// The file in `data_dir` that lists the budgets, so that a starting node notices edits made while it was
+/// stopped.
 const FILE: &str = "budgets.json";
 
 pub(crate) const GAPS: &str = "the store lacks records of a new budget's period, so the budget counts too little; `tyr limits opening-balance` adds the rest";
@@ -50,9 +52,9 @@ pub enum CountError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Flush(#[from] FlushError),
-    #[error("another node is counting")]
+    #[error("another node is counting earlier spend")]
     Busy,
-    #[error("the store has not answered within {PATIENCE:?}")]
+    #[error("the store did not respond within {STORE_TIMEOUT:?}")]
     Slow,
 }
 
@@ -63,13 +65,13 @@ pub struct BudgetCounter {
     log: UsageLog,
     lock: TaskLock,
     path: PathBuf,
-    /// Locked during a comparison.
+    /// The changes that still have rounds to run. The lock is held during a comparison.
     changes: Mutex<Vec<Change>>,
-    /// The revision of the configuration whose list is in the file.
+    /// The revision of the configuration whose budgets were last saved to `FILE`.
     saved: Mutex<Option<u64>>,
 }
 
-/// The budgets of one change, until their last round.
+/// The new budgets of one configuration change. They are kept until the last of `ROUNDS`.
 #[derive(Debug)]
 struct Change {
     budgets: NewBudgets,
@@ -78,8 +80,8 @@ struct Change {
 }
 
 impl BudgetCounter {
-    /// Counts for what the files have changed while the node was stopped. Blocks for a few seconds at
-    /// most. `is_new_node`: no node has run in the data directory before.
+    /// Books the earlier spend of budgets that were added to the files while the node was stopped. Blocks
+    /// for a few seconds at most. `is_new_node` is true if no node has run in the data directory before.
     pub fn start(
         services: Arc<Services>,
         node: &cluster::Node,
@@ -98,7 +100,7 @@ impl BudgetCounter {
         counter
     }
 
-    /// Counts for the budgets that the running configuration has and `before` had not. Blocks for a few
+    /// Books the earlier spend of the budgets that are new or edited since `before`. Blocks for a few
     /// seconds at most, and returns a warning if the count is late or incomplete.
     pub fn count_since(
         self: &Arc<Self>,
@@ -110,7 +112,7 @@ impl BudgetCounter {
         if budgets.is_empty() {
             return None;
         }
-        match self.within_patience(|it| it.count(budgets)) {
+        match self.run_with_timeout(|it| it.count(budgets)) {
             Ok(has_gaps) => has_gaps.then(|| GAPS.to_owned()),
             Err(error) => Some(format!(
                 "a new budget does not count the earlier spend of its period yet: {error}; Tyr tries again"
@@ -118,9 +120,10 @@ impl BudgetCounter {
         }
     }
 
-    /// Counts for the budgets that the files have got since the node last ran. Without a list of that
-    /// time, a new node takes those for new that have never counted anything. A node that has run before
-    /// lacks the list only after an upgrade, which must change no count.
+    /// Books the earlier spend of budgets that are missing from the saved list.
+    ///
+    /// Without a saved list, a new node treats each budget that has never counted anything as new. A node
+    /// that has run before lacks the list only after an upgrade, which must not change any count.
     fn count_at_start(self: &Arc<Self>, is_new_node: bool) {
         let saved = std::fs::read(&self.path).ok();
         let saved = saved.and_then(|json| BudgetList::from_json(&json).ok());
@@ -135,7 +138,7 @@ impl BudgetCounter {
         if budgets.is_empty() || !is_listed && !is_new_node {
             return self.save();
         }
-        let counted = self.within_patience(move |it| {
+        let counted = self.run_with_timeout(move |it| {
             if is_listed {
                 return it.count(budgets);
             }
@@ -155,8 +158,8 @@ impl BudgetCounter {
         }
     }
 
-    /// Returns what the new budgets of a proposed configuration would begin with. Blocks for a few
-    /// seconds at most.
+    /// Returns the spend with which the new budgets of a proposed configuration would begin. Blocks for a
+    /// few seconds at most.
     pub(crate) fn preview(
         self: &Arc<Self>,
         before: &LiveConfig,
@@ -170,13 +173,14 @@ impl BudgetCounter {
         if budgets.is_empty() {
             return Ok(Shortfalls::default());
         }
-        self.within_patience(move |it| {
+        self.run_with_timeout(move |it| {
             it.services.recorder.flush()?;
             Ok(spend::shortfalls(&after, &budgets, &it.log, it.now())?)
         })
     }
 
-    /// Makes the later rounds, and saves the list. Must not run on a thread that serves requests.
+    /// Repeats the comparisons as `ROUNDS` says, and saves the list of budgets. Must not run on a thread
+    /// that serves requests.
     pub async fn run(self: Arc<Self>) {
         let (mut saved_at, mut has_failed) = (Instant::now(), false);
         loop {
@@ -208,7 +212,7 @@ impl BudgetCounter {
     /// Saves the list of budgets, unless one of them still waits for its first count.
     pub fn save(&self) {
         let live = self.services.live.load_full();
-        let changes = self.changes.try_lock_for(PATIENCE);
+        let changes = self.changes.try_lock_for(STORE_TIMEOUT);
         if changes.is_none_or(|all| all.iter().any(|it| it.rounds_done == 0)) {
             return;
         }
@@ -226,7 +230,9 @@ impl BudgetCounter {
         });
         match written {
             Ok(()) => *saved = Some(live.policy.revision()),
-            Err(error) => tracing::warn!(%error, "cannot save the list of budgets"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot save the list of budgets: check server.data_dir")
+            }
         }
     }
 
@@ -251,21 +257,22 @@ impl BudgetCounter {
         budgets
     }
 
-    /// The work goes on if it takes longer.
-    fn within_patience<T: Send + 'static>(
+    /// Runs `work` on its own thread, and waits at most `STORE_TIMEOUT`. The work continues after a
+    /// timeout.
+    fn run_with_timeout<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, CountError> + Send + 'static,
     ) -> Result<T, CountError> {
         let ((sender, result), counter) = (mpsc::sync_channel(1), Arc::clone(self));
         let thread = std::thread::Builder::new().name("tyr-budgets".to_owned());
-        // Without a thread the sender is dropped, which ends the wait.
+        // If the thread cannot start, the sender is dropped, which ends the wait.
         let _ = thread.spawn(move || sender.send(work(&counter)).is_ok());
         result
-            .recv_timeout(PATIENCE)
+            .recv_timeout(STORE_TIMEOUT)
             .map_err(|_| CountError::Slow)?
     }
 
-    /// Makes the first round of a change. Returns true if records of a period are missing.
+    /// Runs the first comparison for new budgets. Returns true if the store lacks records of their period.
     fn count(&self, budgets: NewBudgets) -> Result<bool, CountError> {
         let made_at = Instant::now();
         self.changes
@@ -277,7 +284,7 @@ impl BudgetCounter {
             }));
         loop {
             match self.count_due() {
-                Err(CountError::Busy) if made_at.elapsed() < PATIENCE => {
+                Err(CountError::Busy) if made_at.elapsed() < STORE_TIMEOUT => {
                     std::thread::sleep(Duration::from_millis(50));
                 }
                 result => return result,
@@ -332,14 +339,15 @@ impl BudgetCounter {
                 usd,
                 "new budgets count earlier spend"
             );
-            // The next node to compare must find these amounts.
+            // Store the booked amounts before the lock is released, or the next node would book them again.
             services.recorder.flush()?;
         }
         Ok(found.has_gaps)
     }
 }
 
-/// The hub counts for every other budget of a site, and its usage is not in the site's store.
+/// Returns true if a site's own file defines the budget's owner. The hub counts all other budgets of a
+/// site, because the site's store lacks most of their usage.
 fn is_in_site_file(live: &LiveConfig, id: &CounterId) -> bool {
     let (kind, name) = match id.scope {
         ScopeKind::McpServer => (EntityKind::McpServer, &*id.entity),

@@ -16,19 +16,19 @@ use policy::{CounterId, ModelSelector, Period, ScopeKind, Snapshot, Timestamp, U
 use super::list::{ANY_USER, NewBudgets};
 use crate::usage_report::MOST_ROWS;
 
-/// The further groups of the query for a budget with `models`.
+/// The additional query groups for a budget that applies only to some `models`.
 pub(crate) const SERVED_MODEL: [UsageGroup; 2] = [UsageGroup::Provider, UsageGroup::Model];
 
-/// What new budgets lack.
+/// The spend that new budgets have not counted yet.
 #[derive(Debug, Default)]
 pub(crate) struct Shortfalls {
-    /// By the id of the budget's counter, with its generation.
+    /// The key is the id of the budget's counter, including its generation.
     pub(crate) budgets: BTreeMap<CounterId, Shortfall>,
     /// True if retention or a restore has removed records of a period.
     pub(crate) has_gaps: bool,
 }
 
-/// Both amounts are nano-dollars.
+/// What one budget has counted, and what it lacks, in nano-dollars.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shortfall {
     pub(crate) counted: u64,
@@ -48,11 +48,11 @@ struct SpendSearch<'a> {
     live: &'a LiveConfig,
     new: &'a NewBudgets,
     now: Timestamp,
-    /// For each owner with a reset: the latest generation among its budgets that no longer exist.
+    /// For each owner whose budgets were reset: the latest generation among its removed budgets.
     earlier_resets: HashMap<(ScopeKind, Arc<str>), u32>,
 }
 
-/// Compares the records with the counters in the store. Blocks on the store.
+/// Returns the recorded spend that the counters of new budgets lack. Blocks on the store.
 pub(super) fn shortfalls(
     live: &LiveConfig,
     new: &NewBudgets,
@@ -76,14 +76,14 @@ pub(super) fn shortfalls(
     spent.retain(|id, _| search.since(id).is_some());
     let predecessors = spent.keys().filter_map(|id| search.predecessor(id));
     let counters = spent.keys().cloned().chain(predecessors);
-    // Read after the records, so that a request which is stored in between never counts twice.
+    // Read the counters after the records, so that a request that is stored in between never counts twice.
     let totals = log.counter_totals(&Vec::from_iter(counters.map(|id| id.to_string())))?;
     let total = |id: &CounterId| {
         let total = totals.get(&(id.to_string(), id.epoch(now)));
         total.copied().unwrap_or(0)
     };
     for (id, recorded) in spent {
-        // That count also has an opening balance, and records that retention has removed.
+        // The predecessor's count also includes an opening balance, and records that retention has removed.
         let inherited = search.predecessor(&id).map_or(0, |it| total(&it));
         let counted = total(&id);
         if let missing @ 1.. = recorded.max(inherited).saturating_sub(counted) {
@@ -113,7 +113,7 @@ impl<'a> SpendSearch<'a> {
         }
     }
 
-    /// Returns the entry of a budget among the new ones. That of an end user may stand for all.
+    /// Looks a budget up among the new budgets. An end user's budget also matches the entry for `ANY_USER`.
     fn entry(&self, id: &CounterId) -> Option<&'a Option<CounterId>> {
         let id = id.without_generation();
         let of_users = || self.new.get(&with_owner(&id, ANY_USER));
@@ -122,14 +122,14 @@ impl<'a> SpendSearch<'a> {
             .or_else(|| of_users().filter(|_| id.scope == ScopeKind::User))
     }
 
-    /// The counter that a budget takes over, unless it has been reset itself.
+    /// Returns the counter whose count a new budget takes over. A budget that was reset takes over nothing.
     fn predecessor(&self, id: &CounterId) -> Option<CounterId> {
         let earlier = self.entry(id)?.as_ref().filter(|_| id.generation == 0)?;
         Some(adjusted_limit(&self.live.entries, &with_owner(earlier, &id.entity)).0)
     }
 
-    /// From when on a budget counts records: the start of its period, or its last reset. `None` if the
-    /// operator has given it an opening balance instead.
+    /// Returns the time from which a budget counts usage records: the start of its period, or its last
+    /// reset. Returns `None` if the operator has set an opening balance instead.
     fn since(&self, id: &CounterId) -> Option<Timestamp> {
         let (period, epoch) = (id.period?, id.epoch(self.now));
         let text = id.without_generation().to_string();
@@ -138,7 +138,7 @@ impl<'a> SpendSearch<'a> {
             return None;
         }
         let earlier = self.earlier_resets.get(&(id.scope, Arc::clone(&id.entity)));
-        // A generation is the second in which its reset was made.
+        // A generation is the Unix second of the reset that created it.
         let second = id.generation.max(earlier.copied().unwrap_or(0));
         let reset = Timestamp((u64::from(second) + u64::from(second > 0)) * 1_000);
         Some(period.start(epoch).max(reset).min(period.end(epoch)))
@@ -187,7 +187,7 @@ impl<'a> SpendSearch<'a> {
         queries
     }
 
-    /// Adds the cost of a row to those budgets of its owner for which the query was made.
+    /// Adds the cost of a summary row to each budget of the row's owner that the query covers.
     fn add_row(&self, kind: QueryKind, row: &SummaryRow, spent: &mut BTreeMap<CounterId, u64>) {
         let policy = &self.live.policy;
         let by_model = usize::from(kind.is_by_model) * SERVED_MODEL.len();
@@ -216,7 +216,7 @@ fn with_owner(id: &CounterId, owner: &str) -> CounterId {
     }
 }
 
-/// Returns true if the model of a usage record is among `models`. It may no longer be configured.
+/// Returns true if `models` covers the model of a usage record, even if that model is no longer configured.
 pub(crate) fn covers_record(
     policy: &Snapshot,
     models: &ModelSelector,

@@ -11,7 +11,7 @@ use crate::input::PathName;
 use crate::response::ApiError;
 use crate::{AdminCaller, AdminContext, run_blocking};
 
-/// What became of the leases of a node.
+/// The result of forgetting a node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NodeForgotten")]
 pub struct ForgetResponse {

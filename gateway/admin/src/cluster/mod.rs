@@ -43,18 +43,18 @@ use crate::response::{ApiError, json_lines};
 use gateway_entities::current_limit;
 use gateway_proxy::limit_status::amount;
 
-/// Maximum length of a diagnosis; each of its checks has a deadline of its own.
-const DIAGNOSIS: Duration = Duration::from_secs(30);
+/// Maximum duration of a diagnosis. Each check also has its own deadline.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lines of a diagnosis that are buffered for a slow reader.
-const LINES: usize = 64;
+const BUFFERED_LINES: usize = 64;
 
 /// The cluster, as the admin port uses it.
 pub trait ClusterBackend: Send + Sync {
     /// The cluster as this node sees it.
     fn view(&self) -> Arc<ClusterView>;
-    /// Returns how many nodes apply everything up to `revision`. Blocks until all
-    /// do, or for `at_most`.
+    /// Returns how many nodes have applied all changes up to `revision`. Blocks until all nodes have, or
+    /// for `at_most`.
     fn wait_applied(&self, revision: u64, at_most: Duration) -> AppliedOn;
     /// Returns how many nodes refuse the key with this hash. Blocks like `wait_applied`.
     fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn;
@@ -67,8 +67,7 @@ pub trait ClusterBackend: Send + Sync {
     fn forget(&self, node: &str) -> Result<ForgottenLeases, StoreError>;
     /// Announces to the other nodes that this one is draining.
     fn drain(&self);
-    /// Returns true if the cluster thread does not respond, so that the view is
-    /// out of date.
+    /// Returns true if the cluster thread does not respond. The cluster view is then out of date.
     fn is_stalled(&self) -> bool;
 }
 
@@ -106,7 +105,8 @@ impl ClusterBackend for ClusterHandle {
 pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResponse> {
     let mut cluster = shared.health();
     let (live, now) = (shared.state.live.load(), shared.state.clock.now());
-    // The cluster thread learns of a changed amount only with the limit's next request.
+    // The cluster thread sees a limit's new amount only at the limit's next request, so read it from the
+    // configuration.
     for shown in &mut cluster.limits {
         let id = shown.id.parse().ok();
         if let Some(limit) = id.and_then(|id| current_limit(&live.policy, &id, now)) {
@@ -122,21 +122,26 @@ pub(crate) async fn show(State(shared): State<AdminContext>) -> Json<ClusterResp
 
 /// Streams one line of JSON for each finding. The last line says if all checks were made.
 pub(crate) async fn diagnose(State(shared): State<AdminContext>) -> Result<Response, ApiError> {
-    // A diagnosis holds a thread for as long as it runs.
+    // Each running diagnosis occupies a thread, so only one may run.
     let turn = Arc::clone(&shared.diagnosis_permit).try_acquire_owned();
-    let busy = |_| ApiError::conflict("busy", "a diagnosis is running");
+    let busy = |_| {
+        ApiError::conflict(
+            "busy",
+            "a diagnosis is running; try again when it has ended",
+        )
+    };
     let turn = turn.map_err(busy)?;
-    let (sender, lines) = mpsc::channel(LINES);
+    let (sender, lines) = mpsc::channel(BUFFERED_LINES);
     let cluster = shared.state.cluster.clone();
     match cluster {
         Some(cluster) => {
             tokio::task::spawn_blocking(move || {
-                let until = gateway_net::clock::monotonic() + DIAGNOSIS;
+                let until = gateway_net::clock::monotonic() + DIAGNOSIS_TIMEOUT;
                 stream_findings(&cluster.diagnose(), &sender, until);
                 drop(turn);
             });
         }
-        // There is room for one line.
+        // The channel is empty, so this send cannot fail.
         None => drop(sender.try_send(line(&DiagnosisLine::end(true, 0)))),
     }
     let body = stream::unfold(lines, async |mut lines| {
@@ -146,20 +151,20 @@ pub(crate) async fn diagnose(State(shared): State<AdminContext>) -> Result<Respo
     Ok(json_lines(body))
 }
 
-/// Sends findings until there are no more, or `until`. Blocks. Ends early if the
-/// caller disconnects or does not read.
+/// Forwards findings to `lines` until the diagnosis ends or `until` passes. Blocks. Ends early if the
+/// caller disconnects or stops reading.
 pub(crate) fn stream_findings(
     findings: &Receiver<Diagnosis>,
     lines: &mpsc::Sender<Bytes>,
     until: Instant,
 ) {
     let runtime = tokio::runtime::Handle::current();
-    let send = |told| {
-        let sending = tokio::time::timeout_at(until.into(), lines.send(told));
+    let send = |content| {
+        let sending = tokio::time::timeout_at(until.into(), lines.send(content));
         matches!(runtime.block_on(sending), Ok(Ok(())))
     };
     let mut failed = 0_u64;
-    let whole = loop {
+    let is_complete = loop {
         let left = until.saturating_duration_since(gateway_net::clock::monotonic());
         match findings.recv_timeout(left) {
             Ok(finding) => {
@@ -172,10 +177,10 @@ pub(crate) fn stream_findings(
             Err(RecvTimeoutError::Timeout) => break false,
         }
     };
-    // Sent even after the deadline if the buffer has room.
-    send(line(&DiagnosisLine::end(whole, failed)));
+    // The last line is sent even after the deadline, if the buffer has room.
+    send(line(&DiagnosisLine::end(is_complete, failed)));
 }
 
-fn line(told: &DiagnosisLine) -> Bytes {
-    Bytes::from(format!("{}\n", json!(told)))
+fn line(content: &DiagnosisLine) -> Bytes {
+    Bytes::from(format!("{}\n", json!(content)))
 }

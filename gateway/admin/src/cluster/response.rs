@@ -18,21 +18,21 @@ pub struct ClusterResponse {
     pub enabled: bool,
     /// The name of this node.
     pub node: String,
-    /// The cluster's name; null without one.
+    /// The cluster's name; null without a cluster.
     pub cluster: Option<String>,
-    /// True if this node knows the counts of the others and can serve.
+    /// True if this node has the other nodes' counts and can serve.
     pub caught_up: bool,
     /// All members by name, including this node.
     pub members: Vec<MemberResponse>,
-    /// The leaders.
+    /// The leaders of the cluster and its regions.
     pub leaders: LeadersResponse,
     /// The tasks that this node leads.
     pub terms: Vec<LeaseResponse>,
     /// The reasons why the cluster is degraded, as in the runbook.
     pub degraded: Vec<String>,
-    /// The same reasons with the nodes that they concern.
+    /// Each reason in `degraded`, with the affected nodes.
     pub detail: Vec<DegradedResponse>,
-    /// What needs attention without degrading this node, such as `node_down`.
+    /// Problems that do not degrade this node, such as `node_down`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<DegradedResponse>,
     /// Features that are off until all live nodes support them.
@@ -43,13 +43,13 @@ pub struct ClusterResponse {
     /// only one, or cannot get leases.
     #[serde(default)]
     pub divided_among: Option<u64>,
-    /// What this node adds to its clock.
+    /// The correction that this node adds to its clock.
     pub clock_offset_ms: i64,
     /// The measured time until all nodes know of an admission.
     pub sync_lag_ms: f64,
     /// The age of the oldest count that is not in the store yet.
     pub flush_lag_ms: f64,
-    /// The limits that are closest to their end, at most 200.
+    /// The fullest limits, at most 200.
     pub limits: Vec<ClusterLimitResponse>,
     /// The leases of failed nodes, at most 10,000.
     #[serde(default)]
@@ -60,66 +60,65 @@ pub struct ClusterResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StrandedLease")]
 pub struct StrandedLeaseResponse {
-    /// The node.
+    /// The failed node.
     pub node: String,
     /// The limit's id.
     pub id: String,
-    /// What forgetting the node would return.
+    /// The amount that forgetting the node would release.
     pub amount: Amount,
 }
 
-/// One member.
+/// One node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "MemberShown")]
 pub struct MemberResponse {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// The start of its process, in Unix milliseconds.
+    /// The start of the node's process, in Unix milliseconds.
     #[serde(default)]
     pub boot: u64,
-    /// `up`, `degraded` (it responds, but has no gRPC connection), `suspect`,
-    /// `down` or `left`.
+    /// `up`, `degraded` (responds to gossip, but has no gRPC connection), `suspect`, `down` or `left`.
     pub state: String,
-    /// True for the node that responds.
+    /// True for the node that sent this response.
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its zone within the region.
+    /// The node's zone.
     pub zone: String,
-    /// Its version; empty until the first connection.
+    /// The node's Tyr version; empty until the first connection.
     pub version: String,
-    /// True if it leads the cluster.
+    /// True for the cluster's leader.
     pub leader: bool,
-    /// True if it leads its region.
+    /// True for the leader of a region.
     pub regional_leader: bool,
-    /// Its gossip address.
+    /// The node's gossip address.
     pub address: String,
-    /// The newest protocol version that it supports.
+    /// The newest protocol version that the node supports.
     pub protocol: u8,
-    /// True if there is a gRPC connection to it.
+    /// True if a gRPC connection to the node is open.
     pub linked: bool,
-    /// Round-trip time of the connection, the best of the last eight.
+    /// The lowest of the last eight round-trip times.
     pub rtt_ms: Option<f64>,
-    /// Time from sending counts to their acknowledgement, the worst of the last seconds.
+    /// The longest recent time from sending counts to their acknowledgement.
     pub lag_ms: Option<f64>,
-    /// Changes that it has not acknowledged.
+    /// The number of changes that the node has not acknowledged.
     pub unacked: u64,
-    /// Its clock minus the clock of this node.
+    /// The member's clock minus the clock of this node.
     pub clock_offset_ms: Option<i64>,
     /// Time since the last message on the connection.
     pub silent_ms: Option<f64>,
-    /// The hash of its configuration file, hexadecimal.
+    /// The hash of the node's configuration file, hexadecimal.
     pub configuration: Option<String>,
-    /// The `revision` of its configuration file, if it is a number.
+    /// The `revision` in the node's configuration file, if numeric.
     pub configuration_revision: Option<u64>,
-    /// True if the files differ and this one is the newest.
+    /// True if the nodes' files differ and this member has the newest.
     pub configuration_newest: bool,
-    /// The revision up to which it applies changes by the admin API.
+    /// The latest revision of stored entities that the node has applied.
     pub applied_revision: Option<u64>,
 }
 
-/// The leaders.
+/// The leaders of the cluster and its regions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LeadersShown")]
 pub struct LeadersResponse {
@@ -133,11 +132,11 @@ pub struct LeadersResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TermShown")]
 pub struct LeaseResponse {
-    /// Its name.
+    /// The task's name.
     pub task: String,
-    /// `cluster`, or the region.
+    /// `cluster`, or the name of a region.
     pub scope: String,
-    /// The fencing token of the lease; a larger one replaces it.
+    /// The fencing token of the lease. The largest one wins.
     pub term: u64,
 }
 
@@ -147,9 +146,9 @@ pub struct LeaseResponse {
 pub struct DegradedResponse {
     /// The reason, as in the runbook.
     pub reason: String,
-    /// The nodes that it concerns.
+    /// The affected nodes.
     pub nodes: Vec<String>,
-    /// A description.
+    /// The cause and its remedy.
     pub message: String,
 }
 
@@ -157,9 +156,9 @@ pub struct DegradedResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "WaitingShown")]
 pub struct PendingFeatureResponse {
-    /// Its name.
+    /// The feature's name.
     pub feature: String,
-    /// The nodes that do not support it.
+    /// The nodes that lack the feature.
     pub nodes: Vec<String>,
 }
 
@@ -167,9 +166,9 @@ pub struct PendingFeatureResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FleetLimit")]
 pub struct ClusterLimitResponse {
-    /// Its id in resets and overrides.
+    /// The limit's id, as in resets and overrides.
     pub id: String,
-    /// What it counts.
+    /// What the limit counts, such as `usd`.
     pub unit: String,
     /// The amount that may be used.
     pub limit: Amount,
@@ -185,7 +184,7 @@ pub struct ClusterLimitResponse {
     pub overshoot_bound: Option<Amount>,
     /// The largest overshoot that this node has seen.
     pub overshoot_observed: Amount,
-    /// The leases of a strict limit; those of other nodes as of this node's last refill.
+    /// The leases of a strict limit. Other nodes' leases are as of this node's last refill.
     #[serde(default)]
     pub rights: Vec<LimitRightsResponse>,
 }
@@ -194,12 +193,11 @@ pub struct ClusterLimitResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LimitRights")]
 pub struct LimitRightsResponse {
-    /// The node.
+    /// The node that holds the lease.
     pub node: String,
-    /// What it may still use.
+    /// The unused amount of the lease.
     pub free: Amount,
-    /// How long that lasts at the present rate, in seconds; null if the node
-    /// does not use the limit.
+    /// Seconds until the lease runs out at the current rate; null if the node does not use the limit.
     pub runway_s: Option<f64>,
     /// False if this node cannot recall the lease now.
     pub reachable: bool,
@@ -209,7 +207,7 @@ pub struct LimitRightsResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum DiagnosisLine {
-    /// A finding.
+    /// The result of one check.
     Found(Finding),
     /// The last line.
     End {
@@ -229,7 +227,7 @@ impl DiagnosisLine {
 /// One finding of a diagnosis.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// The member.
+    /// The node that was checked.
     pub node: String,
     /// What was checked.
     pub check: String,
@@ -254,7 +252,7 @@ impl From<Diagnosis> for Finding {
 }
 
 impl ClusterResponse {
-    /// A node without a cluster.
+    /// Describes a node that is not part of a cluster.
     pub(crate) fn alone(node: &str) -> Self {
         ClusterResponse {
             node: node.to_owned(),
@@ -271,7 +269,7 @@ impl ClusterResponse {
     }
 }
 
-/// Converts a view for the API.
+/// Converts the cluster view to the response of `GET /api/cluster`.
 pub(crate) fn cluster_response(view: &ClusterView) -> ClusterResponse {
     let newest = newest(view);
     let members = view.members.iter();
@@ -311,7 +309,7 @@ pub(crate) fn cluster_response(view: &ClusterView) -> ClusterResponse {
     }
 }
 
-/// The largest revision of configuration files that differ; `None` if they are the same.
+/// Returns the highest `revision` among the members' configuration files, or `None` if all files are equal.
 fn newest(view: &ClusterView) -> Option<u64> {
     let mut hashes = view.members.iter().filter_map(|m| m.configuration_hash);
     let first = hashes.next()?;
@@ -392,7 +390,7 @@ fn of_stranded(lease: &StrandedLease) -> StrandedLeaseResponse {
     }
 }
 
-/// Describes a reason for the API.
+/// Adds the affected nodes and a message for operators to a degraded reason.
 fn of_reason(reason: &DegradedReason) -> DegradedResponse {
     let message = match reason {
         DegradedReason::Peers => {

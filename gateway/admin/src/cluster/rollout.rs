@@ -17,7 +17,7 @@ use crate::auth::AdminCaller;
 use crate::response::ApiError;
 use crate::{AdminContext, Degraded};
 
-/// How far a revision has spread.
+/// The nodes and sites that run a revision.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
     pub nodes: Vec<RolloutMember>,
@@ -28,24 +28,24 @@ pub struct Rollout {
 /// A node or site.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutMember {
-    /// Without `cluster:read`, its position in the list.
+    /// The name; without `cluster:read`, the position in the list.
     pub name: String,
     pub state: RolloutState,
     /// What is wrong, if anything. Empty without `cluster:read`.
     pub reason: String,
 }
 
-/// What a node or site has made of a revision.
+/// Whether a node or site runs a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
-    /// It serves this revision or a later one.
+    /// The member serves this revision or a later one.
     Running,
     Rejected,
     Pending,
-    /// It receives the revision when it connects.
+    /// The member receives the revision when it connects.
     Offline,
-    /// This node has no way to find out.
+    /// This node cannot determine the member's revision.
     Unknown,
 }
 

@@ -27,10 +27,11 @@ use crate::{AdminContext, AdminState, Degraded, display};
 
 const LEASES_LISTED: usize = 1_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How soon a condition of a site is in its reports.
+/// How often a site copies its conditions into its health report.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(1);
 
-/// One site. Its state, contact, allowance and version are those of its first installation.
+/// One edge site. `state`, `last_contact`, `allowance_left_usd` and `version` describe its first
+/// installation.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SiteStatus")]
 pub struct SiteResponse {
@@ -38,55 +39,53 @@ pub struct SiteResponse {
     /// `pending` before its first contact, then `connected`, `offline`, or `expired` after `offline_for`.
     /// `unknown` while this node cannot read the store.
     pub state: String,
-    /// RFC 3339.
+    /// When the site last reached the hub, RFC 3339.
     pub last_contact: Option<String>,
-    /// What it can spend offline, in US dollars. The hub knows the amount of the last contact.
+    /// US dollars that the site can spend offline, as of its last contact.
     pub allowance_left_usd: Option<String>,
-    /// Its version of Tyr.
+    /// The site's Tyr version.
     pub version: Option<String>,
-    /// The worst health of its installations.
-    #[serde(default = "unknown")]
+    /// The worst health of the site's installations.
     pub health: String,
-    /// The revision of the bundle that the hub has for it.
+    /// The revision of the hub's bundle for the site.
     pub revision: Option<String>,
-    /// One for each database that has used its token, the latest contact first.
-    #[serde(default)]
+    /// One for each database that has used the site's token, latest contact first.
     pub installations: Vec<InstallationResponse>,
 }
 
-/// One database of a site, as of its last contact. What it has not reported is null.
+/// One database of a site, as of its last contact. Unreported values are null.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SiteInstallation")]
 pub struct InstallationResponse {
     pub id: String,
     /// `connected`, `offline`, `expired` or `unknown`.
     pub state: String,
-    /// `healthy`; `updating` until it acknowledges the latest bundle; `rejected` if it cannot apply that;
-    /// `degraded` with any other problem; `unknown` if it is offline or runs version 0.3.0.
+    /// `healthy`; `updating` until the latest bundle is acknowledged; `rejected` if that bundle cannot be
+    /// applied; `degraded` with any other problem; `unknown` while offline.
     pub health: String,
-    /// The most urgent one first.
+    /// The most urgent problem first.
     pub problems: Vec<SiteProblemResponse>,
-    /// RFC 3339.
+    /// When the installation last reached the hub, RFC 3339.
     pub last_contact: String,
     /// When `offline_for` ends without another contact, RFC 3339.
     pub offline_until: String,
-    /// Its version of Tyr.
+    /// The installation's Tyr version.
     pub version: String,
-    /// The revision of the bundle that it serves.
+    /// The revision of the bundle in use.
     pub applied_revision: Option<String>,
-    /// The revision of a later bundle that it has rejected.
+    /// The revision of a later, rejected bundle.
     pub rejected_revision: Option<String>,
-    /// Why it has rejected that bundle.
+    /// Why that bundle was rejected.
     pub rejection: Option<String>,
-    /// Its backlog of usage records.
+    /// Usage records not yet sent to the hub.
     pub unsent_records: Option<u64>,
-    /// How far its clock is ahead of the hub's.
+    /// How far the installation's clock is ahead of the hub's.
     pub clock_offset_ms: Option<i64>,
-    /// What it can spend offline, in US dollars.
+    /// US dollars that the installation can spend offline.
     pub allowance_left_usd: String,
-    /// The number of its open leases: one for each strict budget and period.
+    /// The number of open leases: one per strict budget and period.
     pub leases: Option<u64>,
-    /// Their unspent amounts in US dollars, summed over budgets and periods.
+    /// The unspent US dollars of all leases.
     pub leased_usd: Option<String>,
 }
 
@@ -94,7 +93,7 @@ pub struct InstallationResponse {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "SiteProblem")]
 pub struct SiteProblemResponse {
-    /// Its name in the runbook.
+    /// The problem's name in the runbook.
     pub reason: String,
     pub message: String,
 }
@@ -105,7 +104,7 @@ pub struct SiteProblemResponse {
 pub struct SiteDetailsResponse {
     #[serde(flatten)]
     pub site: SiteResponse,
-    /// The largest first. Null at the site itself, and while the store is unavailable.
+    /// The largest lease first. Null at the site itself, and while the store is unavailable.
     pub leases: Option<Vec<SiteLeaseResponse>>,
     /// True if the list ends after 1,000 entries.
     pub has_more_leases: bool,
@@ -120,9 +119,9 @@ pub struct SiteLeaseResponse {
     pub limit: String,
     /// US dollars of the present period.
     pub amount: Amount,
-    /// The number of later periods that it has leased.
+    /// The number of leased later periods.
     pub later_periods: u64,
-    /// US dollars of these periods together.
+    /// US dollars of all later periods.
     pub later_amount: Amount,
 }
 
@@ -149,20 +148,18 @@ impl SiteResponse {
         }
     }
 
-    /// The rows of a table for people. A site has one even if it is pending, or listed by a node of 0.3.0.
+    /// Returns a table row for each installation. A pending site gets one placeholder row.
     pub fn rows(&self) -> Vec<InstallationResponse> {
         if self.installations.is_empty() {
             return vec![InstallationResponse {
                 state: self.state.clone(),
                 health: self.health.clone(),
-                last_contact: self.last_contact.clone().unwrap_or_default(),
-                allowance_left_usd: self.allowance_left_usd.clone().unwrap_or_default(),
-                version: self.version.clone().unwrap_or_default(),
+
                 ..InstallationResponse::default()
             }];
         }
         let mut rows = self.installations.clone();
-        // Otherwise two connected installations would swap places with each report.
+        // Sort by id, or two connected installations would swap places with each report.
         rows.sort_by(|left, right| left.id.cmp(&right.id));
         rows
     }
@@ -293,7 +290,7 @@ impl AdminContext {
         change.warnings(&hub.overview(), shows_names)
     }
 
-    /// The same for a completed write of one entity.
+    /// Warns of the sites that cannot follow a completed write of one entity.
     pub(crate) fn site_warnings_of(
         &self,
         caller: &AdminCaller,
@@ -320,7 +317,8 @@ impl AdminContext {
             .await
     }
 
-    /// Returns `None` without a cluster, or if the store does not respond soon.
+    /// Reads the hub's leases from the store. Returns `None` without a cluster, or if the store fails or is
+    /// slow.
     pub(crate) async fn read_hub<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Hub) -> Result<T, StoreError> + Send + 'static,
@@ -372,7 +370,7 @@ pub(crate) async fn site_details(
     }))
 }
 
-/// At a site: keeps the conditions in its reports equal to those of its own status.
+/// At an edge site, copies the node's conditions into the health reports for the hub, once a second.
 pub async fn report_conditions_to_hub(state: AdminState) {
     let shared = AdminContext::new(state);
     let Some(site) = shared.site() else {
@@ -381,7 +379,7 @@ pub async fn report_conditions_to_hub(state: AdminState) {
     let mut began = BTreeMap::new();
     loop {
         let mut conditions = shared.conditions(&shared.health());
-        // The hub knows budgets, keys and the link itself.
+        // The hub finds the conditions of budgets, keys and sites itself.
         conditions.retain(|it| {
             !it.is_silent
                 && !matches!(

@@ -1,8 +1,11 @@
 //! The conditions of budgets.
 //!
-//! A budget refuses before it is spent: as soon as the reservation of a request does not fit. No
-//! percentage shows that, so this module compares the rest of a budget with what its latest refused
-//! request needed. The log of refusals in the store has those of all nodes.
+//! A budget refuses requests before it is spent: as soon as a request's reservation does not fit. A
+//! percentage cannot show that, so this module compares the remainder of a budget with the amount that its
+//! latest refused request needed. The store logs the refusals of all nodes.
+//!
+//! For example, a budget of $100 has $3 left, and has refused a request that needed $5. It is reported as
+//! refusing at 97 %. After a raise to $110, the $5 fit again, and the condition ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,14 +21,14 @@ pub const THRESHOLD: &str = "budget_threshold";
 /// The reason for a budget that refuses requests.
 pub const REFUSING: &str = "budget_refusing";
 
-/// How long a refusal counts.
+/// How long a refused request keeps its budget reported as refusing.
 pub const REFUSAL_WINDOW: Duration = Duration::from_secs(3_600);
 
 /// The used percentages that are reported.
 const THRESHOLDS: [u64; 5] = [100, 99, 95, 80, 50];
 
-/// Returns the `candidates` that are spent, and the budgets that would refuse one of `refusals` again.
-/// A refusal is the id of a limit, and the amount that the request needed.
+/// Returns the `candidates` that are spent, and the budgets that would refuse one of `refusals` again. Each
+/// refusal is the id of a limit and the amount that the request needed.
 pub fn find_refusing<'a>(
     policy: &Snapshot,
     candidates: impl Iterator<Item = &'a Limit>,
@@ -84,7 +87,8 @@ pub fn refusing(limit: &Limit, now: Timestamp) -> Condition {
         id = format!("{id} {}", limit.id.generation);
     }
     Condition {
-        // End users reach their budgets every day, and a budget of zero is meant to refuse.
+        // Send no alert for end users, who reach their budgets every day, or for a budget of zero, which is
+        // meant to refuse.
         is_silent: standing.scope == ScopeKind::User || (standing.limit == 0 && standing.used == 0),
         ..Condition::new(AlertKind::Budget, REFUSING, &name, id, text)
     }
@@ -113,7 +117,8 @@ pub fn threshold(limit: &Limit, now: Timestamp) -> Option<Condition> {
     };
     let id = |threshold: &u64| format!("budget {name} {threshold} {}", period_of(&standing));
     Some(Condition {
-        // Five messages about each of hundreds of people would drown all others.
+        // Send no alert for personal budgets: five messages for each of hundreds of people would hide other
+        // alerts.
         is_silent: standing.scope == ScopeKind::Person,
         included_in: THRESHOLDS[..reached].iter().map(id).collect(),
         ..Condition::new(AlertKind::Budget, THRESHOLD, &name, id(&threshold), text)
@@ -124,7 +129,8 @@ fn percent_used(standing: &Standing) -> u128 {
     u128::from(standing.used) * 100 / u128::from(standing.limit.max(1))
 }
 
-/// Identifies the period. Prepaid credit has none: its alerts repeat after each change of the amount.
+/// Returns a number that identifies the budget's period in alert ids. Prepaid credit has no period, so its
+/// amount is used, and its alerts repeat after each change of the amount.
 fn period_of(standing: &Standing) -> u64 {
     standing
         .next_reset()

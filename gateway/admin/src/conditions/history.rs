@@ -1,7 +1,11 @@
-//! Remembers since when each condition holds, and which ones have ended lately.
+//! Remembers when each condition began, and which conditions ended recently.
 //!
-//! Whoever is called in the night often arrives after the recovery, and needs to see what was wrong.
-//! Each node keeps its own history in memory, so a restart empties it.
+//! An on-call engineer often arrives after the recovery, and needs to see what was wrong. Each update
+//! compares the current conditions with the previous ones. The history keeps the last 20 ended conditions
+//! for a day, each at most once. It is in the node's memory, so a restart empties it.
+//!
+//! For example, two conditions begin at second 100. One ends at second 105 and is dropped, because it
+//! lasted less than 10 s. The other ends at second 110, and is listed with both times.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Condition;
 
-/// Shorter conditions, such as those of a rollout, are not worth remembering.
+/// Conditions that end sooner, as during a rollout, are not added to the history.
 const MIN_DURATION: Duration = Duration::from_secs(10);
 const RETENTION: Duration = Duration::from_hours(24);
 const MAX_RESOLVED: usize = 20;
@@ -22,20 +26,20 @@ const MAX_RESOLVED: usize = 20;
 pub struct ResolvedCondition {
     #[serde(flatten)]
     pub condition: Condition,
-    /// When it was no longer reported.
+    /// When the condition ended.
     pub until: String,
 }
 
 #[derive(Debug, Default)]
 pub struct ConditionHistory {
-    /// The conditions that hold, with their beginning, by `Condition::key`.
+    /// The current conditions with their start times, by `Condition::key`.
     open: BTreeMap<String, (Condition, Timestamp)>,
-    /// The latest first, each with its end.
+    /// The ended conditions with their end times, the latest first.
     resolved: VecDeque<(Condition, Timestamp)>,
 }
 
 impl ConditionHistory {
-    /// Compares the conditions that hold with those of the previous call.
+    /// Records which conditions have begun or ended since the previous call.
     pub(super) fn update(&mut self, current: Vec<Condition>, now: Timestamp) {
         let mut ended = std::mem::take(&mut self.open);
         for condition in current {
@@ -47,7 +51,7 @@ impl ConditionHistory {
         }
         for (key, (mut condition, since)) in ended {
             if now.since(since) >= MIN_DURATION {
-                // One that comes and goes must not displace all others.
+                // List a flapping condition only once, so that it does not displace other conditions.
                 self.resolved.retain(|(earlier, _)| earlier.key() != key);
                 condition.since = Some(since.to_rfc3339());
                 self.resolved.push_front((condition, now));
@@ -58,7 +62,7 @@ impl ConditionHistory {
             .retain(|(_, until)| now.since(*until) < RETENTION);
     }
 
-    /// Gives each condition its beginning.
+    /// Sets `since` of each condition to its known start, or else to `now`.
     pub(crate) fn date(&self, conditions: &mut [Condition], now: Timestamp) {
         for condition in conditions {
             let known = self.open.get(&condition.key());

@@ -24,52 +24,52 @@ use crate::cluster::ClusterResponse;
 /// The region of a single node, and the default of `cluster.region`.
 pub const UNKNOWN_REGION: &str = "unknown";
 
-/// The most further sites that the text of a condition names.
+/// The text of a condition names at most this many further sites.
 const NAMED_SITES_MAX: usize = 20;
 
-/// Something that needs attention.
+/// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
-    /// The same on every node, as long as the condition holds. It is unique within `region`.
+    /// Stable on all nodes while the condition holds, and unique within `region`.
     pub id: String,
-    /// What it is about.
+    /// The kind of subject.
     #[serde(rename = "type")]
     pub kind: AlertKind,
-    /// Its name in the runbook.
+    /// The condition's name in the runbook.
     pub reason: String,
     /// The provider, limit, key, site, node or file; empty if there is none.
     pub subject: String,
-    /// A description.
+    /// A description for operators.
     pub text: String,
-    /// When its first failure happened, or else when this node first saw it.
+    /// When the first failure happened, or else when this node first saw the condition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// The latest failure of a provider. It has the status and codes of the provider's error, but
-    /// not its message, which may quote a prompt.
+    /// The status and codes of a provider's latest error. Its message is omitted, because it may quote a
+    /// prompt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The region in which a provider fails; `unknown` for nodes without one. Absent for other types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The part of the provider that fails; absent if all of it does.
+    /// The part of the provider that fails; absent if the whole provider fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<ProviderPart>,
-    /// The nodes that it affects, if it does not affect all alike.
+    /// The affected nodes, unless all are affected alike.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The edge sites that it affects.
+    /// The affected edge sites.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<String>,
-    /// For a condition of a site: equal for those of all sites that have the same cause.
+    /// Groups the conditions of edge sites: equal causes have equal values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// The beginnings of the ids of conditions that include this one.
+    /// Id prefixes of conditions that imply this one. A budget at 80 % implies 50 %, for example.
     #[serde(skip)]
     pub included_in: Vec<String>,
-    /// The team whose budget or key it is about.
+    /// The team that owns the affected budget or key.
     #[serde(skip)]
     pub team: Option<String>,
-    /// True if webhooks do not receive it.
+    /// If true, the condition is not sent to webhooks.
     #[serde(skip)]
     pub is_silent: bool,
 }
@@ -108,7 +108,7 @@ impl Condition {
         }
     }
 
-    /// Stands for the conditions of one kind that exceed the bound of their list.
+    /// Returns the condition that reports that there are too many conditions of this kind to list.
     pub fn overflow(kind: AlertKind) -> Self {
         let name = kind.as_str();
         let text = format!("There are too many conditions of type {name} to list them all.");
@@ -121,7 +121,7 @@ impl Condition {
         )
     }
 
-    /// Returns this condition with the sites of others that have its cause.
+    /// Returns a copy of this condition that also names the sites of `others`, which have the same cause.
     pub fn with_sites_of(&self, others: &[&Self]) -> Self {
         let mut all = self.clone();
         let sites = others.iter().flat_map(|other| &other.sites);
@@ -144,7 +144,7 @@ impl Condition {
         all
     }
 
-    /// Returns its text with its error.
+    /// Returns the condition's text, followed by the provider's latest error if there is one.
     pub fn description(&self) -> String {
         match &self.error {
             Some(error) => format!("{} Latest error: {error}.", self.text),
@@ -160,20 +160,21 @@ impl Condition {
         }
     }
 
-    /// Returns its region, if that has a name.
+    /// Returns the condition's region, unless that is empty or `unknown`.
     pub fn named_region(&self) -> Option<&str> {
         self.region
             .as_deref()
             .filter(|region| !matches!(*region, "" | UNKNOWN_REGION))
     }
 
-    /// Returns the provider that it is about.
+    /// Returns the name of the affected provider, if this is a condition of a provider.
     pub fn provider(&self) -> Option<&str> {
         (self.kind == AlertKind::Provider && !self.subject.is_empty()).then_some(&self.subject)
     }
 }
 
-/// Groups conditions by their `cause`, in the order of their first ones. Others stay alone.
+/// Groups conditions by `cause`, in order of first appearance. A condition without a cause forms its own
+/// group.
 pub fn by_cause<'a>(
     conditions: impl IntoIterator<Item = &'a Condition>,
 ) -> Vec<Vec<&'a Condition>> {
@@ -193,7 +194,7 @@ pub fn by_cause<'a>(
 pub struct ConditionBoard {
     /// Lasting failures that any node of the cluster observes.
     pub incidents: ArcSwap<Vec<Condition>>,
-    /// The incidents that a webhook has received, and whose end it has not.
+    /// The incidents that a webhook has received as firing, but not yet as resolved.
     pub announced: ArcSwap<Vec<Condition>>,
     /// Conditions of budgets, keys, certificates and sites; `None` before the first scan.
     pub scanned: ArcSwapOption<Vec<Condition>>,
@@ -205,7 +206,7 @@ pub struct ConditionBoard {
 /// Why a webhook has not accepted a message.
 #[derive(Clone, Debug)]
 pub struct WebhookFailure {
-    /// It never has the URL, which may contain a secret.
+    /// The error message. It omits the webhook's URL, which may contain a secret.
     pub error: String,
     /// When the next message may be sent.
     pub retry_at: policy::Timestamp,
@@ -218,7 +219,7 @@ impl AdminContext {
         let mut conditions = board.incidents.load().to_vec();
         conditions.extend(self.node_conditions(health));
         if let Some(scanned) = board.scanned.load_full() {
-            // A budget that is half used is worth a message, but it is not a fault.
+            // Budget thresholds go to webhooks, but are not listed as problems.
             let faults = scanned
                 .iter()
                 .filter(|condition| condition.reason != budgets::THRESHOLD);

@@ -12,19 +12,22 @@ use crate::cluster::{ClusterResponse, DegradedResponse, cluster_response};
 use crate::display::capitalized;
 use crate::{AdminContext, AdminState, Degraded};
 
-/// The reason for a node that has gone without announcing it.
+/// The reason for a node that stopped responding without announcing a shutdown.
 pub const NODE_DOWN: &str = "node_down";
 
-/// The reason for the leases that such a node has left.
+/// The reason for leases that a failed node still holds.
 pub const LEASES_STRANDED: &str = "leases_stranded";
 
-/// A failure that is not repeated ends after this time, as when its alert is over or another node sends it.
+/// A webhook's failure is forgotten after this time unless it repeats. The alert may be over, or another
+/// node may have sent it.
 const WEBHOOK_FAILURE_KEPT: std::time::Duration = std::time::Duration::from_secs(600);
 
-/// New end users may arrive only now and then, so the condition lasts this long after the latest one.
+/// How long `too_many_users` lasts after the last end user that did not fit. New end users may arrive
+/// rarely.
 const USER_OVERFLOW_KEPT: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// The `degraded` values that webhooks receive. Most others accompany `node_down` or a rollout.
+/// The `degraded` values that are sent to webhooks. Most other values only accompany `node_down` or a
+/// rollout.
 const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Store, AlertKind::Store),
     (Degraded::StoreDamaged, AlertKind::Store),
@@ -35,12 +38,11 @@ const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Jwks, AlertKind::Node),
 ];
 
-/// Reads these conditions for background tasks.
+/// Lets background tasks read the conditions of this node and its peers.
 #[derive(Clone)]
 pub struct NodeConditions(AdminContext);
 
 impl NodeConditions {
-    /// Creates a reader.
     pub fn new(state: AdminState) -> Self {
         NodeConditions(AdminContext::new(state))
     }
@@ -50,7 +52,7 @@ impl NodeConditions {
         self.0.node_conditions(&self.0.health())
     }
 
-    /// Notes which conditions of any kind have begun or ended since the last call.
+    /// Updates the history with the conditions of all kinds that have begun or ended since the last call.
     pub fn update_history(&self) {
         let (current, state) = (self.0.conditions(&self.0.health()), &self.0.state);
         let now = state.clock.now();
@@ -65,7 +67,7 @@ impl fmt::Debug for NodeConditions {
 }
 
 impl AdminContext {
-    /// Returns the cluster with every problem of this node and of the others. Reads only memory.
+    /// Returns the cluster view with the problems of this node and its peers. Reads only memory.
     pub(crate) fn health(&self) -> ClusterResponse {
         self.refresh();
         let mut health = match &self.state.cluster {
@@ -195,7 +197,8 @@ impl AdminContext {
             .collect();
         let mut holders: BTreeSet<&str> =
             health.stranded.iter().map(|lease| &*lease.node).collect();
-        // A forgotten node needs no operator. The status still lists its leases.
+        // Leases of a node that is no longer a member raise no condition. The cluster status still lists
+        // them.
         holders.retain(|node| {
             node.starts_with("site/") || health.members.iter().any(|it| it.node == *node)
         });

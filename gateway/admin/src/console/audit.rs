@@ -1,21 +1,20 @@
-//! The audit log, with what each change changed.
+//! The audit log page, which shows the changed fields of each row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_config::EntityKind;
 use http::StatusCode;
 use maud::{Markup, html};
-use policy::Timestamp;
 use serde_json::Value;
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::Page;
-use super::time_range::{self, TimeRange, local_time};
+use super::time_range::{self, TimeRange, local_time_of};
 use super::widgets::{empty, filter, problems, select, table, text};
 use crate::audit::AuditedChange;
 
 const FILTERS: [&str; 4] = ["actor", "action", "kind", "search"];
-/// Suggestions. The filter accepts any other action too.
+/// The actions that the filter suggests. It accepts any other action too.
 const ACTIONS: [&str; 8] = [
     "create", "replace", "delete", "rotate", "revoke", "override", "reload", "call",
 ];
@@ -57,9 +56,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
 fn changes(api: &Api, page: &Listed<AuditedChange>) -> Markup {
     let rows = page.data.iter().map(|row| {
         vec![
-            Timestamp::from_rfc3339(&row.at)
-                .map(|at| local_time(api, at))
-                .unwrap_or_default(),
+            local_time_of(api, &row.at),
             html! { (row.actor) br; small { (row.peer) } },
             html! { (row.action) " " (row.kind.replace('_', " ")) " " strong { (row.name) } },
             differences(row.before.as_ref(), row.after.as_ref()),
@@ -77,7 +74,7 @@ fn changes(api: &Api, page: &Listed<AuditedChange>) -> Markup {
     }
 }
 
-/// The fields that differ, with both values.
+/// Renders the fields that differ, each with its old and new value.
 fn differences(before: Option<&Value>, after: Option<&Value>) -> Markup {
     let [before, after] =
         [before, after].map(|it| leaves(String::new(), it.unwrap_or(&Value::Null)));
@@ -100,7 +97,7 @@ fn differences(before: Option<&Value>, after: Option<&Value>) -> Markup {
     html! { @if names.len() <= 5 { (list) } @else { details { summary { (names.len()) " fields" } (list) } } }
 }
 
-/// The plain values within `value`, by their paths.
+/// Flattens a JSON value into its scalar values, by path.
 fn leaves(path: String, value: &Value) -> BTreeMap<String, String> {
     match value {
         Value::Null => BTreeMap::new(),

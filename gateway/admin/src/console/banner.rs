@@ -1,22 +1,21 @@
-//! What needs attention, each with a link to its remedy.
+//! The banner of problems that need attention, each with a link to its remedy.
 
 use gateway_config::file::AlertKind;
 use maud::{Markup, html};
-use policy::Timestamp;
 
 use super::api::Api;
 use super::limits;
 use super::page::title;
-use super::time_range::local_time;
+use super::time_range::local_time_of;
 use super::widgets::{entity_url, table};
 use crate::conditions::{Condition, ResolvedCondition, by_cause};
 use crate::display;
 use crate::status::Status;
 
-/// Further budgets and keys are behind a click.
+/// The banner shows this many budgets and keys, and folds the rest.
 const MAX_SHOWN: usize = 5;
 
-/// `alarms` are further items, about the traffic that the page shows.
+/// Renders the banner. `alarms` are additional items about the traffic that the page shows.
 pub(super) fn render(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
     let delisted = &status.delisted_models;
     html! {
@@ -42,7 +41,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
         ..
     } = status;
     if conditions.is_empty() && sites.is_empty() && providers.is_empty() && alarms.is_empty() {
-        // A reader who cannot see a part must not be told that it works.
+        // Report that all is healthy only to a reader who may see nodes, providers and limits.
         let sees_all = ["cluster:read", "providers:read", "limits:read"]
             .iter()
             .all(|it| api.me.may_everywhere(it));
@@ -75,7 +74,7 @@ fn problems(api: &Api, status: &Status, alarms: &[Markup]) -> Markup {
         )
     });
     let at_sites = by_cause(conditions.iter().filter(|it| it.kind == AlertKind::Site));
-    // What this node sees at a provider before it has lasted long enough to be a condition.
+    // Provider failures that this node sees, but that have not lasted long enough to become a condition.
     let symptoms = providers.iter().filter(|(name, _)| {
         conditions
             .iter()
@@ -108,7 +107,7 @@ fn item(api: &Api, condition: &Condition) -> Markup {
     html! {
         li {
             (described(condition))
-            @if let Some(since) = &condition.since { " Since " (time(api, since)) "." }
+            @if let Some(since) = &condition.since { " Since " (local_time_of(api, since)) "." }
             " " a href={ "/runbook#" (condition.reason) } { "What to do" }
             @if let Some(provider) = condition.provider() { " · " a href=(entity_url("providers", provider)) { "Test it" } }
         }
@@ -120,14 +119,18 @@ fn resolved(api: &Api, resolved: &[ResolvedCondition]) -> Markup {
         .iter()
         .map(|ResolvedCondition { condition, until }| {
             let since = condition.since.as_deref().unwrap_or_default();
-            row![time(api, since), time(api, until), described(condition)]
+            row![
+                local_time_of(api, since),
+                local_time_of(api, until),
+                described(condition)
+            ]
         });
     html! {
         @if let Some(latest) = resolved.first() {
             details.notice {
                 summary {
                     "Recently resolved: " (title(&latest.condition.reason)) " " (latest.condition.subject)
-                    ", until " (time(api, &latest.until))
+                    ", until " (local_time_of(api, &latest.until))
                     @if resolved.len() > 1 { ", and " (resolved.len() - 1) " more" }
                 }
                 (table("Resolved within a day", &["From", "Until", "Condition"], rows))
@@ -136,7 +139,7 @@ fn resolved(api: &Api, resolved: &[ResolvedCondition]) -> Markup {
     }
 }
 
-/// The texts of conditions put the names of settings between backticks.
+/// Renders a condition. Names of settings, which its text puts in backticks, become code.
 fn described(condition: &Condition) -> Markup {
     let Condition { reason, nodes, .. } = condition;
     html! {
@@ -145,8 +148,4 @@ fn described(condition: &Condition) -> Markup {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
         }
     }
-}
-
-fn time(api: &Api, rfc3339: &str) -> Markup {
-    html! { @if let Some(at) = Timestamp::from_rfc3339(rfc3339) { (local_time(api, at)) } }
 }

@@ -14,15 +14,15 @@ use crate::usage_report::{Report, ReportQuery, ReportRow};
 
 /// The height of the plot in pixels.
 const HEIGHT: f64 = 160.0;
-/// The style sheet has a colour for each.
+/// The style sheet has a color for each of this many series.
 pub(super) const SERIES_MAX: usize = 6;
 const LABELS_MAX: usize = 6;
 
 pub(super) struct Series {
     pub(super) name: String,
-    /// One for each period.
+    /// One value for each period. `None` leaves a gap in the chart.
     pub(super) values: Vec<Option<u64>>,
-    /// The parameter with which the request list shows only this series.
+    /// The query parameter that limits the request list to this series.
     pub(super) filter: Option<(String, String)>,
 }
 
@@ -31,18 +31,18 @@ pub(super) struct Chart<'a> {
     pub(super) axis: &'a TimeAxis<'a>,
     pub(super) series: Vec<Series>,
     pub(super) format: fn(u64) -> String,
-    /// Stacked bars instead of lines.
+    /// If true, the chart has stacked bars instead of lines.
     pub(super) is_stacked: bool,
 }
 
-/// The periods of a report, including those without rows, and the way to their requests.
+/// The periods of a report, including those without rows, and the links to their requests.
 #[derive(Clone)]
 pub(super) struct TimeAxis<'a> {
     api: &'a Api,
     zone: &'a str,
-    /// What a chart calls its periods if they are not in the reader's time zone.
+    /// `hours` or `days`. The caption shows it if the periods are not in the reader's time zone.
     unit: &'static str,
-    /// In RFC 3339.
+    /// The start and end of each period, in RFC 3339.
     pub(super) periods: Vec<Range<String>>,
     /// The filters of the report, as parameters of the request list.
     pub(super) filters: Vec<(&'a str, &'a str)>,
@@ -78,12 +78,12 @@ impl<'a> TimeAxis<'a> {
         }
     }
 
-    /// Returns the address of the requests of the whole report that also pass `filters`.
+    /// Returns the URL that lists the requests of the whole report, narrowed by `filters`.
     pub(super) fn requests_url(&self, filters: &[(&str, &str)]) -> String {
         let from = self.periods.first().map_or("", |first| &first.start);
         let to = self.periods.last().map_or("", |last| &last.end);
         let parameters = [&[("from", from), ("to", to)][..], &self.filters, filters].concat();
-        // A later value replaces an earlier one.
+        // Of two parameters with the same name, the later one wins.
         let parameters = Vec::from_iter(BTreeMap::from_iter(parameters));
         self.api.url_with("/requests", &["timezone"], &parameters)
     }
@@ -97,7 +97,7 @@ impl<'a> TimeAxis<'a> {
 }
 
 impl Series {
-    /// Adds up amounts by the start of their period. They are in the order of the periods.
+    /// Adds up amounts by the start of their period. `amounts` must be sorted by period.
     pub(super) fn sum<'a>(
         name: &str,
         axis: &TimeAxis<'_>,
@@ -124,7 +124,7 @@ impl Series {
     }
 }
 
-/// The cost of the largest groups of a report, and that of all others.
+/// Renders a chart of the cost of a report's largest groups, with one more series for the remaining groups.
 pub(super) fn cost(title: &str, report: &Report, axis: &TimeAxis<'_>) -> Markup {
     fn group(row: &ReportRow) -> Option<&str> {
         row.group.values().next()?.as_deref()
@@ -230,7 +230,8 @@ impl Chart<'_> {
             .sum()
     }
 
-    /// The time of day if the chart shows at most a day, and otherwise the month and day.
+    /// Returns the axis label of a period: its time of day if the chart spans at most two dates, else its
+    /// month and day.
     fn label<'a>(&self, start: &'a str) -> &'a str {
         let days = self
             .axis
@@ -268,7 +269,7 @@ impl Series {
     }
 }
 
-/// The smallest of 1, 2, 5, 10 and so on that reaches `highest` in four steps.
+/// Returns the smallest axis step among 1, 2, 5, 10 and so on that reaches `highest` in four steps.
 fn round_step(highest: u64) -> u64 {
     let mut steps = (0..19).flat_map(|power| [1, 2, 5].map(|it| it * 10_u64.pow(power)));
     steps

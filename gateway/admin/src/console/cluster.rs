@@ -71,7 +71,7 @@ fn topology(cluster: &ClusterResponse) -> Markup {
     }
 }
 
-/// Both channels of each connection of this node.
+/// Renders the gossip and gRPC state of this node's connection to each peer.
 fn links(cluster: &ClusterResponse) -> Markup {
     let others = cluster.members.iter().filter(|member| !member.is_self);
     let rows = others.map(|member| {

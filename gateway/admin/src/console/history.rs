@@ -8,13 +8,12 @@ use axum::extract::Path;
 use axum::response::Redirect;
 use gateway_entities::apply::{ApplyOutcome, ApplyPlan, ApplyRecord, EntityChange};
 use maud::{Markup, html};
-use policy::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::{Page, title};
-use super::time_range::local_time;
+use super::time_range::local_time_of;
 use super::widgets::{empty, facts, live, table, text};
 use crate::apply::ApplyDetails;
 use crate::display::counted;
@@ -32,7 +31,7 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
     let rows = history.data.iter().map(|record| {
         row![
             link(record.id, &name(record)),
-            time(&api, record),
+            local_time_of(&api, &record.at),
             record.source,
             record.by,
             counts(record),
@@ -50,7 +49,7 @@ pub(super) async fn show(api: Api, Path(id): Path<u64>) -> Result<Page, ApiRefus
     let ApplyDetails { record, changes } = api.get(&format!("/applies/{id}")).await?;
     let content = html! {
         (facts([
-            ("Time", time(&api, &record)),
+            ("Time", local_time_of(&api, &record.at)),
             ("Source", html! { (record.source) }),
             ("By", html! { (record.by) }),
             ("Entities", html! { (counts(&record)) }),
@@ -109,12 +108,6 @@ fn name(record: &ApplyRecord) -> String {
 
 fn link(id: u64, label: &str) -> Markup {
     html! { a href={ "/history/" (id) } { (label) } }
-}
-
-fn time(api: &Api, record: &ApplyRecord) -> Markup {
-    Timestamp::from_rfc3339(&record.at)
-        .map(|at| local_time(api, at))
-        .unwrap_or_default()
 }
 
 fn counts(record: &ApplyRecord) -> String {

@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 use super::api::{Api, ApiRefusal, Listed};
 use super::page::{Page, title};
 use super::shares;
-use super::time_range::{local_time, parse_local};
+use super::time_range::{local_time_of, parse_local};
 use super::widgets::{self, badge, empty, filter, link, live, problems};
 use crate::client::url;
 use crate::display;
 use crate::watchlist::Watchlist;
 
-/// The largest page of the API.
+/// The largest page size that the admin API allows.
 const WATCHLIST_MAX: usize = 1_000;
 
 pub(super) fn page_url(id: &str) -> String {
@@ -31,7 +31,7 @@ pub(super) fn name(id: &str) -> String {
         .map_or_else(|_| id.to_owned(), |id| display::limit_name(&id))
 }
 
-/// Who has a limit, such as `Team search`.
+/// Renders the owner of a limit, such as `Team search`.
 pub(super) fn owner(api: &Api, id: &str) -> Markup {
     let Ok(id) = id.parse::<CounterId>() else {
         return html! {};
@@ -46,10 +46,6 @@ pub(super) fn linked(api: &Api, id: &str) -> Markup {
         (owner(api, id)) ": "
         @if api.me.may("limits:read") { a href=(page_url(id)) { (name(id)) } } @else { (name(id)) }
     }
-}
-
-fn time(api: &Api, rfc3339: Option<&str>) -> Markup {
-    html! { @if let Some(at) = rfc3339.and_then(Timestamp::from_rfc3339) { (local_time(api, at)) } }
 }
 
 pub(super) fn gauge(limit: &LimitStanding) -> Markup {
@@ -77,7 +73,7 @@ pub(super) fn table(api: &Api, caption: &str, limits: &[LimitStanding]) -> Marku
             @else if let Some(end) = display::runs_out(limit, api.now) { span.badge.warn { "runs out " (end.to_date()) } }
         };
         let resets = limit.resets_at().filter(|_| limit.unit == "usd");
-        row![owner(api, &limit.id), name, gauge(limit), outlook, time(api, resets), html! { a href=(page_url(&limit.id)) { "Raise until…" } }]
+        row![owner(api, &limit.id), name, gauge(limit), outlook, local_time_of(api, resets.unwrap_or_default()), html! { a href=(page_url(&limit.id)) { "Raise until…" } }]
     });
     let columns = [
         "Applies to",
@@ -106,7 +102,7 @@ pub(super) async fn list(api: Api) -> Result<Page, ApiRefusal> {
     Ok(api.page("Limits", content))
 }
 
-/// A table of at most `length` limits to watch, which says how many it omits.
+/// Renders a table of the `length` fullest limits, and their total number if there are more.
 pub(super) async fn fullest(api: &Api, length: usize) -> Result<Markup, ApiRefusal> {
     let Watchlist { data, total } = api
         .get(&format!("/limits/watchlist?limit={length}"))
@@ -148,7 +144,7 @@ pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     Ok(page(&api, &find(&api).await?, None).await)
 }
 
-/// `refused` is a change that has failed. Its form keeps the input, and shows the problems.
+/// Renders the page of a limit. `refused` is a failed change with its problems, whose form keeps the input.
 async fn page(
     api: &Api,
     limit: &LimitStanding,
@@ -180,7 +176,7 @@ async fn page(
         (live("limits", 5, &table(api, "Now", std::slice::from_ref(limit))))
         @if limit.fair { (live("shares", 5, &shares::charts(api, &limit.id, "").await)) }
         @if let Some(current) = &current {
-            p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (time(api, Some(end))) " (" (zone.name()) ")." } @else { "it is removed." } }
+            p.fine { "An override applies until " @if let Some(end) = current["until"].as_str() { (local_time_of(api, end)) " (" (zone.name()) ")." } @else { "it is removed." } }
         }
         @if api.me.may("limit-overrides:create") {
             form.card method="post" {
@@ -247,14 +243,14 @@ pub(super) async fn change(
     }
 }
 
-/// Returns the override that a raise stands for, or what is wrong with its input.
+/// Returns the body of the override for a raise, or a message if the input is invalid.
 fn raise(api: &Api, limit: &LimitStanding, amount: &str, until: &str) -> Result<Value, String> {
     let number = match &*limit.unit {
         "usd" => NanoUsd::from_decimal(amount).ok().map(|it| it.0),
         _ => amount.parse().ok(),
     };
     let number = number.ok_or("Write the amount with digits only, such as 1000.")?;
-    // With the same amount, an override gets another end.
+    // An existing override may keep its amount, so that only its end changes.
     if number < display::number(limit.limit()).saturating_add((!limit.overridden).into()) {
         let present = display::amount(limit.limit());
         let remedy = if limit.overridden {

@@ -48,7 +48,8 @@ pub(crate) use self::sign_in::return_to_command;
 const STYLE: &str = include_str!("assets/console.css");
 const SCRIPT: &str = include_str!("assets/console.js");
 
-/// The pages, without the state of the port. `api`: the routes of the admin API.
+/// Returns the routes of the console's pages. The pages read and write through `api`, the router of the
+/// admin API.
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(
     api: Router,
     clock: &Arc<dyn Clock>,

@@ -24,7 +24,7 @@ pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
     if api.me.is_only_key_holder() {
         return Ok(Redirect::to("/me").into_response());
     }
-    // The sums of a team or key have more rows than those of all traffic, so they cost more to add up.
+    // Readers limited to teams or keys get slower refreshes, because their sums have more rows to add up.
     let (default_range, refresh_seconds) = if api.me.may_everywhere("usage:read") {
         ("day", 5)
     } else {
@@ -70,7 +70,7 @@ async fn figures(
         )
     };
     let mut series: Report = api.read_stored(status, &series_url("model")).await?;
-    // Charts with missing rows would show too little.
+    // The report by model is truncated and would show too little. A report by provider has fewer rows.
     if series.has_more {
         series = api.get(&series_url("provider")).await?;
     }
@@ -117,7 +117,8 @@ async fn figures(
     })
 }
 
-/// A request counts at the model of its last attempt, and an attempt at the model that it went to.
+/// Renders the table by model. A request counts for the model of its last attempt, and each attempt for the
+/// model that it was sent to.
 fn model_table(
     api: &Api,
     models: &Report,
@@ -131,7 +132,7 @@ fn model_table(
             &row.totals,
         )
     }));
-    // A model from which every request has failed over has no requests of its own.
+    // Add models that have failed attempts but no requests, because every request failed over from them.
     let none = ReportTotals::default();
     for failing in attempts
         .iter()

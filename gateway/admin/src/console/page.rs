@@ -8,7 +8,7 @@ use maud::{DOCTYPE, Markup, html};
 use crate::display::capitalized;
 use crate::identity::Identity;
 
-/// Pages load only files of this port, and no other site can embed them.
+/// The Content Security Policy: pages load files only from this port, and no other site can embed them.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \
     connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
@@ -85,7 +85,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
         "" => ("Overview".to_owned(), true),
         "me" => ("My keys and spend".to_owned(), me.own_keys.is_some()),
         _ if path == "/sites" => (title(name), me.may("cluster:read")),
-        // Without their health, the reader gets the list of their settings.
+        // Readers who may not see the health of sites get the list of site settings instead.
         "sites" => (title(name), me.may("sites:read") && !me.may("cluster:read")),
         "global-limits" | "model-limits" => (title(name), me.may_everywhere("limits:read")),
         "alerts" | "end-users" | "token-issuers" => (title(name), me.may("providers:read")),
@@ -104,7 +104,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
     is_allowed.then_some(title)
 }
 
-/// `virtual-keys` as a title.
+/// Converts a path segment to a title: `virtual-keys` becomes `Virtual keys`.
 pub(super) fn title(path: &str) -> String {
     capitalized(path.replace(['-', '_'], " ").replace("mcp ", "MCP "))
 }
@@ -137,7 +137,7 @@ impl Page {
         Page { actions, ..self }
     }
 
-    /// `current` is the path and the query of this page.
+    /// Adds the sidebar, and highlights the entry for `current`, the path and query of this page.
     pub(super) fn with_menu(self, me: &Identity, current: &str) -> Self {
         let is_current = |path: &str| {
             current
@@ -196,7 +196,8 @@ impl IntoResponse for Page {
         let headers = [
             (header::CONTENT_TYPE, "text/html; charset=utf-8"),
             (header::CONTENT_SECURITY_POLICY, POLICY),
-            // Without it, browsers do not say from which page a form comes.
+            // With `no-referrer`, browsers would send forms without their origin, which the CSRF check
+            // needs.
             (header::REFERRER_POLICY, "same-origin"),
         ];
         (headers, Extension(IsPage), page.into_string()).into_response()

@@ -173,8 +173,8 @@ fn results(api: &Api, page: &Listed<UsageRecord>) -> Markup {
     }
 }
 
-/// Says why a search may find nothing. Tyr's ids begin with their time, which leads to the refusals
-/// that were kept of the same second.
+/// Explains why a search found nothing. A Tyr request id begins with its time, so the text can link to the
+/// sampled refusals of that second.
 fn no_match(api: &Api, id: &str) -> Markup {
     let second =
         cluster_store::time_of_request_id(id.trim()).map(|at| Timestamp(at.0 - at.0 % 1_000));
@@ -206,10 +206,10 @@ pub(super) async fn show(
         .into_iter()
         .flatten()
         .filter(|(_, it)| **it != 0);
-    let said = said(&api, record).await;
+    let messages = logged_content(&api, record).await;
     let content = html! {
         div #request { (summary(&api, record)) (timeline(&api, record)) }
-        (said)
+        (messages)
         (table("Tokens and units", &["Kind", "#Number"], tokens.map(|(kind, it)| row![title(kind), count(it.as_u64().unwrap_or(0))])))
     };
     Ok((
@@ -218,8 +218,8 @@ pub(super) async fn show(
     ))
 }
 
-/// The content is read only on request, because each read is audited.
-async fn said(api: &Api, record: &UsageRecord) -> Markup {
+/// Renders the logged content of a request. It is read only after a click, because each read is audited.
+async fn logged_content(api: &Api, record: &UsageRecord) -> Markup {
     if !api.me.may("content:read") || !record.details.as_ref().is_some_and(|it| it.has_content) {
         return html! {};
     }

@@ -1,4 +1,4 @@
-//! Pages for people who are not signed in, and that of `tyr login`.
+//! The sign-in page, and the page that `tyr login` opens.
 
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
@@ -45,7 +45,7 @@ pub(super) async fn show(
         }
         form.stacked method="post" action="/session" {
             input type="hidden" name="next" value=(query.next);
-            // Password managers store it under this name.
+            // Password managers need a user name under which to store the token.
             input type="text" name="user" value="admin" autocomplete="username" hidden;
             label { "Admin token" input type="password" name="token" required autofocus[live.admin.issuers.is_empty()] autocomplete="current-password"; }
             button.primary { "Sign in" }
@@ -78,8 +78,8 @@ pub(super) async fn login(Query(query): Query<LoginQuery>) -> Page {
     Page::new("Sign in on the command line", content)
 }
 
-/// Sends the browser back to the command. A redirect would not do: browsers forbid one to another
-/// site after a form.
+/// Sends the browser to the local port of `tyr login`. The Content Security Policy forbids a redirect to
+/// another origin after a form, so this page uses a refresh.
 pub(crate) fn return_to_command(url: &str) -> Response {
     let content = html! {
         meta http-equiv="refresh" content=(format!("0;url={url}"));

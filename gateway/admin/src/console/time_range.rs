@@ -26,18 +26,18 @@ pub(super) const PARAMETERS: [&str; 4] = ["range", "from", "to", "timezone"];
 
 #[derive(Clone, Copy)]
 enum Preset {
-    /// A number of steps of so many minutes, up to the current one.
+    /// The last `count` steps of `minutes` each, including the current step.
     Steps {
         count: u64,
         minutes: u64,
     },
-    /// A number of days up to today.
+    /// The last so many days, including today.
     Days(i64),
     Current(CalendarUnit),
     Previous(CalendarUnit),
 }
 
-/// The name and label of each.
+/// The presets, each with its value of the `range` parameter and its label.
 const PRESETS: [(&str, &str, Preset); 9] = [
     (
         "hour",
@@ -83,7 +83,8 @@ impl Preset {
     }
 }
 
-/// The bounds of a page in RFC 3339, with the offset of `zone`. An open one is empty.
+/// The time range of a page. `from` and `to` are in RFC 3339 with the offset of `zone`, or empty if
+/// unbounded.
 pub(super) struct TimeRange {
     pub(super) from: String,
     pub(super) to: String,
@@ -91,7 +92,7 @@ pub(super) struct TimeRange {
     /// The length of a bar, as the parameter `every` of a report.
     pub(super) every: &'static str,
     preset: Option<&'static str>,
-    /// Why the parameters are no range. The other fields then have the default one.
+    /// Why the parameters are not a valid range. The other fields then describe the default range.
     problem: Option<String>,
 }
 
@@ -141,7 +142,7 @@ impl TimeRange {
         Ok([bound("from")?, bound("to")?])
     }
 
-    /// Fails if the reader has entered no valid range. The page shows that below its form.
+    /// Returns 400 if the reader has entered an invalid range. The page shows the error below its form.
     pub(super) fn check(&self, api: &Api) -> Result<(), ApiRefusal> {
         match &self.problem {
             Some(problem) => Err(api.refusal(StatusCode::BAD_REQUEST, vec![problem.clone()])),
@@ -159,7 +160,7 @@ impl TimeRange {
         url(path, range.into_iter().chain(more.iter().copied()))
     }
 
-    /// Links to the page at `path` with each preset. They keep its filters.
+    /// Renders a link to the page at `path` for each preset. The links keep the page's filters.
     pub(super) fn tabs(&self, api: &Api, path: &str) -> Markup {
         let filters = api
             .query
@@ -176,7 +177,7 @@ impl TimeRange {
         }
     }
 
-    /// The fields of a form. A preset stays in effect until the reader enters a time.
+    /// Renders the form fields of the range. A preset stays in effect until the reader enters a time.
     pub(super) fn fields(&self, api: &Api) -> Markup {
         html! {
             @if let Some(preset) = self.preset { input type="hidden" name="range" value=(preset); }
@@ -189,7 +190,7 @@ impl TimeRange {
     }
 }
 
-/// `From 2026-11-30 until 2026-11-30 18:00 (Europe/Berlin)`.
+/// Describes a range, such as `From 2026-11-30 until 2026-11-30 18:00 (Europe/Berlin)`.
 pub(super) fn describe(api: &Api, from: &str, to: &str) -> String {
     let zone = api.zone();
     let local = |time: &str, open: &str| {
@@ -220,8 +221,13 @@ pub(super) fn local_time(api: &Api, at: Timestamp) -> Markup {
     html! { time datetime=(text) title=(zone.name()) { (display::time(&text)) } }
 }
 
-/// Reads the value of a browser's field, which has no offset: `2026-11-30T18:00`. A time that
-/// clocks repeat or skip gets the offset from before their change.
+/// Renders an RFC 3339 time in the reader's zone, or nothing if the text is not a time.
+pub(super) fn local_time_of(api: &Api, rfc3339: &str) -> Markup {
+    html! { @if let Some(at) = Timestamp::from_rfc3339(rfc3339) { (local_time(api, at)) } }
+}
+
+/// Parses the value of a `datetime-local` field, such as `2026-11-30T18:00`. A time that a daylight saving
+/// change repeats or skips gets the offset from before the change.
 pub(super) fn parse_local(text: &str, zone: TimeZone) -> Option<Timestamp> {
     let seconds = if text.len() == 16 { ":00" } else { "" };
     let as_utc = Timestamp::from_rfc3339(&format!("{text}{seconds}Z"))?;

@@ -17,7 +17,7 @@ use crate::display::{self, count, money};
 use crate::status::Status;
 use crate::usage_report::{MOST_ROWS, Report, ReportRow};
 
-/// Most rows of the table.
+/// The table shows at most this many rows. The CSV file has all.
 const ROWS_MAX: usize = 1_000;
 
 const GROUPS: [&str; 8] = [
@@ -99,7 +99,7 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         .await;
     let charts = series.map(|series| {
         let axis = &TimeAxis::new(api, &series, bars, &filters);
-        // A chart with missing rows would show too little.
+        // Omit the cost chart if its report lacks rows, because it would show too little.
         let has_all_rows = !series.has_more && series.coverage.gaps == report.coverage.gaps;
         html! {
             @if has_all_rows { (chart::cost(&format!("Cost by {charted}"), &series, axis)) }
@@ -123,8 +123,8 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
     })
 }
 
-/// Returns the first group of a report, or `model` if that has too many values for a chart. Their
-/// series would take long to add up, and exceed the rows of a report.
+/// Returns the group for the cost chart: the report's first group, or `model` if that group has too many
+/// values for one report.
 fn chart_group(report: &Report, bars: usize) -> &str {
     let first = report.group_by.first().map_or("model", String::as_str);
     let mut requests = HashMap::<&str, u64>::new();
@@ -139,7 +139,8 @@ fn chart_group(report: &Report, bars: usize) -> &str {
     }
 }
 
-/// Fails if a filter names nothing that exists, because $0.00 for a misspelt team looks like a fact.
+/// Returns 404 if a filter names an unknown entity. Otherwise a misspelled team would appear to have spent
+/// $0.00.
 async fn check_names(api: &Api) -> Result<(), ApiRefusal> {
     for (filter, kind) in [
         ("team", "teams"),
@@ -193,7 +194,7 @@ pub(super) async fn last_month(
     })
 }
 
-/// Says what a report lacks, if anything.
+/// Renders a notice if the report lacks some usage.
 pub(super) fn gaps(report: &Report) -> Markup {
     html! { @if let Some(gaps) = report.coverage.explanation() { p.notice { strong { "These figures are incomplete" } ": " (gaps) "." } } }
 }

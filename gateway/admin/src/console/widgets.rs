@@ -12,8 +12,8 @@ pub(super) fn live(id: &str, seconds: u32, content: &Markup) -> Markup {
     html! { div id=(id) data-live=(seconds) { (content) } }
 }
 
-/// A table that scrolls by itself on a narrow screen; nothing if it has no rows. The name of a column
-/// of numbers begins with `#`.
+/// Renders a table that scrolls on a narrow screen, or nothing if there are no rows. A column whose name
+/// begins with `#` is aligned for numbers.
 pub(super) fn table(
     caption: &str,
     columns: &[&str],
@@ -39,7 +39,7 @@ pub(super) fn table(
     }
 }
 
-/// Names with their values. Empty ones are left out.
+/// Renders a list of names and values. Entries with an empty value are omitted.
 pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! {
         dl.card.facts {
@@ -50,7 +50,7 @@ pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> M
     }
 }
 
-/// Says why there is nothing, and what to do about it.
+/// Renders the text that takes the place of an empty list.
 pub(super) fn empty(text: impl Render) -> Markup {
     html! { p.card.empty { (text) } }
 }
@@ -59,12 +59,12 @@ pub(super) fn problems(messages: &[String]) -> Markup {
     html! { @if !messages.is_empty() { div.problems role="alert" { @for it in messages { p { (it) } } } } }
 }
 
-/// A part that may fail while the rest of its page works.
+/// Renders a part of a page, or its error messages, so that the rest of the page still works.
 pub(super) fn or_problems(part: Result<Markup, ApiRefusal>) -> Markup {
     part.unwrap_or_else(|refusal| problems(&refusal.messages))
 }
 
-/// A state, in the colour of its meaning.
+/// Renders a state as a badge, colored by whether the state is good or bad.
 pub(super) fn badge(state: &str) -> Markup {
     let tone = match state {
         "" => return html! {},
@@ -121,12 +121,13 @@ pub(super) fn time(rfc3339: &str) -> Markup {
     html! { @if !rfc3339.is_empty() { time datetime=(rfc3339) title="UTC" { (display::time(rfc3339)) } } }
 }
 
-/// A field for a parameter of the page.
+/// Renders a labeled input for a query parameter of the page. `kind` is the HTML input type.
 pub(super) fn filter(api: &Api, label: &str, name: &str, kind: &str) -> Markup {
     html! { label { (label) input type=(kind) name=(name) value=(api.parameter(name)); } }
 }
 
-/// `options` are values with their labels. The current value is offered even if they lack it.
+/// Renders a menu. `options` are values with their labels. The current value is offered even if it is not
+/// among them.
 pub(super) fn select<'a>(
     name: &str,
     current: &str,

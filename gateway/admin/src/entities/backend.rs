@@ -1,16 +1,16 @@
-//! The configuration as the entity routes use it. `list`, `show` and `refuse`
-//! work in memory, so they respond while a write waits for the store. All other
-//! calls may block, `keep_refused` only for the disk.
+//! The interface through which routes read and change entities.
+//!
+//! `list`, `show` and `refuse` work in memory, so they respond while a write waits for the store.
+//! `keep_refused` blocks only on the disk. All other calls may block on the store.
 
 use std::time::Duration;
 
 use gateway_config::live::LiveConfig;
 use gateway_entities::EntityService;
 use gateway_entities::{
-    Actor, EntityKind, EntityView, EntityWriteError, Holdings, KeyRequest, Revoked, SiteRotation,
-    WriteOutcome,
+    Actor, EntityKind, EntityView, EntityWriteError, Holdings, Revoked, SiteRotation, WriteOutcome,
 };
-use policy::{Charge, NanoUsd, Timestamp};
+use policy::Timestamp;
 use serde_json::Value;
 
 /// The entities of the configuration file and of the store.
@@ -19,18 +19,18 @@ pub trait EntityBackend: Send + Sync {
     fn applies(&self) -> Option<&EntityService> {
         None
     }
-    /// Returns at most `limit` entities by name, those after `after`.
+    /// Returns at most `limit` entities whose names sort after `after`, ordered by name.
     fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView>;
-    /// Returns one of them.
+    /// Returns the entity with this name, with its secrets masked.
     fn show(&self, kind: EntityKind, name: &str) -> Option<EntityView>;
-    /// Creates an entity; the body has its name.
+    /// Creates an entity under the name in `body`.
     fn create(
         &self,
         kind: EntityKind,
         body: Value,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
-    /// Replaces an entity if it has the revision `expected`, or any if that is `None`.
+    /// Replaces an entity. If `expected` is set, the stored entity must have that revision.
     fn replace(
         &self,
         kind: EntityKind,
@@ -69,20 +69,14 @@ pub trait EntityBackend: Send + Sync {
         step: SiteRotation,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
-    /// Creates or renews the key of a login.
-    fn issue_personal_key(
-        &self,
-        request: &KeyRequest,
-        actor: &Actor,
-    ) -> Result<WriteOutcome, EntityWriteError>;
-    /// Refuses a virtual key in memory, here and on all reachable nodes. Returns
-    /// the hashes of its values; none if there is no such key. Must not block,
-    /// even while other calls wait for the store.
+    /// Refuses a virtual key in memory, on this node and on all reachable nodes. Returns the hashes of the
+    /// key's values, or none if the key does not exist. Must not block, even while other calls wait for the
+    /// store.
     fn refuse(&self, name: &str, actor: &Actor) -> Vec<String>;
-    /// Makes this refusal permanent on this node, and in the store as soon as
-    /// possible. Waits neither for the store nor for another change.
+    /// Saves the result of `refuse` on this node's disk, and in the store as soon as possible. Waits
+    /// neither for the store nor for another change.
     fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor);
-    /// Revokes a virtual key permanently, also one of the configuration file.
+    /// Revokes a virtual key permanently, even a key of the configuration file.
     fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError>;
     /// Ends one session. Returns the revision of the change.
     fn end_session(
@@ -97,20 +91,13 @@ pub trait EntityBackend: Send + Sync {
     fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings;
     /// Locks an account out. Returns the revision of the change.
     fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
-    /// Ends the remaining credentials of a locked account. Returns all that it held.
+    /// Ends the remaining credentials of a locked account. Returns all credentials that the account held.
     fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError>;
     /// Lets an account sign in again. Returns the revision of the change.
     fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
-    /// Stores the opening balance of a budget. Returns the revision, and the charge to book.
-    fn set_opening_balance(
-        &self,
-        id: &str,
-        amount: NanoUsd,
-        actor: &Actor,
-    ) -> Result<(u64, Charge), EntityWriteError>;
     /// Sets the count of a limit to zero. Returns the revision of the change.
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
-    /// Drops the cached responses of a key, or of all. Returns the revision of the change.
+    /// Drops the cached responses of one key, or of all keys. Returns the revision of the change.
     fn purge_cache(&self, key: Option<&str>, actor: &Actor) -> Result<u64, EntityWriteError>;
     /// Makes each edge site erase an end user at its next contact.
     fn record_erasure(
@@ -217,14 +204,6 @@ impl EntityBackend for EntityService {
         EntityService::rotate_site(self, name, step, actor)
     }
 
-    fn issue_personal_key(
-        &self,
-        request: &KeyRequest,
-        actor: &Actor,
-    ) -> Result<WriteOutcome, EntityWriteError> {
-        EntityService::issue_personal_key(self, request, actor)
-    }
-
     fn refuse(&self, name: &str, actor: &Actor) -> Vec<String> {
         let hashes = EntityService::refuse(self, name, actor);
         hashes.iter().map(|hash| hex::encode(hash.0)).collect()
@@ -269,15 +248,6 @@ impl EntityBackend for EntityService {
 
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {
         EntityService::reset_limit(self, id, actor)
-    }
-
-    fn set_opening_balance(
-        &self,
-        id: &str,
-        amount: NanoUsd,
-        actor: &Actor,
-    ) -> Result<(u64, Charge), EntityWriteError> {
-        EntityService::set_opening_balance(self, id, amount, actor)
     }
 
     fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {

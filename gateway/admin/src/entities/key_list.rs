@@ -1,8 +1,11 @@
 //! `GET /api/virtual-keys`: keys by name, spend, expiry or last use.
 //!
-//! The order by name follows an index, and needs no store. Any other order ranks all keys that
-//! match, and parses only those of the page. Its cursor is the rank and the name of the last key,
-//! so a new or deleted key does not shift later pages.
+//! The order by name follows an index, and needs no store. Any other order ranks all matching keys, and
+//! parses only the keys of the page. The cursor is the rank and the name of the page's last key, so a new
+//! or deleted key does not shift later pages.
+//!
+//! For example, with `sort=spend` the cursor `500:batch` continues after the key `batch`, which has spent
+//! 500 nano-dollars. Keys with equal spend follow by name. A descending order uses `u64::MAX - rank`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -25,10 +28,10 @@ use crate::scope::AccessScope;
 use crate::{AdminContext, Degraded, ReadKind, usage};
 
 const MAX_SORTED_KEYS: usize = 100_000;
-/// Spend covers today and the UTC days before it, like a report without a range.
+/// A key's spend covers this many UTC days including today, like a report without a range.
 const SPEND_DAYS: u64 = 30;
 const DAY_MS: u64 = 86_400_000;
-/// The list must open while the store hangs, because it leads to the revocation of a key.
+/// The list must open even if the store hangs, because operators use it to find a key to revoke.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Deserialize)]
@@ -46,9 +49,9 @@ pub(crate) struct KeyListQuery {
 /// The recent usage of a virtual key.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct KeyUsage {
-    /// Its cost on the last 30 UTC days, including today.
+    /// The key's cost in the last 30 UTC days, including today.
     pub(crate) cost_nano_usd: u64,
-    /// When its newest admitted request began; null if the store has no record of one.
+    /// When the key's newest admitted request began; null if the store has no record.
     pub(crate) last_used_at: Option<String>,
 }
 
@@ -143,7 +146,7 @@ fn parse_cursor(text: &str) -> Result<(u64, String), ApiError> {
         .ok_or_else(|| ApiError::invalid("after must be the `next` of a page with the same `sort`"))
 }
 
-/// Returns the expiry and the name of each key that matches.
+/// Returns the expiry in Unix milliseconds and the name of each key that passes the filter.
 async fn expiries(
     shared: &AdminContext,
     scope: AccessScope,

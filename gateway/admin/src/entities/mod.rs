@@ -110,7 +110,7 @@ fn page(
     let shown: Vec<EntityView> = if scope.is_all && query.search.is_none() && query.team.is_none() {
         entities.list(kind, after, limit + 1)
     } else if kind == EntityKind::VirtualKey {
-        // There may be millions, so only the matches are parsed.
+        // There may be millions of keys, so only the matching ones are parsed.
         let keys = live
             .policy
             .keys_after(after)
@@ -237,7 +237,7 @@ pub(crate) async fn delete(
     let mut effects = shared.site_warnings_of(&caller, &live, (kind, &name));
     effects.extend(live.source_of(kind, &name).map(|source| {
         let advice = if matches!(kind, EntityKind::VirtualKey | EntityKind::AdminToken) { "; its present value stays invalid" } else { "" };
-        format!("the next apply of source '{source}' creates it again, unless its files lose it too{advice}")
+        format!("the next apply of source '{source}' creates it again, unless you remove it from those files too{advice}")
     }));
     let before = scope.is_all.then_some(live);
     let (revision, warnings) = shared
@@ -261,9 +261,8 @@ pub(crate) async fn delete(
         .into_response())
 }
 
-/// The revision that a write must still find. For entities whose current state
-/// decides who may change them, this is the revision that was checked, whatever
-/// the caller sent.
+/// Returns the revision that the stored entity must have for a write to succeed. If the permission check
+/// depended on the entity's content, this is the revision that was checked, whatever the caller sent.
 fn expected(
     kind: EntityKind,
     scope: &AccessScope,
@@ -290,8 +289,8 @@ fn current(
         .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
-/// Makes the new budgets of a write count their period. Warns if that fails, and of sites that cannot
-/// follow the write.
+/// Books the earlier spend of the budgets that a write has added. Returns warnings about that count, and
+/// about sites that cannot follow the write.
 async fn effect_warnings(
     shared: &AdminContext,
     caller: &AdminCaller,
@@ -301,7 +300,7 @@ async fn effect_warnings(
     let EntityView { kind, name, .. } = &written.shown;
     let mut warnings = shared.site_warnings_of(caller, &before, (*kind, name));
     let part = match kind {
-        // A new key has spent nothing, and scripts create thousands.
+        // Skip the count for a new key, which has spent nothing. Scripts create thousands of keys.
         EntityKind::VirtualKey if written.created => return warnings,
         EntityKind::VirtualKey => ChangedPart::Key(name.clone()),
         EntityKind::AccessProfile => ChangedPart::All,
@@ -353,7 +352,7 @@ fn standing_of(shared: &AdminContext, shown: &EntityView) -> Vec<LimitStanding> 
     )
 }
 
-/// An entity as reads return it.
+/// Returns an entity as GET shows it, including the state of its limits.
 fn with_standing(shared: &AdminContext, shown: EntityView) -> Value {
     let standing = standing_of(shared, &shown);
     entity_body(shared, shown, &standing)
@@ -394,7 +393,7 @@ fn entity_body(shared: &AdminContext, shown: EntityView, standing: &[LimitStandi
     Value::Object(entity)
 }
 
-/// Returns whether a credential, provider or guardrail works, or why it does not.
+/// Returns the `state` field of a key, token, provider, pause or guardrail, such as `active` or `paused`.
 fn state(live: &LiveConfig, shown: &EntityView, now: Timestamp) -> Option<String> {
     let state = match shown.kind {
         EntityKind::VirtualKey => return Some(gateway_proxy::key_state(live, &shown.name, now)),
@@ -440,7 +439,7 @@ fn is_unpriced(policy: &Snapshot, shown: &EntityView) -> bool {
 }
 
 impl AdminContext {
-    /// Runs a call that blocks only on the disk, without waiting for other changes.
+    /// Runs a call that blocks at most on the disk. It does not wait for other changes.
     pub(crate) async fn without_store<T: Send + 'static>(
         &self,
         call: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,
@@ -449,9 +448,8 @@ impl AdminContext {
         run_blocking(move || call(entities.as_ref())).await
     }
 
-    /// Changes the configuration on a thread that may block. Changes run one
-    /// after the other; those that wait hold no thread. A change completes even
-    /// if the caller disconnects.
+    /// Changes the configuration on a thread that may block. Changes run one at a time, and a waiting
+    /// change occupies no thread. A change completes even if the caller disconnects.
     pub(crate) async fn change<T: Send + 'static>(
         &self,
         change: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,

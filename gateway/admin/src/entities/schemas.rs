@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use super::EntityKind;
 use crate::body_schema::{SchemaFn, schema_of};
 
-/// The bodies of the calls for a kind.
+/// The JSON Schemas of the request and response bodies for one kind of entity.
 #[derive(Clone, Copy)]
 pub(crate) struct EntitySchemas {
-    /// In a write.
+    /// The body of POST and PUT.
     pub(crate) written: SchemaFn,
-    /// In a read.
+    /// The response to GET of one entity.
     pub(crate) shown: SchemaFn,
-    /// In the response to a write.
+    /// The response to POST and PUT.
     pub(crate) created: SchemaFn,
-    /// In a list.
+    /// The response to GET of a list.
     pub(crate) page: SchemaFn,
 }
 
@@ -25,7 +25,6 @@ macro_rules! schemas {
     ($($(#[$says:meta])* $kind:ident: $type:ty, $resource:ident $path:literal $least_role:ident {
         $($entity:tt)*
     })*) => {
-        /// The schemas of `kind`.
         pub(crate) fn shapes(kind: EntityKind) -> EntitySchemas {
             match kind {
                 $(EntityKind::$kind => of_type::<$type>(),)*
@@ -69,7 +68,7 @@ fn of_type<T: JsonSchema>() -> EntitySchemas {
     }
 }
 
-/// The schema of a write, with the fields that reads add.
+/// Defines the schema of a response: the writable fields of `T`, plus the read-only fields.
 fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema {
     let name = format!("{}{suffix}", T::schema_name());
     let reference = Schema::new_ref(format!("#/components/schemas/{name}"));
@@ -108,31 +107,27 @@ fn read<T: JsonSchema>(generator: &mut SchemaGenerator, suffix: &str) -> Schema 
             required.push(Value::from(field));
         }
     }
+    let properties = &mut schema["properties"];
+    let read_only = |kind, text| json!({"type": kind, "description": text, "readOnly": true});
     if T::schema_name() == file::ModelEntry::schema_name() {
-        let says = "True if the price list lacks the model, so that it is not served.";
-        schema["properties"]["unpriced"] =
-            json!({"type": "boolean", "description": says, "readOnly": true});
+        let text = "True if the model is not served, because the price list lacks it.";
+        properties["unpriced"] = read_only("boolean", text);
     }
     if T::schema_name() == file::Provider::schema_name() {
-        let says =
-            "True until a request of this node has succeeded, so that `state` is only assumed.";
-        schema["properties"]["unreached"] =
-            json!({"type": "boolean", "description": says, "readOnly": true});
+        let text = "True while `state` is only assumed, because no request of this node has succeeded yet.";
+        properties["unreached"] = read_only("boolean", text);
     }
-    let says = "The source of `tyr apply` that it belongs to, if any.";
-    schema["properties"]["applied_from"] =
-        json!({"type": "string", "description": says, "readOnly": true});
-    let says = "For keys, tokens and providers: such as `active`, `revoked` or `failed`. `unused` for a guardrail that checks nothing.";
-    schema["properties"]["state"] =
-        json!({"type": "string", "description": says, "readOnly": true});
+    let text = "The source of `tyr apply` that owns the entity, if any.";
+    properties["applied_from"] = read_only("string", text);
+    let text = "For keys, tokens and providers: such as `active`, `revoked` or `failed`. `unused` for a guardrail that checks nothing.";
+    properties["state"] = read_only("string", text);
     if suffix == "Created" {
-        let says = "How many of the live nodes apply it, such as `2/3`.";
-        schema["properties"]["applied_on"] =
-            json!({"type": "string", "description": says, "readOnly": true});
-        let says = "The warnings of `tyr check`, and of a new budget that cannot count all of its period. Absent if there are none.";
-        schema["properties"]["warnings"] = json!({"type": "array", "items": {"type": "string"}, "description": says, "readOnly": true});
-        let says = "The secret, if Tyr generated it. Only this response has it.";
-        schema["properties"]["value"] = json!({"type": "string", "description": says});
+        let text = "How many of the live nodes have applied the write, such as `2/3`.";
+        properties["applied_on"] = read_only("string", text);
+        let text = "Warnings of `tyr check`, and about new budgets that lack earlier spend. Absent if there are none.";
+        properties["warnings"] = json!({"type": "array", "items": {"type": "string"}, "description": text, "readOnly": true});
+        let text = "The secret, if Tyr generated it. Only this response has it.";
+        properties["value"] = json!({"type": "string", "description": text});
     }
     generator.definitions_mut().insert(name, schema);
     reference

@@ -68,16 +68,16 @@ async fn run_step(
         .check(shared.state.entities.show(EntityKind::Site, &name).as_ref())?;
     let mut warnings = warnings(shared, &name, step);
     let actor = caller.actor();
-    let (written, of_check) = shared
+    let (written, check_warnings) = shared
         .checked_write(serde_json::Value::Null, false, move |entities| {
             entities.rotate_site(&name, step, &actor)
         })
         .await??;
-    warnings.extend(of_check);
+    warnings.extend(check_warnings);
     Ok(answer(shared, written, StatusCode::OK, &warnings).await)
 }
 
-/// Names the installations for which this step needs care.
+/// Warns of each installation whose token becomes invalid when the rotation is finished.
 fn warnings(shared: &AdminContext, name: &str, step: SiteRotation) -> Vec<String> {
     let site = shared
         .site_overviews()

@@ -38,11 +38,10 @@ pub(crate) struct RotateKeyRequest {
 pub(crate) struct RevokeKeyResponse {
     /// How many of the live nodes refuse the key, such as `2/3`.
     applied_on: AppliedCount,
-    /// True if the store has the revocation. If it does not, or has not confirmed
-    /// it within two seconds, this node keeps it and stores it as soon as
-    /// possible.
+    /// True if the store confirmed the revocation within two seconds. Otherwise this node keeps the
+    /// revocation, and stores it as soon as possible.
     persisted: bool,
-    /// The edge sites that cannot follow. Absent if there are none.
+    /// Warnings about edge sites that cannot apply the revocation. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }

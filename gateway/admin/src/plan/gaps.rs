@@ -1,8 +1,11 @@
-//! What a replay cannot predict, although it models the changed fields.
+//! Finds the effects of a change that a replay cannot predict.
 //!
-//! A modelled field can act through something that the records lack. A key that moves to another team
-//! gets that team's guardrails, a raised limit admits requests that were never served, and a dearer
-//! fallback costs nothing if no provider fails. Each check here finds one such case, and names it.
+//! Even a field that the replay models can act through something that usage records lack. A key that moves
+//! to another team gets that team's guardrails, a raised limit admits requests that were never served, and
+//! a more expensive fallback costs nothing if no provider fails. Each check here finds one such case.
+//!
+//! The replay is also calibrated against the records. For example, if the records cost $100 but their
+//! replay with the current file costs $94, the difference exceeds 5 % and is reported.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,11 +30,11 @@ const TOLERANCE_PARTS: u64 = 20;
 #[derive(Default)]
 pub(super) struct Gaps(pub(super) BTreeMap<String, String>);
 
-/// What really happened, beside the replay of the current file.
+/// The recorded traffic, for comparison with the replay of the current file.
 #[derive(Default)]
 pub(super) struct Calibration {
     pub(super) recorded_cost: u64,
-    /// By `provider/model`.
+    /// The recorded and replayed requests, by `provider/model`.
     pub(super) requests: BTreeMap<String, RequestCounts>,
 }
 
@@ -63,7 +66,7 @@ impl Gaps {
         }
     }
 
-    /// Finds the changed rules and limits that never see their input in a replay.
+    /// Finds changed rules and limits that depend on input which usage records lack, such as headers.
     pub(super) fn check_inputs(&mut self, current: &Snapshot, proposed: &Snapshot) {
         if current.users().is_none() && proposed.users().is_some() {
             self.add("governance.users", "the records name no end users yet");
@@ -124,7 +127,8 @@ impl Gaps {
         Ok(())
     }
 
-    /// Finds the limits that the change exhausts only together with their usage from before the replay.
+    /// Finds limits that the change would exhaust once their usage from before the replayed period is
+    /// included.
     pub(super) fn check_earlier_usage(
         &mut self,
         [current, proposed]: &[Simulation; 2],
@@ -175,7 +179,8 @@ impl Gaps {
                 let (provider, model) = name.split_once('/')?;
                 Some(&policy.model(policy.model_of(provider, model)?).price)
             });
-            // A few missed requests matter only at a model that is repriced or removed.
+            // For a model that is repriced or removed, the tolerance is relative to its own requests. For
+            // other models, it is relative to all requests.
             let base = if old_price == new_price {
                 total
             } else {

@@ -47,7 +47,7 @@ pub(crate) struct PlanRequest {
     /// The YAML text of each file, by its name.
     #[serde(default)]
     files: std::collections::BTreeMap<PathBuf, String>,
-    /// In place of `files`: the entities of an apply.
+    /// The entities of an apply, instead of `files`.
     desired: Option<ApplyRequest>,
     /// Replays the usage records since this day, time or duration such as `7d`. Needs `usage:read`.
     replay: Option<String>,
@@ -65,14 +65,14 @@ pub enum PlanLine {
     Plan(Box<Plan>),
 }
 
-/// How far a replay has come.
+/// The progress of a replay.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReplayProgress {
     pub requests: u64,
     pub at: String,
 }
 
-/// What valid files would change.
+/// What the proposed configuration would change.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     /// The node whose file was compared.
@@ -94,7 +94,7 @@ pub(crate) async fn run(
 ) -> Result<Response, ApiError> {
     let memory = apply::memory::for_body(&shared, &body)?;
     let request: PlanRequest = parse(&body)?;
-    // The difference to an empty file is the whole configuration.
+    // A plan for an empty file would reveal the whole configuration.
     caller.needs(AdminResource::Config, AdminOperation::Read)?;
     let now = shared.state.clock.now();
     let since = usage_report::time(now, "replay", request.replay.as_deref(), TimeZone::UTC);
@@ -114,7 +114,7 @@ pub(crate) async fn run(
     let turn =
         turn.map_err(|_| ApiError::conflict("busy", "another plan is running; try again"))?;
 
-    // Holds only the latest line, so a slow reader misses progress and never blocks the work.
+    // The channel holds only the latest line, so a slow reader misses progress and never blocks the plan.
     let (sender, receiver) = tokio::sync::watch::channel(Bytes::new());
     tokio::task::spawn_blocking(move || {
         let send = |line: PlanLine| sender.send(format!("{}\n", json!(line)).into()).is_ok();
@@ -174,7 +174,8 @@ fn preview(
 ) -> Result<Preview, Vec<String>> {
     let preview = match &request.desired {
         None => {
-            // Files are reserved for while they are parsed, because their aliases may expand.
+            // The preview reserves memory itself while it parses the files, because YAML aliases can
+            // expand.
             drop(memory);
             (shared.state.preview)(&Vec::from_iter(request.files))
         }

@@ -1,10 +1,15 @@
 //! Runs past requests through the routing and admission of two configurations.
 //!
-//! The proposed one is compared with a replay of the current one, not with what happened. So whatever
-//! the records lack affects both sides alike.
+//! The proposed configuration is compared with a replay of the current one, not with what happened. So
+//! whatever the records lack affects both sides alike. Each side runs in a sandbox with its own counters,
+//! and a replay never changes a real counter.
 //!
-//! That also hides the effect of a change that acts through what they lack. `fields` and `gaps` find these
-//! changes, and the result names them in `not_predicted`. Its figures stand alone only if that is empty.
+//! For example, a key sent 80 requests within one second. With a limit of 100 per minute, the current side
+//! admits all. With a proposed limit of 60, the other side admits 60, so the result has `refused: 20`.
+//!
+//! The comparison cannot see a change that acts through data which the records lack. `fields` and `gaps`
+//! find such changes, and the result names them in `not_predicted`. The figures are reliable only if that
+//! is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,9 +30,9 @@ use super::gaps::{Calibration, Gaps};
 use super::{PlanLine, ReplayProgress, fields};
 use crate::{UsageReader, UsageUnavailable};
 
-/// Less than the life of a connection to the admin port.
+/// A replay must end before the admin port closes the connection, which it does after five minutes.
 const TIME_MAX: Duration = Duration::from_secs(240);
-/// Most entries in each map of the result. The totals include the rest.
+/// Maximum number of entries in each map of the result. Further entries are merged into `others`.
 const ENTRIES_MAX: usize = 1_000;
 const PAGES_PER_SWEEP: u64 = 100;
 
@@ -35,30 +40,30 @@ const PAGES_PER_SWEEP: u64 = 100;
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Replay {
     pub from: String,
-    /// Earlier than now if the replay has run out of time.
+    /// The end of the replayed period; earlier than now if the replay stopped early.
     pub to: String,
     pub is_complete: bool,
-    /// Set if retention has removed records of the period: the time from which all exist.
+    /// If retention has removed records of the period: the time from which all records exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_from: Option<String>,
     /// The requests that were replayed.
     pub requests: u64,
-    /// Records that are no request to a model, or whose key or model no longer works.
+    /// Records that are not model requests, or whose key or model no longer works.
     pub skipped: u64,
     /// Requests that only the proposed configuration refuses.
     pub refused: u64,
-    /// The same by team or key, and by cause.
+    /// `refused` by team or key, and by cause.
     pub refusals: BTreeMap<String, BTreeMap<String, u64>>,
     /// Requests that only the current configuration refuses.
     pub admitted: u64,
     /// Requests that go to another provider or model.
     pub rerouted: u64,
-    /// By key: the models that it has used and could no longer use.
+    /// For each key, the models that it has used and would lose.
     pub lost_models: BTreeMap<String, BTreeSet<String>>,
     pub current_cost_nano_usd: u64,
     pub proposed_cost_nano_usd: u64,
-    /// The fields, limits and models whose effect the figures lack, each with the reason. Unless this is
-    /// empty, the figures are no prediction.
+    /// The fields, limits and models whose effect is not predicted, with reasons. The figures are reliable
+    /// only if this is empty.
     pub not_predicted: BTreeMap<String, String>,
 }
 
@@ -74,7 +79,8 @@ struct Comparison {
     calibration: Calibration,
 }
 
-/// `report` returns false if nobody waits for the result any more.
+/// Replays the usage records of `period`. `report` receives the progress, and returns false if the caller
+/// has disconnected.
 pub(super) fn run(
     sandboxes: [PolicySandbox; 2],
     changes: &[ConfigChange],
@@ -117,8 +123,8 @@ pub(super) fn run(
     })
 }
 
-/// Returns the endpoint of a request. The records of abandoned attempts and of later results have a
-/// suffix, and are no requests.
+/// Returns the endpoint of a model request. Records of abandoned attempts and of later results have a
+/// suffix in their id, and return `None`.
 pub(super) fn model_endpoint(record: &UsageRecord) -> Option<ApiOperation> {
     ApiOperation::ALL
         .into_iter()
@@ -201,7 +207,7 @@ impl Comparison {
                 .as_ref()
                 .map_or(0, |response| response.cost.0)
         });
-        // An uncertainty that both sides share cancels out if they treat the request alike.
+        // If both configurations treat the request alike, an uncertainty that they share cancels out.
         if is_rerouted || old_cost != new_cost || before.uncertainties != after.uncertainties {
             for uncertainty in before.uncertainties.iter().chain(&after.uncertainties) {
                 self.gaps.add_uncertainty(uncertainty);
@@ -238,7 +244,8 @@ impl Comparison {
         }
     }
 
-    /// A key also gets guardrails and a cache from its team, customer and access profile.
+    /// Reports a gap if a key's guardrails or cache differ. A key also inherits these from its team,
+    /// customer and access profile.
     fn check_content_settings(&mut self, record: &UsageRecord) {
         let [before, after] = self.sides.each_mut().map(|side| {
             let key = side.sandbox.authenticate(&record.key, record.started_at);
@@ -253,7 +260,8 @@ impl Comparison {
         }
     }
 
-    /// The `parameters` of a model can change the length and the service tier of its responses.
+    /// Reports a gap if a request moves to or from a model with `parameters`, which can change the length
+    /// and service tier of responses.
     fn check_parameters(&mut self, outcomes: [&SimulatedOutcome; 2]) {
         for (side, outcome) in self.sides.iter().zip(outcomes) {
             let policy = side.sandbox.policy();
@@ -289,7 +297,7 @@ impl Comparison {
     }
 }
 
-/// Returns the provider that serves a request, and its name for the model.
+/// Returns the provider that serves a request, and the provider's name for the model.
 fn destination<'a>(side: &'a Simulation, outcome: &SimulatedOutcome) -> Option<[&'a str; 2]> {
     let policy = side.sandbox.policy();
     let model = policy.model(outcome.model()?);

@@ -1,4 +1,4 @@
-//! What this node counts for all nodes, by limit.
+//! The cluster-wide usage of each limit, as this node counts it in memory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use policy::{CounterId, Limit, Scope, ScopeKind, Snapshot, Timestamp, Unit};
 
 use crate::limit_status::find;
 
-/// Most limits; the store has no more counters for a reconciliation either.
+/// Maximum number of limits that are compared. The store returns no more counters either.
 const MOST_LIMITS: usize = 50_000;
 
 /// The count of one limit.

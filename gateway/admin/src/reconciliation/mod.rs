@@ -1,8 +1,11 @@
 //! `GET /api/cluster/audit`: compares usage records, stored totals and the counts of this node, and
 //! explains each difference.
 //!
-//! The store is read as of one moment, off the path of requests. Counts change meanwhile, so a
-//! difference that usage of the last seconds may explain is looked at again after some seconds.
+//! The store is read as of one moment, off the path of requests. Counts change meanwhile, so a difference
+//! that recent usage may explain is compared again, up to three times in all. The audit changes no count.
+//!
+//! For example, this node counts $10.20 and the store has $10.00, because nodes store their counts only
+//! once a second. The audit waits 2 s and compares again, by when the store should have the missing $0.20.
 
 mod live;
 mod response;
@@ -30,18 +33,17 @@ use crate::input::ApiQuery;
 use crate::response::ApiError;
 use crate::{AdminContext, run_blocking, usage};
 
-/// Most limits in a response.
+/// Maximum number of limits in a response.
 const MOST_SHOWN: usize = 1_000;
 
-/// How often counts are compared at most, and the pause between. Nodes store their counts every
-/// second.
+/// Maximum number of comparisons, `PAUSE` apart. Nodes store their counts every second.
 const ATTEMPTS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Time after which there is no further attempt: callers wait 30 s.
+/// No further comparison begins after this time, because clients wait only 30 s.
 const LAST_ATTEMPT: Duration = Duration::from_secs(10);
 
-/// A sliding window that was read longer ago is not compared with the present count.
+/// A sliding window is compared with the live count only if the audited time is at most this old.
 const STILL_PRESENT: Duration = Duration::from_secs(15);
 
 /// Usage that is not stored after this time is late.
@@ -60,8 +62,8 @@ pub(crate) async fn show(
     State(shared): State<AdminContext>,
     ApiQuery(query): ApiQuery<AuditQuery>,
 ) -> Result<Json<AuditResponse>, ApiError> {
-    let asked = query.at.as_deref().map(parse_time).transpose()?;
-    if asked.is_some_and(|at| at > shared.state.clock.now()) {
+    let requested_at = query.at.as_deref().map(parse_time).transpose()?;
+    if requested_at.is_some_and(|at| at > shared.state.clock.now()) {
         return Err(ApiError::invalid("at is in the future"));
     }
     let filter = query.filter()?;
@@ -70,12 +72,12 @@ pub(crate) async fn show(
     let (mut before, mut attempt) = (None, 1);
     loop {
         let first = live_usage(&shared, &filter, &nothing).await?;
-        let at = asked.unwrap_or_else(|| shared.state.clock.now());
+        let at = requested_at.unwrap_or_else(|| shared.state.clock.now());
         let known = first.values().map(|live| live.id.clone());
         let query = ReconciliationQuery {
             at,
             filter: filter.clone(),
-            known: known.filter(|_| asked.is_none()).collect(),
+            known: known.filter(|_| requested_at.is_none()).collect(),
         };
         let stored = usage::read(&shared, move |reader| reader.reconcile(&query)).await?;
         let counters = Arc::new(stored.counters.clone());
@@ -105,7 +107,7 @@ pub(crate) async fn show(
     }
 }
 
-/// Returns an error if the filter names nothing, so that a wrong name does not pass an audit.
+/// Returns 404 if the filter names nothing that exists, so that a misspelled name does not pass an audit.
 fn check_exists(shared: &AdminContext, filter: &CounterFilter) -> Result<(), ApiError> {
     let live = shared.state.live.load();
     if live::exists(&live.policy, filter, shared.state.clock.now()) {
@@ -128,7 +130,7 @@ async fn live_usage(
 ) -> Result<HashMap<Arc<str>, LiveUsage>, ApiError> {
     let (live, now) = (shared.state.live.load_full(), shared.state.clock.now());
     let (filter, stored) = (filter.clone(), Arc::clone(stored));
-    // A million keys take a while: not on the thread that serves the port.
+    // Scanning a million keys is slow, so keep it off the thread that serves the port.
     run_blocking(move || live::usage(&live.policy, &filter, &stored, now)).await
 }
 
@@ -136,15 +138,15 @@ async fn live_usage(
 struct Nodes {
     own: String,
     view: Option<Arc<ClusterView>>,
-    /// True if usage waits for the store.
+    /// True if some usage has not reached the store yet.
     is_store_behind: bool,
 }
 
-/// Everything that is compared.
+/// The stored and live usage of one audit attempt.
 struct Comparison<'a> {
     stored: StoredUsage,
     live: HashMap<Arc<str>, LiveUsage>,
-    /// The counts of an earlier attempt.
+    /// The live counts before the first attempt; `None` during that attempt.
     before: Option<&'a HashMap<Arc<str>, LiveUsage>>,
     at: Timestamp,
     now: Timestamp,
@@ -190,7 +192,7 @@ impl Nodes {
 
     fn name(&self, key: NodeKey) -> String {
         let Some(view) = &self.view else {
-            // A single node counts everything, also what it counted with another data_dir.
+            // Without a cluster, all usage belongs to this node, even usage counted under another node key.
             return NO_NODE.to_owned();
         };
         let member = view.members.iter().find(|member| member.key == key);
@@ -210,7 +212,7 @@ impl Nodes {
         named
     }
 
-    /// Returns which of these nodes do not run.
+    /// Returns the names of the given nodes that are down, have left or are unknown.
     fn gone<'a>(&self, names: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
         let Some(view) = &self.view else {
             return BTreeSet::new();
@@ -222,7 +224,7 @@ impl Nodes {
         names.filter(is_gone).cloned().collect()
     }
 
-    /// Returns true if nodes that may run do not exchange counts with this one.
+    /// Returns true if some nodes may be running without exchanging counts with this node.
     fn is_parted(&self) -> bool {
         let view = self.view.iter();
         let mut reasons = view.flat_map(|view| &view.degraded);
@@ -239,7 +241,7 @@ impl Nodes {
 }
 
 impl Comparison<'_> {
-    /// Returns the response, and false if a later comparison may explain more.
+    /// Returns the audit response, and false if another attempt may explain more differences.
     fn response(&self, is_first: bool) -> (AuditResponse, bool) {
         let (mut limits, mut is_settled, mut complete) = (Vec::new(), true, true);
         for (name, usage) in &self.stored.counters {
@@ -299,11 +301,11 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns what this node counts, if the period is the present one.
+    /// Returns this node's live count of a limit, if the audited period is the current one.
     fn live_facts(&self, name: &str, usage: &CounterUsage) -> Option<LiveFacts> {
         let live = self.live.get(name).filter(|_| self.is_present(usage))?;
         let is_sliding = matches!(usage.id.window, WindowKind::Sliding | WindowKind::Smooth);
-        // What was counted before may have left a sliding window.
+        // An earlier count is no lower bound for a sliding window, because usage leaves the window.
         let before = self.before.filter(|_| !is_sliding);
         Some(LiveFacts {
             before: before.and_then(|before| Some(before.get(name)?.used)),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClusterAudit")]
 pub struct AuditResponse {
-    /// The node that responds.
+    /// The node that ran the audit.
     pub node: String,
     /// The time whose periods and windows are compared.
     pub at: String,
@@ -20,19 +20,18 @@ pub struct AuditResponse {
     pub records: u64,
     /// The number of limits that were compared.
     pub limits: u64,
-    /// The limits with usage: first those with an unexplained difference, then by
-    /// id. At most 1,000.
+    /// At most 1,000 limits with usage, those with an unexplained difference first, then by id.
     pub data: Vec<AuditedLimit>,
 }
 
-/// One limit in one period. Amounts are in its unit.
+/// One limit in one period. Amounts are in the limit's unit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedLimit {
-    /// Its id in resets and overrides.
+    /// The limit's id, as in resets and overrides.
     pub id: String,
-    /// What it counts.
+    /// What the limit counts, such as `usd`.
     pub unit: String,
-    /// Identifies the count: 0 before the first reset, and larger after each one.
+    /// 0 before the limit's first reset, and larger after each reset.
     pub generation: u32,
     /// The beginning of the period or window.
     pub from: String,
@@ -50,7 +49,7 @@ pub struct AuditedLimit {
     pub counted: Option<Amount>,
     /// True if every difference is explained.
     pub explained: bool,
-    /// The differences between these amounts, and what is known of them.
+    /// The differences between `recorded`, `stored` and `counted`.
     pub differences: Vec<AuditedDifference>,
 }
 
@@ -59,10 +58,10 @@ pub struct AuditedLimit {
 pub struct AuditedDifference {
     /// `unexplained`, or a fixed word for the reason.
     pub reason: String,
-    /// The node that it comes from; null if it concerns all, or is not known.
+    /// The node that caused the difference; null if all did, or if unknown.
     pub node: Option<String>,
-    /// How much.
+    /// The size of the difference.
     pub amount: Amount,
-    /// A description.
+    /// An explanation for operators.
     pub message: String,
 }

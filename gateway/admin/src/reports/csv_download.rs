@@ -1,9 +1,11 @@
 //! Sends a report as a CSV file.
 //!
-//! A large report is added up once and written to a temporary file, from which the client receives
-//! it. So a download needs little memory, and a slow client holds no connection to the store. Only
-//! a report beyond [`PAGE_ROWS`] has further pages. If one fails, the response breaks off without its
-//! last chunk, which HTTP clients report as an error.
+//! A large report is added up once and written to a temporary file, from which the client receives it. So a
+//! download needs little memory, and a slow client holds no connection to the store.
+//!
+//! A file has at most [`PAGE_ROWS`] rows. For example, a report of 1,200,000 rows is read in pages of
+//! 500,000, 500,000 and 200,000, each after the previous page was sent. If a page fails, the response ends
+//! without its last chunk, which HTTP clients report as an error. So a truncated file never looks complete.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
@@ -24,21 +26,21 @@ use crate::usage::{self, UsageReader, UsageUnavailable};
 use crate::usage_report::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportCoverage};
 use crate::{AdminContext, run_blocking};
 
-/// The most rows in a temporary file, which then has about 60 MB.
+/// Maximum number of rows in a temporary file, which then has about 60 MB.
 const PAGE_ROWS: u32 = 500_000;
-/// The most downloads that have such a file. Further ones wait.
+/// Maximum number of concurrent downloads with a temporary file. Further downloads wait.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
-/// The rows that are encoded at once, and the bytes that are sent at once.
+/// The number of rows that are encoded at once.
 const BATCH_ROWS: usize = 1_000;
 const CHUNK_BYTES: u64 = 128 * 1024;
 
-/// The position of a download.
+/// The state of a download that is sent page by page.
 struct Pages {
     shared: AdminContext,
     /// The query of the whole report.
     query: SummaryQuery,
     zone: TimeZone,
-    /// True if the head of the response has promised a complete file.
+    /// True if the response headers have promised a complete file.
     is_complete: bool,
     /// The unsent part of the current page.
     file: Option<File>,
@@ -47,7 +49,7 @@ struct Pages {
     _turn: OwnedSemaphorePermit,
 }
 
-/// Sends the rows that a report has.
+/// Returns the CSV response for a report that is already in memory.
 pub(super) fn of_report(mut report: Report) -> Result<Response, ApiError> {
     if report.has_more {
         report
@@ -61,7 +63,7 @@ pub(super) fn of_report(mut report: Report) -> Result<Response, ApiError> {
     Ok(file_response(&report, rows.into()))
 }
 
-/// Sends all rows of a report that has too many for one read, by period and group.
+/// Streams a report that is too large for one read, ordered by period and group.
 pub(super) async fn in_pages(
     shared: AdminContext,
     query: SummaryQuery,
@@ -115,7 +117,7 @@ impl Pages {
             }
         }
         let coverage = stored_coverage(&self.shared, self.query.clone(), false, self.zone).await?;
-        // Retention may have overtaken the download.
+        // Retention may have removed rows during the download.
         match coverage.explanation() {
             Some(gaps) if self.is_complete => Err(ApiError::unavailable(gaps)),
             _ => Ok(None),
@@ -135,7 +137,7 @@ impl Pages {
     }
 }
 
-/// Returns the file at its start, and the query of the next page.
+/// Writes one page of a report. Returns the rewound file, and the query of the next page if there is one.
 fn write_page(
     reader: &dyn UsageReader,
     mut query: SummaryQuery,
@@ -176,7 +178,7 @@ fn write_page(
     Ok(written.map(|()| (file, next)))
 }
 
-/// Creates a file without a name, so that it never outlives its download.
+/// Creates a file and unlinks it at once, so that it never outlives its download.
 fn temporary_file(directory: &Path) -> io::Result<File> {
     let path = directory.join(format!("download-{:016x}", rand::random::<u64>()));
     let mut options = File::options();
@@ -198,7 +200,7 @@ fn file_error(error: io::Error) -> ApiError {
 
 fn file_response(report: &Report, body: Body) -> Response {
     let gaps = report.coverage.explanation();
-    // Unlike a header, the name stays with the file.
+    // The file name shows that the report is incomplete, because headers are lost once the file is saved.
     let mark = if gaps.is_some() { "-incomplete" } else { "" };
     let name = format!(
         "attachment; filename=\"usage-{}{mark}.csv\"",

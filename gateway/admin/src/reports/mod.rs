@@ -16,7 +16,7 @@ use crate::scope::AccessScope;
 use crate::usage_report::{Report, ReportCoverage, ReportQuery, ReportRefusals};
 use crate::{AdminContext, usage};
 
-/// With more requests in its range, a report with `utc_fallback` makes no effort for its time zone.
+/// A report with `utc_fallback` uses UTC periods if its range has more requests than this.
 const LOCAL_RECORDS_MAX: u64 = 200_000;
 
 /// Reads a report with its coverage.
@@ -93,7 +93,7 @@ fn add_pending_usage(shared: &AdminContext, query: &SummaryQuery, coverage: &mut
             })
     });
     if has_offline_site {
-        // Without its name, which the reader of a report may not be allowed to see.
+        // The message omits the site's name, which the reader may not be allowed to see.
         coverage.add_gap(
             "site_offline",
             "an edge site is offline and sends its usage when it reconnects",
@@ -118,10 +118,11 @@ async fn refusals(
     Ok(Some(refusals))
 }
 
-/// Moves the periods of a query to UTC if that avoids many rows or removed records. Its range stays.
+/// Switches the periods of a query to UTC if local periods would be slow or need removed records. The range
+/// is unchanged.
 ///
-/// A UTC day has one sum for each group. Every other day is added up from shorter sums, or from the
-/// records where there are none.
+/// The store has one sum per group for each UTC day. A day in another time zone is added up from shorter
+/// sums, or from single records.
 async fn with_fast_periods(
     shared: &AdminContext,
     scope: &AccessScope,

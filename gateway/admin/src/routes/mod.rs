@@ -30,13 +30,13 @@ use crate::{
 /// One operation of the API.
 pub(crate) struct ApiRoute {
     pub(crate) method: Method,
-    /// Below `/api`, as axum matches it.
+    /// The path below `/api`, in axum's syntax.
     pub(crate) path: String,
     pub(crate) requirement: Requirement,
-    /// One sentence.
+    /// One sentence for the OpenAPI description.
     pub(crate) summary: &'static str,
     pub(crate) parameters: Vec<&'static Parameter>,
-    /// The required body.
+    /// The schema of the request body, if the route takes one.
     pub(crate) body: Option<SchemaFn>,
     /// Status and body of each response; `None` for an empty body.
     pub(crate) responses: Vec<(u16, Option<SchemaFn>)>,
@@ -66,7 +66,7 @@ const REQUEST_FILTERS: [&Parameter; 18] = [
     &REQUEST_ORDER,
 ];
 
-/// Errors that any call may return.
+/// The error statuses that every route may return.
 const ALWAYS: [u16; 7] = [401, 403, 408, 413, 429, 500, 504];
 
 /// Every route of the API.
@@ -144,7 +144,7 @@ fn entity_routes(kind: EntityKind) -> impl IntoIterator<Item = ApiRoute> {
     .map(|route| route.about(kind))
 }
 
-/// Their handlers check the permission for each entity.
+/// These routes require no permission, because their handlers check one for each entity.
 fn apply_routes() -> impl IntoIterator<Item = ApiRoute> {
     [
         ApiRoute::new(Method::POST, "/applies/plan", apply::plan)
@@ -160,14 +160,14 @@ fn apply_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(200, schema_of::<ApplyOutcome>)
             .with_errors(&[400, 409, 503]),
         ApiRoute::new(Method::GET, "/applies", apply::history)
-            .with_summary("The caller's applies and rollbacks; with `audit:read`, all of them.")
+            .with_summary("The caller's applies and rollbacks, or all with `audit:read`.")
             .with_response(200, schema_of::<apply::ApplyHistory>),
         ApiRoute::new(Method::GET, "/applies/{id}", apply::details)
-            .with_summary("An entry of that history, with its changes.")
+            .with_summary("One apply or rollback, with its changes.")
             .with_response(200, schema_of::<apply::ApplyDetails>)
             .with_errors(&[400, 404]),
         ApiRoute::new(Method::GET, "/applies/{id}/rollback", apply::plan_rollback)
-            .with_summary("Shows what a rollback would change, and what it would leave.")
+            .with_summary("Shows what a rollback would and would not undo.")
             .with_response(200, schema_of::<ApplyPlan>)
             .with_errors(&[400, 404, 409, 503]),
         ApiRoute::new(Method::POST, "/applies/{id}/rollback", apply::rollback)
@@ -212,7 +212,7 @@ fn site_routes() -> impl IntoIterator<Item = ApiRoute> {
             entities::finish_site_rotation,
         )
         .needs(AdminResource::Sites, Update)
-        .with_summary("Ends the former tokens of a site at once.")
+        .with_summary("Invalidates a site's former tokens at once.")
         .with_parameters(&[&IF_MATCH])
         .with_response(200, created)
         .with_errors(&[400, 404, 409, 412, 503]),
@@ -240,7 +240,7 @@ fn key_routes() -> impl IntoIterator<Item = ApiRoute> {
             entities::revoke,
         )
         .scoped(keys, Update)
-        .with_summary("Revokes a key, also one of the configuration file.")
+        .with_summary("Revokes a key, even one from the configuration file.")
         .with_response(200, schema_of::<entities::RevokeKeyResponse>)
         .with_errors(&[400, 404, 503]),
     ]
@@ -252,7 +252,7 @@ fn people_routes() -> impl IntoIterator<Item = ApiRoute> {
     [
         ApiRoute::new(Method::GET, "/people", people::list)
             .scoped(AdminResource::VirtualKeys, Read)
-            .with_summary("The members of teams who have signed in, a page at a time.")
+            .with_summary("Team members who have signed in, a page at a time.")
             .with_parameters(&[&LIMIT, &AFTER, &SEARCH, &PEOPLE_OF_TEAM])
             .with_response(200, schema_of::<people::PeoplePage>)
             .with_errors(&[400]),
@@ -263,7 +263,7 @@ fn people_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 404]),
         ApiRoute::new(Method::GET, all, lockouts::list)
             .needs(tokens, Read)
-            .with_summary("Who is locked out, a page at a time.")
+            .with_summary("The locked-out accounts, a page at a time.")
             .with_parameters(&[&LIMIT, &AFTER])
             .with_response(200, schema_of::<lockouts::LockoutPage>)
             .with_errors(&[400]),
@@ -314,7 +314,7 @@ fn limit_routes() -> impl IntoIterator<Item = ApiRoute> {
             opening_balance::set,
         )
         .needs(limits, Run)
-        .with_summary("Adds spend to a budget that the usage records lack, such as that at a previous gateway.")
+        .with_summary("Adds unrecorded spend to a budget, such as spend at a previous gateway.")
         .with_body(schema_of::<opening_balance::OpeningBalanceRequest>)
         .with_response(200, schema_of::<opening_balance::OpeningBalanceResponse>)
         .with_errors(&[400, 404, 409, 503]),
@@ -344,7 +344,7 @@ fn node_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(200, schema_of::<mcp_health::McpServersHealthResponse>),
         ApiRoute::new(Method::GET, "/openapi.json", openapi::show)
             .needs(Config, Read)
-            .with_summary("This description.")
+            .with_summary("The OpenAPI description.")
             .with_response(200, schema_of::<serde_json::Map<String, serde_json::Value>>),
         ApiRoute::new(Method::POST, "/reload", configuration::reload)
             .needs(Reload, Run)
@@ -353,7 +353,7 @@ fn node_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(400, schema_of::<configuration::ReloadErrorResponse>),
         ApiRoute::new(Method::POST, "/drain", health::drain)
             .needs(Drain, Run)
-            .with_summary("Makes `/readyz` fail from now on.")
+            .with_summary("Makes `/readyz` fail, so load balancers stop sending traffic.")
             .with_response(200, schema_of::<health::DrainResponse>),
         ApiRoute::new(Method::POST, "/explain", explain::run)
             .scoped(Explain, Run)
@@ -396,7 +396,7 @@ fn cluster_routes() -> impl IntoIterator<Item = ApiRoute> {
             cluster::forget,
         )
         .needs(resource, Run)
-        .with_summary("Returns the stranded leases of a failed node to their strict limits.")
+        .with_summary("Releases a failed node's stranded leases of strict limits.")
         .with_response(200, schema_of::<cluster::ForgetResponse>)
         .with_errors(&[503]),
     ]
@@ -419,7 +419,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_errors(&[400, 503]),
         ApiRoute::new(Method::GET, "/usage/latency", requests::latency)
             .needs(Usage, Read)
-            .with_summary("Percentiles of successful requests, from a sample of each period.")
+            .with_summary("Latency percentiles of successful requests, sampled per period.")
             .with_parameters(&[&EVERY, &FROM, &TO, &TIMEZONE])
             .with_response(200, schema_of::<requests::LatencyReport>)
             .with_errors(&[400, 503]),
@@ -491,14 +491,14 @@ fn content_routes() -> impl IntoIterator<Item = ApiRoute> {
     ]
 }
 
-/// Each of them shows only what the caller may see.
+/// The routes behind the console's menus and forms. Each shows only what the caller may see.
 fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
     [
         ApiRoute::new(Method::GET, "/me", identity::show)
             .with_summary("The caller and its permissions.")
             .with_response(200, schema_of::<identity::Identity>),
         ApiRoute::new(Method::GET, "/status", status::show)
-            .with_summary("What needs attention, as far as the caller may read it.")
+            .with_summary("The current problems that the caller may see.")
             .with_response(200, schema_of::<status::Status>),
         ApiRoute::new(Method::GET, "/key-choices", choices::for_keys)
             .scoped(AdminResource::VirtualKeys, Read)
@@ -509,9 +509,7 @@ fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_response(200, schema_of::<choices::KeyChoices>)
             .with_errors(&[400, 404]),
         ApiRoute::new(Method::GET, "/form-choices", form_choices::show)
-            .with_summary(
-                "The names that entities can refer to, as far as the caller may see them.",
-            )
+            .with_summary("The entity names that the caller may use in forms.")
             .with_response(200, schema_of::<form_choices::FormChoices>),
         ApiRoute::new(Method::GET, "/served-models", choices::served_models)
             .needs(AdminResource::Models, Read)
@@ -522,20 +520,18 @@ fn console_routes() -> impl IntoIterator<Item = ApiRoute> {
     ]
 }
 
-/// They try something out, and change no configuration.
+/// The routes for tests and previews, none of which changes the configuration.
 fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
     [
         ApiRoute::new(Method::GET, "/providers/{name}/test", provider_health::test)
             .needs(AdminResource::Providers, Read)
-            .with_summary(
-                "Tests a provider's endpoints and credentials by asking for its list of models.",
-            )
+            .with_summary("Tests a provider's endpoints and credentials by listing its models.")
             .with_response(
                 200,
                 schema_of::<Vec<gateway_proxy::connection_test::ConnectionTest>>,
             )
             .with_errors(&[400, 404]),
-        // Whoever may create a key for any provider can spend as much already.
+        // The test costs money, but a caller who may create keys for any provider can already spend it.
         ApiRoute::new(Method::POST, "/model-tests", crate::model_test::run)
             .needs(AdminResource::VirtualKeys, Create)
             .with_summary(
@@ -557,7 +553,7 @@ fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
         ApiRoute::new(Method::POST, "/plan", plan::run)
             .needs(AdminResource::Config, Run)
             .with_summary(
-                "Previews a change of the files as lines of JSON. Also needs `config:read`.",
+                "Previews new configuration files; streams JSON lines. Also needs `config:read`.",
             )
             .with_max_body(plan::MAX_BODY_BYTES)
             .with_body(schema_of::<plan::PlanRequest>)
@@ -573,7 +569,7 @@ pub(crate) fn router(shared: &AdminContext) -> Router<AdminContext> {
         let check = middleware::from_fn_with_state((shared.clone(), route.requirement), authorise);
         router.route(&route.path, route.serve.route_layer(check))
     })
-    // `authorise` applies the limit of each route.
+    // `authorise` applies each route's own limit on the body size.
     .layer(DefaultBodyLimit::disable())
 }
 
@@ -608,7 +604,7 @@ impl ApiRoute {
         self
     }
 
-    /// Like `needs`, for a handler that applies an `AccessScope`.
+    /// Requires a permission that may be limited to teams. The handler must apply the `AccessScope`.
     fn scoped(mut self, resource: AdminResource, operation: AdminOperation) -> Self {
         self.requirement.is_scoped = true;
         self.needs(resource, operation)

@@ -3,7 +3,7 @@
 /// A parameter of a query, or a header.
 #[derive(Debug)]
 pub(crate) struct Parameter {
-    /// `query` or `header`.
+    /// Where the parameter is sent: `query` or `header`.
     pub(crate) place: &'static str,
     pub(crate) name: &'static str,
     /// The JSON Schema type of the value.
@@ -15,13 +15,10 @@ pub(super) const LIMIT: Parameter = integer(
     "limit",
     "The maximum number of entries, 1 to 1000; default: 100.",
 );
-pub(super) const AFTER: Parameter = text(
-    "after",
-    "Only entries after this one: the `next` of the previous page.",
-);
+pub(super) const AFTER: Parameter = text("after", "The `next` cursor of the previous page.");
 pub(super) const AT: Parameter = text(
     "at",
-    "A time (RFC 3339) or a day in the periods to compare; default: now.",
+    "Compares the periods containing this day or time (RFC 3339); default: now.",
 );
 pub(super) const LIMIT_ID: Parameter = text("limit_id", "Only the limit with this `id`.");
 pub(super) const LIMITS_OF_KEY: Parameter = text("key", "Only the limits of this virtual key.");
@@ -30,14 +27,17 @@ pub(super) const SOURCE: Parameter = text("source", "Only the entities of this s
 pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
 pub(super) const GROUP_BY: Parameter = text(
     "group_by",
-    "Some of key, person, team, customer, user, model, requested-model, provider, credential and tag:NAME, with commas.",
+    "Comma-separated groups: key, person, team, customer, user, model, requested-model, provider, credential, tag:NAME.",
 );
 pub(super) const EVERY: Parameter = text(
     "every",
     "The length of the periods: 1d, 1w, 1M, 1Q, 1Y, or a multiple of 5m. Default: one period.",
 );
-pub(super) const FROM: Parameter = text("from", "A day or a time; default: 30 days before `to`.");
-pub(super) const TO: Parameter = text("to", "A day or a time, exclusive; default: now.");
+pub(super) const FROM: Parameter = text(
+    "from",
+    "The start, a day or time; default: 30 days before `to`.",
+);
+pub(super) const TO: Parameter = text("to", "The exclusive end, a day or time; default: now.");
 pub(super) const TIMEZONE: Parameter = text(
     "timezone",
     "The IANA time zone of days and periods; default: UTC.",
@@ -62,11 +62,11 @@ pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this mo
 pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");
 pub(super) const ONLY_PERSON: Parameter = text(
     "person",
-    "Only requests with this person's keys of `tyr login`.",
+    "Only requests with this person's keys from `tyr login`.",
 );
 pub(super) const ONLY_REQUESTED_MODEL: Parameter = text(
     "requested_model",
-    "Only requests that asked for this name, such as an alias.",
+    "Only requests for this model name or alias.",
 );
 pub(super) const PEOPLE_OF_TEAM: Parameter = text("team", "Only the members of this team.");
 pub(super) const PROVIDERS_OF_TEAM: Parameter =
@@ -119,7 +119,7 @@ pub(super) const REQUEST_ID: Parameter = text(
 );
 pub(super) const SINCE: Parameter = text(
     "from",
-    "A day, a time, or a duration before now such as `1h`.",
+    "The start: a day, time, or duration ago such as `1h`.",
 );
 pub(super) const OUTCOME: Parameter = text(
     "outcome",
@@ -135,7 +135,7 @@ pub(super) const MIN_ATTEMPTS: Parameter = integer(
 );
 pub(super) const REQUEST_ORDER: Parameter = text(
     "order",
-    "`newest` (default) or `slowest`. The latter has a `next` only if older requests were not searched.",
+    "`newest` (default) or `slowest`. With `slowest`, `next` is set only if older requests remain unsearched.",
 );
 pub(super) const MODELS_OF_KEY: Parameter =
     text("key", "Only the models that this virtual key may request.");

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gateway_config::live::LiveConfig;
 use gateway_entities::{
-    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, KeyRequest,
-    PointerProblem, Revoked, WriteOutcome,
+    Actor, EntityKind, EntitySource, EntityView, EntityWriteError, Holdings, PointerProblem,
+    Revoked, WriteOutcome,
 };
 use gateway_net::upstream::Secret;
 use policy::Timestamp;
@@ -221,14 +221,6 @@ impl EntityBackend for Ledger {
         self.write("rotate", EntityKind::VirtualKey, found.body, actor)
     }
 
-    fn issue_personal_key(
-        &self,
-        _: &KeyRequest,
-        _: &Actor,
-    ) -> Result<WriteOutcome, EntityWriteError> {
-        Err(EntityWriteError::NotFound)
-    }
-
     fn refuse(&self, name: &str, _actor: &Actor) -> Vec<String> {
         let found = self.found(EntityKind::VirtualKey, name);
         if let Some(found) = &found {
@@ -277,15 +269,6 @@ impl EntityBackend for Ledger {
 
     fn lift_lockout(&self, _: &str, _: &Actor) -> Result<u64, EntityWriteError> {
         Ok(self.next_revision())
-    }
-
-    fn set_opening_balance(
-        &self,
-        _: &str,
-        _: policy::NanoUsd,
-        _: &Actor,
-    ) -> Result<(u64, policy::Charge), EntityWriteError> {
-        Err(EntityWriteError::NotFound)
     }
 
     fn reset_limit(&self, id: &str, actor: &Actor) -> Result<u64, EntityWriteError> {

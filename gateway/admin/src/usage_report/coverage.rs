@@ -21,7 +21,7 @@ pub struct ReportCoverage {
 pub struct ReportGap {
     /// `sums_removed`, `records_removed`, `records_lost`, `backfill`, `site_offline` or `not_stored`.
     pub reason: String,
-    /// An explanation for people.
+    /// An explanation for operators.
     pub message: String,
 }
 

@@ -32,20 +32,21 @@ pub struct Report {
     pub to: String,
     /// The time zone of the periods. All times have its offset.
     pub timezone: String,
-    /// What the rows are grouped by.
+    /// The names of the groups, such as `team`.
     pub group_by: Vec<String>,
     /// False if the report may lack usage; `coverage.gaps` says why.
     pub complete: bool,
-    /// How far back the store reaches.
+    /// How far back the store reaches, and what the report lacks.
     #[serde(default)]
     pub coverage: ReportCoverage,
     /// True if there are more rows than `limit`. `total` includes them.
     pub has_more: bool,
-    /// The sum of everything.
+    /// The totals of all rows.
     pub total: ReportTotals,
-    /// By period; within each, the highest cost first. Periods without usage have no rows.
+    /// The rows by period, and within each by highest cost. Periods without usage have no rows.
     pub data: Vec<ReportRow>,
-    /// Null with a filter by user, model, provider or tag, by which refusals are not counted.
+    /// The refused requests. Null with a filter by user, model, provider or tag, by which refusals are not
+    /// counted.
     #[serde(default)]
     pub refusals: Option<ReportRefusals>,
 }
@@ -59,7 +60,7 @@ pub struct ReportRow {
     pub to: String,
     /// The value of each group; null if the requests have none.
     pub group: BTreeMap<String, Option<String>>,
-    /// Its usage.
+    /// The usage of this group and period.
     #[serde(flatten)]
     pub totals: ReportTotals,
 }
@@ -79,9 +80,9 @@ impl ReportRow {
 pub struct ReportTotals {
     /// The number of requests.
     pub requests: u64,
-    /// Those that failed by a fault of the provider or the gateway.
+    /// The requests that failed through a fault of the provider or the gateway.
     pub failed: u64,
-    /// Tokens of prompts, without those that were read from or written to a cache.
+    /// Prompt tokens, excluding cache reads and cache writes.
     pub input_tokens: u64,
     /// Tokens of prompts that the provider read from its cache.
     pub cache_read_tokens: u64,
@@ -91,26 +92,27 @@ pub struct ReportTotals {
     pub output_tokens: u64,
     /// The cost in nano-dollars.
     pub cost_nano_usd: u64,
-    /// The part of that cost which is in records with an estimate, in nano-dollars.
+    /// The part of the cost that comes from estimated usage, in nano-dollars.
     #[serde(default)]
     pub estimated_nano_usd: u64,
     /// The mean time of a request, in milliseconds.
     pub mean_duration_ms: Option<u64>,
     /// The mean time until the first byte of a response, in milliseconds.
     pub mean_first_byte_ms: Option<u64>,
-    /// The requests that Tyr answered from its own cache.
+    /// The requests that Tyr served from its own cache.
     #[serde(default)]
     pub cache_hits: u64,
-    /// What they would have cost, in nano-dollars.
+    /// What the cache hits would have cost, in nano-dollars.
     #[serde(default)]
     pub saved_nano_usd: u64,
-    /// The part of all prompt tokens that providers read from their caches, from 0 to 1; null without any.
+    /// The share of prompt tokens that providers read from their caches, from 0 to 1; null without prompt
+    /// tokens.
     #[serde(default)]
     pub cached_input_ratio: Option<f64>,
 }
 
 impl Report {
-    /// Returns true if its rows are models or providers, whose latency is worth comparing.
+    /// Returns true if the report is grouped by model or provider, so that latencies are worth showing.
     pub fn compares_models(&self) -> bool {
         self.group_by
             .iter()
@@ -125,13 +127,13 @@ impl ReportTotals {
             .map(|it| it.map(crate::display::duration).unwrap_or_default())
     }
 
-    /// `cached_input_ratio` for people, such as `97 %`; empty without prompts.
+    /// Formats `cached_input_ratio` as a percentage, such as `97 %`; empty without prompt tokens.
     pub fn cached_percent(&self) -> String {
         let ratio = self.cached_input_ratio;
         ratio.map_or_else(String::new, |ratio| format!("{:.0} %", ratio * 100.0))
     }
 
-    /// Sentences about estimates and the cache, if there were any.
+    /// Returns a sentence about estimated cost and one about cache hits, each only if it applies.
     pub fn remarks(&self) -> impl Iterator<Item = String> {
         use crate::display::{counted, money};
         let estimated = (self.estimated_nano_usd > 0).then(|| {
@@ -259,8 +261,8 @@ impl Report {
     }
 }
 
-/// Spreadsheets run texts that begin like this as formulas. An apostrophe makes them texts.
-/// In many countries they also begin a cell at a semicolon.
+/// Prevents CSV injection: puts an apostrophe before text that a spreadsheet would run as a formula. In
+/// many locales a semicolon also begins a cell, so the text after each semicolon is checked too.
 fn without_formula(text: &str) -> String {
     let cell = |cell: &str| {
         if cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']) {

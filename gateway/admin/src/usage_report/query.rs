@@ -9,10 +9,10 @@ use serde::Deserialize;
 
 use crate::response::ApiError;
 
-/// Periods are multiples of this, in milliseconds.
+/// The length of a period must be a multiple of this many milliseconds.
 const STEP_MS: u64 = 5 * 60_000;
 
-/// The default range, up to now.
+/// The length of the default range, which ends today.
 const DEFAULT_DAYS: i64 = 30;
 
 /// Maximum number of periods.
@@ -27,11 +27,11 @@ pub(crate) const MOST_ROWS: u32 = 10_000;
 pub(crate) struct ReportQuery {
     /// Groups, separated by commas.
     pub group_by: Option<String>,
-    /// The length of the periods; without it there is one.
+    /// The length of each period. Without it, the whole range is one period.
     pub every: Option<String>,
-    /// A day or a time.
+    /// The start of the range: a day, a time, or a duration before now.
     pub from: Option<String>,
-    /// A day or a time, exclusive.
+    /// The exclusive end of the range.
     pub to: Option<String>,
     /// The IANA time zone of days and periods.
     pub timezone: Option<String>,
@@ -42,7 +42,7 @@ pub(crate) struct ReportQuery {
     pub limit: Option<u32>,
     /// `json` or `csv`.
     pub format: Option<String>,
-    /// Only this virtual key, and so on.
+    /// Filters: this field and the following ones each limit the report to one name.
     pub key: Option<String>,
     pub team: Option<String>,
     pub customer: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) struct ReportQuery {
     pub requested_model: Option<String>,
     pub person: Option<String>,
     pub provider: Option<String>,
-    /// `name=value`.
+    /// A filter by tag, as `name=value`.
     pub tag: Option<String>,
     pub site: Option<String>,
 }
@@ -190,7 +190,8 @@ impl ReportQuery {
     }
 }
 
-/// Returns the tags that the parameters `tag` and `site` ask for. The hub tags the records of its sites.
+/// Converts the parameters `tag` and `site` to tag filters. The hub tags each record of a site with
+/// `site=NAME`.
 pub(crate) fn tag_filters(
     tag: Option<&str>,
     site: Option<&str>,
@@ -199,7 +200,7 @@ pub(crate) fn tag_filters(
     tag.map(tag_filter).into_iter().chain(site).collect()
 }
 
-/// Reads `name=value`.
+/// Parses `name=value`. Tag names are stored in lower case.
 fn tag_filter(text: &str) -> Result<(String, String), ReportError> {
     let (name, value) = text.split_once('=').ok_or(ReportError::Tag)?;
     Ok((name.to_lowercase(), value.to_owned()))

@@ -17,17 +17,17 @@ use crate::display::{count, counted};
 /// The requests that Tyr has refused, in all intervals of five minutes that overlap the range.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportRefusals {
-    /// Their number.
+    /// The number of refused requests.
     pub total: u64,
-    /// Those that `requests` includes, because they were refused after their admission.
+    /// The refusals after admission, which `requests` also counts.
     pub admitted: u64,
-    /// Their number by cause. The causes are the reasons of `tyr_refusals_total`.
+    /// The number of refusals by cause, as in `tyr_refusals_total`.
     pub by_cause: BTreeMap<String, u64>,
-    /// By period and cause.
+    /// The refusals by period and cause.
     pub periods: Vec<RefusalReportRow>,
     /// The 100 largest counts by cause and by the key, team and customer in `group_by`.
     pub groups: Vec<RefusalReportRow>,
-    /// True if `groups` omits some.
+    /// True if `groups` is truncated.
     pub has_more_groups: bool,
     /// Descriptions of the refusals that are not counted.
     pub gaps: Vec<String>,
@@ -40,11 +40,11 @@ pub struct RefusalReportRow {
     pub from: String,
     /// The value of each group; null if the requests have none.
     pub group: BTreeMap<String, Option<String>>,
-    /// Such as `rate_limit`, `budget` or `guardrail_blocked`.
+    /// The cause, such as `rate_limit`, `budget` or `guardrail_blocked`.
     pub cause: String,
-    /// Their number.
+    /// The number of refused requests.
     pub requests: u64,
-    /// Those that were refused after their admission.
+    /// The refusals after admission.
     pub admitted: u64,
 }
 

@@ -1,9 +1,10 @@
 //! `tyr apply --watch`: undoes an apply that harms traffic.
 //!
 //! A watch is part of the stored record of its apply, and is written in the same transaction. So it
-//! outlives the command and any node. `reach` notes what the apply can have caused, `task` reads the
-//! fleet's traffic from the store, and `decision` compares it with the time before. `reporters` makes
-//! sure that none of it is missing. The way back is the rollback that an operator would use, with the same limits.
+//! outlives the command and any node. `reach` records what the apply can have caused, `task` reads the
+//! cluster's traffic from the store, and `decision` compares it with the traffic before the apply.
+//! `reporters` makes sure that no traffic is missing. A harmful apply is undone by the same rollback that
+//! an operator would use.
 
 mod decision;
 mod reach;
@@ -30,7 +31,8 @@ use crate::budget_changes::BudgetChanges;
 use crate::conditions::Condition;
 use crate::{AdminState, display};
 
-/// The store keeps the refusals of single seconds only a little longer than the longest watch.
+/// The allowed lengths of a watch. The store keeps per-second refusal counts only a little longer than the
+/// maximum.
 const LENGTHS: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
 /// How long after the planned end of its watch a harmful apply is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);
@@ -47,15 +49,15 @@ pub struct Watch {
     pub finding: String,
     from_ms: u64,
     until_ms: u64,
-    /// Only an open watch has it.
+    /// What the apply can have caused. Dropped when the watch ends.
     #[serde(default)]
     reach: ChangeReach,
-    /// Only an open watch has them.
+    /// The nodes and sites whose traffic is needed. Dropped when the watch ends.
     #[serde(default)]
     reporters: Reporters,
 }
 
-/// How a watch has ended, if it has.
+/// Whether a watch is still open, or else its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchState {
@@ -63,13 +65,13 @@ pub enum WatchState {
     Passed,
     Inconclusive,
     Undone,
-    /// The apply did harm, and not all of it could be undone.
+    /// The apply did harm, and the rollback failed or was partial.
     Harmful,
-    /// Failures rose, but not in a way that the apply is known to cause. It stays.
+    /// Failures rose, but not in a way that the apply can cause. The apply is not undone.
     FailuresRose,
-    /// The traffic of a node or site did not reach the store in time. The apply stays.
+    /// The traffic of a node or site did not reach the store in time. The apply is not undone.
     Unknown,
-    /// Somebody else has rolled the apply back.
+    /// An operator rolled the apply back during the watch.
     Cancelled,
 }
 
@@ -141,7 +143,7 @@ impl Watch {
         self.state == WatchState::Watching
     }
 
-    /// Returns its state in one line, for people.
+    /// Describes the state of the watch in one line.
     pub fn summary(&self) -> String {
         let finding = &self.finding;
         match self.state {
@@ -157,13 +159,13 @@ impl Watch {
         }
     }
 
-    /// Returns what is stored of it after its end.
+    /// Returns the stored form of this watch after it has ended with `state`.
     fn closed(&self, state: WatchState, finding: &str) -> Value {
         json!({"state": state, "finding": finding, "from_ms": self.from_ms, "until_ms": self.until_ms})
     }
 }
 
-/// Removes what only nodes need from a record. It may list thousands of keys.
+/// Removes the watch's internal fields from a record before it is shown. They may list thousands of keys.
 pub(crate) fn hide_reach(record: &mut ApplyRecord) {
     if let Some(Value::Object(watch)) = &mut record.watch {
         watch.remove("reach");
@@ -171,7 +173,8 @@ pub(crate) fn hide_reach(record: &mut ApplyRecord) {
     }
 }
 
-/// Returns a condition for each source whose latest apply was harmful: its files still have the fault.
+/// Returns a condition for each source whose latest apply was harmful, because the source's files still
+/// have the fault.
 pub fn conditions(live: &LiveConfig, now: Timestamp) -> Vec<Condition> {
     let mut sources = BTreeSet::new();
     let mut latest = gateway_entities::apply::applies(live);

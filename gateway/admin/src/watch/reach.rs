@@ -1,8 +1,11 @@
-//! What an apply can do to traffic, and what its plan has announced.
+//! What an apply can do to traffic, and which refusals its plan has announced.
 //!
-//! Providers fail and budgets run out during harmless changes too. So a rise of failures undoes an apply
-//! only if one of its changes could have caused it. This is derived from the plan and stored with the
-//! watch, because the node that judges may never have run the previous configuration.
+//! Providers fail and budgets run out during harmless changes too. So a rise in failures undoes an apply
+//! only if one of its changes could have caused it. The possible effects are derived from the plan and
+//! stored with the watch, because the node that judges may never have run the previous configuration.
+//!
+//! For example, an apply that lowers the rate limit of team `search` from 100 to 10 has only the effect
+//! `Limits`, on the owner `team search`. Server errors of another team cannot undo it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,30 +15,30 @@ use gateway_entities::limits_of_key;
 use policy::{Limit, Snapshot, Unit};
 use serde::{Deserialize, Serialize};
 
-/// The owner of every key. The others are written as in a replay, such as `team search`.
+/// The owner name that covers all keys. Other owners are written as in a replay, such as `team search`.
 pub(super) const EVERYBODY: &str = "all";
 
 /// A way in which a change can make requests fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Effect {
-    /// A limit refuses them.
+    /// A limit refuses the requests.
     Limits,
-    /// Tyr or the provider no longer accepts them.
+    /// Tyr or the provider stops accepting the requests.
     Acceptance,
-    /// They go to another provider.
+    /// The requests go to another provider.
     Routing,
-    /// Their key is no longer valid.
+    /// The key of the requests becomes invalid.
     Validity,
 }
 
-/// Field names are part of the stored format.
+/// The possible effects of an apply on traffic. Field names are part of the stored format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct ChangeReach {
-    /// By the owner of the keys that they apply to.
+    /// The possible effects, by the owner of the affected keys.
     pub(super) effects: BTreeMap<String, BTreeSet<Effect>>,
-    /// The providers, MCP servers and `provider/model`s that are called differently.
+    /// The providers, MCP servers and models (`provider/model`) whose request settings have changed.
     pub(super) upstreams: BTreeSet<String>,
     /// The routing rules that the plan creates.
     pub(super) new_rules: BTreeSet<String>,
@@ -69,7 +72,8 @@ impl ChangeReach {
         }
         self.add_own_limits(kind, change, &owner, [before, after]);
         let is_whole = matches!(change.action, ChangeAction::Create | ChangeAction::Remove);
-        // An existing key joins or leaves an owner only by a change of its own.
+        // Creating or removing an owner affects no existing key, because a key joins or leaves only by its
+        // own change.
         if is_whole && owner != EVERYBODY {
             return;
         }
@@ -91,8 +95,8 @@ impl ChangeReach {
         if is_upstream && effects.contains(&Effect::Acceptance) {
             self.upstreams.insert(name.clone());
         }
-        // A new entity moves only the requests that use it. Other new routes are then failovers. Records
-        // name only one rule of a chain.
+        // A new entity reroutes only the requests that use it, so other changed routes are failovers.
+        // Chained rules are the exception, because a usage record names only one rule of a chain.
         let is_chained = change
             .fields
             .iter()
@@ -176,7 +180,8 @@ fn ends_key(name: &str, before: &Snapshot, after: &Snapshot) -> bool {
     })
 }
 
-/// A field that is not listed may have any effect on the requests of a valid key.
+/// Returns the possible effects of changing a field. An unlisted field may have any effect except
+/// `Validity`.
 fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
     match (kind, field) {
         (EntityKind::Site, _) => &[
@@ -208,7 +213,8 @@ fn effects_of(kind: EntityKind, field: &str) -> &'static [Effect] {
     }
 }
 
-/// Returns everything whose change reaches a key.
+/// Returns the owners whose changes affect a key: everybody, the key, and its team, customer and access
+/// profile.
 pub(super) fn owners_of(policy: &Snapshot, name: &str) -> Vec<String> {
     let mut owners = vec![EVERYBODY.to_owned(), format!("key {name}")];
     if let Some(key) = policy.seen_key(name) {

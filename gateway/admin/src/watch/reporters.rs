@@ -1,8 +1,12 @@
 //! The nodes and sites whose traffic a watch needs.
 //!
-//! A node that cannot reach the store keeps its counts in memory, and then the store looks as if it had
-//! no traffic. So after the end of a watch, each node confirms that it has stored its part, by taking
-//! its name off the watch's list. A site reports every second, so it only has to be connected.
+//! A node that cannot reach the store keeps its counts in memory, and the store then looks as if that node
+//! had no traffic. So after a watch ends, each node confirms that it has stored its traffic, by removing
+//! its name from the watch's list. A site reports every second, so it only has to be connected. A watch
+//! never passes while a name is missing.
+//!
+//! For example, the list is `n1, n2, n3`, and `n3` has lost the store. After `n1` and `n2` confirm, the
+//! watch waits 30 s for `n3`, and then ends as `unknown`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,13 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::AdminState;
 
-/// Field names are part of the stored format.
+/// The nodes and sites that a watch waits for. Field names are part of the stored format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reporters {
-    /// The nodes that were up at the start, and have yet to confirm.
+    /// The nodes that were up when the watch began, and have not yet confirmed that their traffic is
+    /// stored.
     pub(super) nodes: BTreeSet<String>,
-    /// The sites that were connected at the start.
+    /// The sites that were connected when the watch began.
     sites: BTreeSet<String>,
 }
 

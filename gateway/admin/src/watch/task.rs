@@ -1,8 +1,12 @@
 //! Judges the open watches, and undoes the applies that do harm.
 //!
-//! The task keeps nothing that the store does not have, and its writes are conditional, so any number
-//! of nodes may run it. The leader looks often and the others seldom. They thus take over from a leader
-//! that has died or cannot reach the store, without an election.
+//! All state of a watch is in the store, and every write is conditional, so any number of nodes may run
+//! this task. The leader judges every 2 s and followers every 15 s. Followers thus take over without an
+//! election if the leader dies or cannot reach the store.
+//!
+//! For example, an apply at 12:00:00 has a watch of 5 minutes. At 12:02:03, a node compares the traffic of
+//! 11:55 to 12:00 with that of 12:00 to 12:02, and separately with the last 20 s. It leaves out the latest
+//! 3 s, which may not be stored yet. Harm in either comparison rolls the apply back.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -25,16 +29,18 @@ use crate::{AdminState, UsageReader, UsageUnavailable};
 
 const LEADER_PAUSE: Duration = Duration::from_secs(2);
 const FOLLOWER_PAUSE: Duration = Duration::from_secs(15);
-/// The pause as a multiple of the duration of a round, which bounds the load on the store.
+/// The pause after a round is this multiple of the round's duration, which bounds the load on the store.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The time before an apply with which its traffic is compared.
+/// The length of the period before an apply whose traffic is the baseline.
 const BASELINE_MS: u64 = 300_000;
-/// The latest traffic is also judged alone, so that a good start cannot dilute later harm.
+/// The traffic of this most recent period is also judged alone, so that a good start cannot dilute later
+/// harm.
 const RECENT_MS: u64 = 20_000;
 /// How long counts take to reach the store, and a rollback to reach the nodes and sites.
 const DELAY_MS: u64 = 3_000;
-/// A watch that no node could judge this long after its end is given up. A rollback would now surprise.
+/// A watch that no node could judge within this time after its end is abandoned. A later rollback would
+/// surprise operators.
 const OVERDUE_MS: u64 = 600_000;
 
 /// How long a watch that has ended waits for missing traffic, once the store responds.
@@ -82,12 +88,12 @@ pub async fn run(state: AdminState) {
     }
 }
 
-/// One look at all open watches. Blocks on the store.
+/// One pass over all open watches. Blocks on the store.
 struct Round<'a> {
     state: &'a AdminState,
     service: &'a EntityService,
     usage: &'a dyn UsageReader,
-    /// If false, the node only confirms that it has stored its traffic.
+    /// If false, the node judges nothing in this round, and only confirms that it has stored its traffic.
     is_due: bool,
 }
 
@@ -110,7 +116,8 @@ impl Round<'_> {
                 .entry(id)
                 .or_insert(earlier.remove(&id).unwrap_or_default());
             let has_ended = now_ms >= watch.until_ms;
-            // Before the traffic is read, so that it includes what these have stored.
+            // Confirm before reading the traffic, so that the read includes everything that the confirmed
+            // nodes stored.
             let missing = has_ended.then(|| self.confirm(id, &watch));
             if !self.is_due {
                 continue;
@@ -131,7 +138,8 @@ impl Round<'_> {
                 );
                 continue;
             }
-            // The failures before a rollback belong to the apply that it has undone.
+            // Failures before a rollback belong to the apply that was rolled back, so judge only the time
+            // after it.
             let start_ms = watch.from_ms.max(last_rollback_ms + DELAY_MS);
             let baseline = progress.baseline.take().filter(|_| !has_ended);
             let verdict = baseline
@@ -139,7 +147,8 @@ impl Round<'_> {
                 .and_then(|baseline| {
                     let verdict =
                         self.judge(&watch, &baseline, start_ms..now_ms.min(watch.until_ms));
-                    // Until then, late records still add to it.
+                    // Cache the baseline only after `RECENT_MS`, because late usage records still add to it
+                    // until then.
                     progress.baseline = (now_ms > watch.from_ms + RECENT_MS).then_some(baseline);
                     verdict
                 });
@@ -212,8 +221,8 @@ impl Round<'_> {
         self.close(id, state, &finding);
     }
 
-    /// Reads the traffic before an apply. The failures of an apply that was undone are no normal state,
-    /// and would hide the same fault on a second attempt.
+    /// Reads the traffic before an apply. Periods of earlier applies that were undone are excluded, because
+    /// their failures would hide the same fault in a second attempt.
     fn baseline(&self, watch: &Watch) -> Result<Traffic, UsageUnavailable> {
         let period = watch.from_ms.saturating_sub(BASELINE_MS)..watch.from_ms;
         let records = applies(&self.state.live.load());
@@ -228,7 +237,7 @@ impl Round<'_> {
                 .from_ms;
             Some(start_ms..Timestamp::from_rfc3339(&rollback.at)?.0 + DELAY_MS)
         });
-        // Only the length of its period matters.
+        // The baseline joins several parts, so its `period` holds only their total length.
         let mut baseline = Traffic::default();
         for part in periods_between(period, faults.collect()) {
             let traffic = self
@@ -266,7 +275,7 @@ impl Round<'_> {
         })
     }
 
-    /// Describes a watch that found no harm, with everything that it could not see.
+    /// Describes a watch that found no harm, including the traffic that it could not judge.
     fn all_clear(&self, requests: u64, quiet_keys: u64, left_out: u64) -> String {
         let mut parts = vec![format!("no harm in {}", counted(requests, "request"))];
         if left_out > 0 {
@@ -320,7 +329,7 @@ impl Round<'_> {
             });
         match result {
             Ok(_) => tracing::warn!(apply = id, evidence, "rolled back a harmful apply"),
-            // Another writer was faster. The next round sees its change.
+            // Another node or operator wrote first. The next round sees that change.
             Err(
                 ApplyError::AlreadyUndone { .. }
                 | ApplyError::Stale
@@ -354,7 +363,7 @@ impl Round<'_> {
     }
 }
 
-/// Returns the first item, and the number of the others.
+/// Formats a list as its first item and the number of further items.
 fn first_of(items: &[String]) -> String {
     match items {
         [first, rest @ ..] if !rest.is_empty() => format!("{first} (and {} more)", rest.len()),

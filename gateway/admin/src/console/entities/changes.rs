@@ -1,4 +1,4 @@
-//! The buttons of an entity, and what they do.
+//! The buttons on an entity's page, and the handlers of its forms.
 
 use axum::Form;
 use axum::extract::Path;
@@ -68,7 +68,7 @@ pub(in crate::console) async fn change(
     if field("action") == "serve" {
         return provider_models::save(&api, editor.name, editor.revision, &form).await;
     }
-    // With the revision, a reload of the result does not rotate a key again.
+    // `If-Match` keeps a reload of the result page from rotating a key again.
     let (api, one) = (api.if_match(editor.revision), api_path(&path, editor.name));
     match field("action") {
         "delete" => {
@@ -107,7 +107,8 @@ pub(in crate::console) async fn change(
     }
 }
 
-/// Saves the entity, or shows the editor again: with its problems, another tab or another row.
+/// Saves the entity, or shows the editor again after an error, a switch of tabs, or an added or removed
+/// row.
 async fn edit(api: &Api, mut editor: Editor<'_>, form: &Submitted) -> Response {
     editor.body = match serde_json::from_str(editor.body.as_str().unwrap_or_default()) {
         Ok(fields) => Value::Object(fields),
@@ -147,7 +148,7 @@ async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
         if editor.kind == EntityKind::Provider && editor.tab == Tab::Form {
             vendors::apply_defaults(&mut body);
         }
-        // An earlier pause stays in the store after its end.
+        // An expired pause stays in the store, so POST would conflict with it. PUT replaces it.
         let name = editor.kind.name_of(&body);
         if editor.kind == EntityKind::ProviderPause && !name.is_empty() {
             return api
@@ -161,7 +162,8 @@ async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
         return api.post(&format!("/{}", editor.kind.path()), &body).await;
     }
     let path = api_path(editor.kind.path(), editor.name);
-    // Even a write of the same body would store its defaults, and lower a token's ceiling to the reader's.
+    // Skip the write if nothing changed. It would store the defaults, and lower a token's ceiling to the
+    // reader's permissions.
     if api
         .get(&path)
         .await
@@ -182,7 +184,8 @@ fn write_warnings(kind: EntityKind, entity: &Value) -> Markup {
     }
 }
 
-/// Shows warnings or a new secret, or goes on to the page of the entity.
+/// Responds to a successful write: shows its warnings or its new secret, or else redirects to the entity's
+/// page.
 pub(super) async fn written(api: &Api, kind: EntityKind, entity: &Value) -> Response {
     let name = kind.name_of(entity);
     let next = entity_url(kind.path(), &name);

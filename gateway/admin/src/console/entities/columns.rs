@@ -57,7 +57,7 @@ pub(super) fn purpose(kind: EntityKind) -> &'static str {
     }
 }
 
-/// The titles of the columns with the cells of an entity. The titles depend only on the kind.
+/// Returns the title and the cell of each column for an entity. The titles depend only on the kind.
 #[expect(
     clippy::too_many_lines,
     reason = "a table with one entry for each kind"
@@ -260,7 +260,7 @@ pub(super) fn of(api: &Api, kind: EntityKind, entity: &Value) -> Vec<(&'static s
     }
 }
 
-/// The further columns of a list of keys. `usage` is null if the reader may not see it.
+/// Returns the usage columns of a list of keys. `usage` is null if the reader may not see usage.
 pub(super) fn key_usage(usage: &Value) -> [(&'static str, Markup); 2] {
     let spend = usage["cost_nano_usd"].as_u64().map(display::money);
     let last_use = html! {

@@ -1,8 +1,8 @@
 //! Renders the fields of a form, with their lists of names and their errors.
 //!
-//! A field with several names is a line of text with checkboxes below it, and the script keeps both
-//! in step. Only the text is submitted. It preserves the order of the names, and those that the
-//! list lacks, so saving a form never drops a name that its reader may not see.
+//! A field with several names is a line of text with checkboxes below it, and the script keeps both in
+//! step. Only the text is submitted. It preserves the order of the names, and also names without a
+//! checkbox, so saving a form never drops a name that its reader may not see.
 
 use gateway_config::EntityKind;
 use gateway_config::permissions::AdminResource;
@@ -17,7 +17,7 @@ use crate::console::widgets::select_options;
 use crate::display;
 use crate::form_choices::FormChoices;
 
-/// A longer list gets a filter.
+/// A list with more names than this gets a filter field.
 pub(super) const SHORT_LIST: usize = 10;
 
 pub(super) struct FormView<'a> {
@@ -100,7 +100,8 @@ impl FormView<'_> {
             Input::Flag => {
                 html! { input type="checkbox" name=(name) value="true" checked[!value.is_empty()] aria-describedby=[error]; }
             }
-            // An input would drop the line breaks. A text area drops one at its start.
+            // An `input` would drop line breaks. A `textarea` drops only a leading one, so one is
+            // prepended.
             Input::Text(_) if value.contains('\n') => {
                 html! { textarea name=(name) rows="4" aria-invalid=[invalid] aria-describedby=[error] { "\n" (value) } }
             }
@@ -113,7 +114,7 @@ impl FormView<'_> {
             | Input::Picked(_, example) => line("text", example),
             Input::Secret if self.body.pointer(name).is_some() => line("password", "unchanged"),
             Input::Secret => line("password", ""),
-            // A number input would refuse `1,000`, or read it by the browser's language.
+            // A number input would refuse `1,000`, or parse it according to the browser's language.
             Input::Number => line("text", ""),
             Input::Time => line("datetime-local", ""),
             Input::Choice(options) => menu(select_options(value, options.iter().copied())),
@@ -136,7 +137,7 @@ impl FormView<'_> {
         }
     }
 
-    /// Returns false if the reader can use names that they may not list.
+    /// Returns true if the reader can list all names that the field accepts, so that a menu suffices.
     fn is_complete(&self, offer: Offer) -> bool {
         let Offer::Entities(kind) = offer else {
             return true;

@@ -1,4 +1,4 @@
-//! The editor of an entity. Its tabs are buttons of one form, so that unsaved changes move along.
+//! The editor of an entity. Its tabs are buttons of one form, so switching tabs keeps unsaved changes.
 
 use gateway_entities::{EntityKind, PointerProblem};
 use maud::{Markup, html};
@@ -33,12 +33,12 @@ impl Tab {
 
 pub(super) struct Editor<'a> {
     pub(super) kind: EntityKind,
-    /// Empty for a new entity.
+    /// The entity's name; empty for a new entity.
     pub(super) name: &'a str,
     /// The revision that the reader has opened.
     pub(super) revision: Option<u64>,
     pub(super) tab: Tab,
-    /// An object, or the text that was no valid JSON.
+    /// The entity as a JSON object, or the submitted text if that was not valid JSON.
     pub(super) body: Value,
 }
 

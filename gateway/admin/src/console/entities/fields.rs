@@ -1,4 +1,4 @@
-//! The fields of the form of each kind. The JSON tab has all others.
+//! The form fields of each kind of entity. All other settings are edited in the JSON tab.
 
 use gateway_config::EntityKind;
 use serde_json::{Value, json};
@@ -12,22 +12,22 @@ use crate::console::api::Api;
 
 #[derive(Clone, Copy)]
 pub(super) enum Input {
-    /// With an example.
+    /// A line of text. The value is the placeholder.
     Text(&'static str),
-    /// Texts that are separated by commas, with an example.
+    /// A comma-separated list. The value is the placeholder.
     List(&'static str),
     Secret,
     Number,
     Flag,
     Time,
-    /// Values with their labels.
+    /// A menu of values, each with its label.
     Choice(&'static [(&'static str, &'static str)]),
     Period(&'static [&'static str]),
-    /// An amount of dollars, with an example.
+    /// An amount of dollars. The value is the placeholder.
     Money(&'static str),
-    /// One of the offered names.
+    /// One name from a list.
     Offered(Offer),
-    /// Some of the offered names, with the meaning of an absent list.
+    /// Several names from a list. The text is the placeholder, which says what an absent list means.
     Picked(Offer, &'static str),
     /// A known vendor, or the profile of a model server.
     Vendor,
@@ -37,7 +37,7 @@ pub(super) enum Input {
 #[derive(Clone, Copy)]
 pub(super) enum Offer {
     Entities(EntityKind),
-    /// The models of the provider in the same row.
+    /// The models of the provider that is selected in this row of the form.
     ModelsOfRow,
     /// All models, as `provider/model`.
     AliasTargets,
@@ -45,7 +45,7 @@ pub(super) enum Offer {
     Words(&'static [&'static str]),
 }
 
-/// A JSON pointer within its section, a label, and how to enter the value.
+/// A form field: its JSON pointer within the section, its label, and its type of input.
 #[derive(Clone, Copy)]
 pub(super) struct Field(
     pub(super) &'static str,
@@ -80,7 +80,7 @@ const fn section(title: &'static str, hint: &'static str, fields: &'static [Fiel
 }
 
 impl Section {
-    /// Returns the pointers of its rows.
+    /// Returns the JSON pointer of each row of the section.
     pub(super) fn rows(&self, body: &Value) -> Vec<String> {
         let Some(list) = &self.list else {
             return vec![String::new()];
@@ -423,7 +423,7 @@ const PROVIDER_FORM: &[Section] = &[
                 "/kind",
                 "Protocol",
                 Choice(&[
-                    ("", "That of the vendor"),
+                    ("", "Same as the vendor"),
                     ("openai", "OpenAI"),
                     ("anthropic", "Anthropic"),
                     ("gemini", "Gemini"),
@@ -552,7 +552,7 @@ const ROLE: &[Section] = &[
     .repeated("permissions", "permission", "{}"),
 ];
 
-/// Empty for a kind without a form.
+/// Returns the sections of a kind's form; none if the kind is edited only as JSON.
 pub(super) fn of(kind: EntityKind) -> &'static [Section] {
     match kind {
         EntityKind::VirtualKey => KEY,
@@ -571,7 +571,7 @@ pub(super) fn of(kind: EntityKind) -> &'static [Section] {
     }
 }
 
-/// What a new entity begins with.
+/// Returns the initial body in the editor of a new entity.
 pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
     match kind {
         EntityKind::GlobalLimits => json!({"name": gateway_config::file::GlobalLimits::NAME}),
@@ -581,7 +581,8 @@ pub(super) async fn initial(api: &Api, kind: EntityKind) -> Value {
                 .await
                 .unwrap_or_default();
             let mut key = json!({"active": true});
-            // A provider that nobody has chosen would add to what the key's access profile allows.
+            // Preselect no provider if access profiles exist, because it would add to what the key's
+            // profile allows.
             if !choices.has_access_profiles {
                 key["providers"] = json!([{"name": choices.providers.first()}]);
             }

@@ -14,32 +14,34 @@ use crate::console::widgets::text;
 
 pub(super) type Submitted = HashMap<String, String>;
 
-/// A value as the browser sends it back if nobody changes it.
+/// Returns the text of a form field, exactly as the browser submits it if the reader changes nothing.
 pub(super) fn shown(body: &Value, pointer: &str, input: Input) -> String {
     match (input, body.pointer(pointer)) {
-        // An empty field must mean "none" here too, or clearing the last tick would allow all.
+        // An absent list allows all models, so it is shown as `*`. An empty field then always means no
+        // model.
         (Input::Picked(Offer::ModelsOfRow, _), None) => "*".to_owned(),
         (_, None | Some(Value::Object(_) | Value::Bool(false))) => String::new(),
-        // A secret that is pasted beside the mask would be stored with it.
+        // Leave the field empty, or a secret that is pasted beside the mask would be stored with the mask.
         (Input::Secret, Some(value)) if value == gateway_config::encryption::MASK => String::new(),
         (Input::Time, Some(time)) => policy::Timestamp::from_rfc3339(&text(time))
             .map(|it| it.to_rfc3339().chars().take(16).collect())
             .unwrap_or_default(),
         (_, Some(Value::Array(items))) => list_text::format(items),
         (Input::Text(_), Some(value)) => normalized(&text(value)),
-        // These controls have one line.
+        // All other inputs have a single line, from which browsers remove line breaks.
         (_, Some(value)) => normalized(&text(value)).replace('\n', ""),
     }
 }
 
-/// Browsers send every line break as CRLF, and replace NUL.
+/// Normalizes text for comparison with a submitted form. Browsers send each line break as CRLF, and replace
+/// NUL.
 fn normalized(text: &str) -> String {
     text.replace("\r\n", "\n")
         .replace('\r', "\n")
         .replace('\0', "\u{fffd}")
 }
 
-/// Applies the changed fields, and the button that adds or removes a row.
+/// Writes the changed form fields into `body`, and adds or removes a row if that button was pressed.
 pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
     let before = body.clone();
     for section in sections {
@@ -56,7 +58,8 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
                 (None, _) => continue,
             };
             let entered = entered.trim();
-            // A tick that was set and cleared again must not leave a role that applies everywhere.
+            // If the reader ticked a team or customer and cleared it again, write the empty list. An absent
+            // list would make the role apply everywhere.
             let has_picked_owners = matches!(
                 input,
                 Input::Picked(Offer::Entities(EntityKind::Team | EntityKind::Customer), _)
@@ -89,7 +92,7 @@ pub(super) fn merge(sections: &[Section], body: &mut Value, form: &Submitted) {
     }
 }
 
-/// Removes the empty lists and the periods that the API would refuse, where their absence allows nothing more.
+/// Removes empty lists and periods that the API would refuse, but only where the removal grants nothing.
 pub(super) fn remove_unused(kind: EntityKind, body: &mut Value) {
     let limits = body
         .get_mut("rate_limits")
@@ -114,7 +117,7 @@ pub(super) fn remove_unused(kind: EntityKind, body: &mut Value) {
     }
 }
 
-/// What is no valid value stays text, so that the API can name the problem.
+/// Converts the text of a field to JSON. Invalid input stays a string, so that the API reports the problem.
 fn parsed(entered: &str, input: Input) -> Option<Value> {
     Some(match input {
         Input::Flag => (!entered.is_empty()).into(),

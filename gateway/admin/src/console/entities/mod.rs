@@ -70,7 +70,7 @@ fn may(api: &Api, kind: EntityKind, operation: &str) -> bool {
         .may(&format!("{}:{operation}", kind.resource().as_str()))
 }
 
-/// An entity without the fields that only reads have.
+/// Removes the read-only fields of an entity.
 fn writable(mut entity: Value) -> Value {
     if let Some(fields) = entity.as_object_mut() {
         fields.retain(|field, _| !READ_ONLY_FIELDS.contains(&field.as_str()));
@@ -149,7 +149,8 @@ pub(super) async fn list(api: Api, Path(path): Path<String>) -> Result<Page, Api
     Ok(api.page(title(&path), content).with_actions(actions))
 }
 
-/// Replaces the prices of models by the ones in use. Returns the table of the models without an entry.
+/// Replaces the configured prices of models by the prices in use. Returns a table of the served models that
+/// have no entry of their own.
 async fn add_prices(api: &Api, entries: &mut [Value]) -> Result<Markup, ApiRefusal> {
     let served: Vec<ServedModel> = api.get("/served-models").await?;
     for entry in entries {
@@ -277,7 +278,7 @@ fn related(api: &Api, kind: EntityKind, entity: &Value, group: Option<&str>) -> 
     }
 }
 
-/// What is valid about a key, but probably not intended.
+/// Renders warnings about settings of a key that are valid, but probably not intended.
 fn warnings(api: &Api, kind: EntityKind, entity: &Value) -> Markup {
     let limits = standings(entity);
     let is_capped_by = |other: &&LimitStanding| {
@@ -291,7 +292,7 @@ fn warnings(api: &Api, kind: EntityKind, entity: &Value) -> Markup {
             && own.any(|it| display::number(it.limit()) > display::number(other.limit()))
     };
     html! {
-        // The response to a write has its own warning about this.
+        // After a write, `warnings` already reports a key without providers.
         @if kind == EntityKind::VirtualKey && entity["warnings"].is_null() && entity["providers"][0].is_null() && entity["mcp"].is_null() && entity["access_profile"].is_null() {
             p.problems { "This key has no provider, so all its requests are refused." }
         }
