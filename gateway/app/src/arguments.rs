@@ -18,13 +18,11 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node.
     Serve {
-        /// One YAML file, or a directory whose `*.yaml` files are merged [default:
-        /// conf/tyr.yaml, tyr.yaml, or without them one for the providers whose keys
-        /// are in the environment, such as OPENAI_API_KEY]
+        /// One YAML file, or a directory whose `*.yaml` files are merged [default: conf/tyr.yaml, tyr.yaml,
+        /// or else a generated one for the provider keys in the environment, such as OPENAI_API_KEY]
         #[arg(long)]
         conf: Option<PathBuf>,
-        /// Take over the listening sockets of the running process; send SIGQUIT
-        /// to that one.
+        /// Take over the listening sockets of the running process; then send it SIGQUIT.
         #[arg(long)]
         upgrade: bool,
     },
@@ -33,7 +31,7 @@ pub(crate) enum Command {
     /// Write a first configuration for the providers whose keys are in the
     /// environment, and for model servers on this machine.
     Init {
-        /// The new file.
+        /// The file to create.
         #[arg(long, default_value = "tyr.yaml")]
         conf: PathBuf,
     },
@@ -48,17 +46,17 @@ pub(crate) enum Command {
         /// Exit with status 1 on warnings, too.
         #[arg(long)]
         strict: bool,
-        /// Check the files of `tyr apply`, which may refer to entities that they lack.
+        /// Check files for `tyr apply`, which may refer to entities defined elsewhere.
         #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "default")]
         source: Option<String>,
     },
-    /// Show what a file would change on a running node; exits with 2 if it changes something.
+    /// Show what a file would change on a running node; exits with 2 if anything changes.
     Plan(commands::PlanArgs),
     #[command(flatten)]
     Admin(commands::AdminCommand),
     /// Explain what would happen to a request; needs TYR_ADMIN_TOKEN.
     Explain(commands::explain::Arguments),
-    /// Sign in with your account in a browser, and get a virtual key of your own.
+    /// Sign in with a browser, and get a personal virtual key.
     Login(commands::LoginArguments),
     /// Revoke the key of `tyr login`, and remove it from this machine.
     Logout(commands::LoginArguments),
@@ -68,37 +66,35 @@ pub(crate) enum Command {
     Token,
     /// Print the JSON Schema of the configuration.
     Schema,
-    /// Convert the configuration of another gateway; settings without a
-    /// counterpart are listed on stderr.
+    /// Convert another gateway's configuration; unsupported settings are listed on stderr.
     #[command(subcommand)]
     Import(commands::ImportSource),
-    /// Work with the audit log of the admin API.
+    /// List or verify the audit log.
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Show or test a cluster as one of its nodes sees it; needs TYR_ADMIN_TOKEN.
+    /// Show or test a cluster from one node; needs TYR_ADMIN_TOKEN.
     #[command(subcommand)]
     Cluster(commands::cluster::ClusterCommand),
     /// Copy prompts between a node and YAML files; needs TYR_ADMIN_TOKEN.
     #[command(subcommand)]
     Prompts(commands::prompts::PromptsCommand),
-    /// Encrypt all stored secrets with the first key of `encryption.keys`.
-    /// Running nodes need that key first.
+    /// Re-encrypt all stored secrets with the first key of `encryption.keys`. Give running nodes that key
+    /// first.
     RotateKeys(ConfArgs),
     /// Check the SQLite database and copy it to a file; the node may keep running.
     Backup(commands::BackupArgs),
-    /// Replace the SQLite database of a stopped node by a backup; keeps later revocations and usage.
+    /// Restore a stopped node's SQLite database from a backup; keeps later revocations and usage.
     Restore(commands::RestoreArgs),
-    /// Migrate the schema of the store, or copy a SQLite store to Postgres.
+    /// Migrate the store's schema, or copy a SQLite store to Postgres.
     Migrate {
         /// One YAML file, or a directory whose `*.yaml` files are merged.
         #[arg(long, default_value_os_t = commands::usual_configuration())]
         conf: PathBuf,
-        /// Copy all data of this SQLite file to the Postgres database in the
-        /// configuration; the node must be stopped.
+        /// Copy this SQLite file to the configured Postgres database. Stop the node first.
         #[arg(long, value_name = "sqlite:PATH")]
         from: Option<String>,
     },
-    /// Ends the programs of MCP servers when the node is killed, which starts this.
+    /// Started by a node, to stop its MCP server programs if the node is killed.
     #[command(hide = true)]
     GuardPrograms,
 }

@@ -12,7 +12,7 @@ use crate::startup;
 pub fn run() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        // The usual status 2 would tell a pipeline that the plan is valid.
+        // Clap exits with 2 on a usage error, but for `tyr plan`, 2 means a valid plan with changes.
         Err(error)
             if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "plan") =>
         {
@@ -27,7 +27,8 @@ pub fn run() -> ExitCode {
     })
 }
 
-/// Most commands return a text to print. The others print by themselves, and choose their exit code.
+/// Runs a command. Most commands return a text to print; the rest print directly and choose their exit
+/// code.
 fn run_command(command: Command) -> Result<ExitCode, CommandError> {
     Ok(match command {
         Command::Plan(arguments) => commands::plan(&arguments)?,

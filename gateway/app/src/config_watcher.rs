@@ -26,19 +26,18 @@ use crate::hot_upgrade::PredecessorUsage;
 /// How often files are checked.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a node of a cluster asks a working store for changes. Notifications of Postgres and of
-/// the peers announce each change at once, so this only finds those for which both were lost.
+/// How often a node of a cluster polls a working store for changes. Postgres and the peers both announce
+/// each change at once, so the poll only finds changes for which both notifications were lost.
 const CLUSTER_POLL_EVERY: Duration = Duration::from_secs(5);
 
-/// The counts of the store, if it was unreachable at the start.
+/// Loads the counts from the store once it becomes reachable, if it was unreachable at the start.
 #[derive(Debug)]
 pub(crate) struct StoreRecovery {
-    /// Knows when the store is reachable again.
+    /// The node, which reports when the store is reachable again.
     pub(crate) node: Arc<Node>,
-    /// The counters that include these counts; `None` in a cluster, which reads
-    /// them itself.
+    /// The counters that receive the recovered counts; `None` in a cluster, which reads the counts itself.
     pub(crate) counters: Option<Arc<CounterTable>>,
-    /// True until the counts are known; for `/readyz`.
+    /// True until the store's counts are loaded. `/readyz` reports the store as degraded meanwhile.
     pub(crate) pending: Arc<AtomicBool>,
     pub(crate) readiness: Arc<Readiness>,
 }
@@ -47,18 +46,18 @@ pub(crate) struct StoreRecovery {
 pub(crate) struct WatchTargets {
     /// Reloads the files when they change.
     pub(crate) reloader: Arc<Reloader>,
-    /// Applies what other processes write.
+    /// Applies the entities that other processes write to the store.
     pub(crate) entity_service: Arc<EntityService>,
-    /// Learns when that is done.
+    /// Detects a frozen process, and must be notified when the entities are current again.
     pub(crate) freezes: Option<Arc<FreezeDetector>>,
     pub(crate) live: Arc<ArcSwap<LiveConfig>>,
-    /// Makes the budgets that a reload adds count their period.
+    /// Books the earlier spend of budgets that a reload adds.
     pub(crate) budgets: Arc<BudgetCounter>,
-    /// The certificates of the node.
+    /// The node's certificates, which are reloaded when their files change.
     pub(crate) tls: Vec<Arc<TlsIdentity>>,
-    /// After a hot upgrade without a cluster.
+    /// The usage of the old process after a hot upgrade without a cluster; `None` once all is counted.
     pub(crate) predecessor_usage: Option<PredecessorUsage>,
-    /// After a start without the store.
+    /// Loads the stored counts if the node started without the store.
     pub(crate) recovery: StoreRecovery,
 }
 
@@ -77,7 +76,8 @@ impl ConfigWatcher {
         stopped: watch::Receiver<bool>,
     ) -> io::Result<Self> {
         let runtime = cluster::control_plane_runtime().build()?;
-        // Registered here, so that no SIGHUP after the start ends the process.
+        // Register the handler before the thread starts, so that no SIGHUP after this call ends the
+        // process.
         let hangup = {
             let _inside = runtime.enter();
             signal(SignalKind::hangup())?
@@ -118,7 +118,7 @@ async fn watch_all(
             () = news.notified() => next_poll = watched.poll_entities(),
             _ = hangup.recv() => {
                 let before = watched.live.load_full();
-                // The outcome is logged and counted where it is decided.
+                // The reloader itself logs and counts the outcome.
                 if watched.reloader.reload().is_ok() {
                     watched.note_reload("SIGHUP");
                     watched.count_budgets_since(before);
@@ -131,7 +131,7 @@ async fn watch_all(
 }
 
 impl WatchTargets {
-    /// Does everything that is due each second. Blocks for files and for the store.
+    /// Checks files, certificates and the store, once a second. Blocks on the disk and on the store.
     fn poll(&mut self, next_poll: &mut Instant) {
         let predecessor_usage = self.predecessor_usage.take();
         self.predecessor_usage = predecessor_usage.and_then(|mut left| left.take().then_some(left));
@@ -148,17 +148,18 @@ impl WatchTargets {
         self.recovery.poll();
     }
 
-    /// Counts on another thread, so that a slow store delays no further change.
+    /// Books the earlier spend of new budgets on another thread, so that a slow store does not delay
+    /// further changes.
     fn count_budgets_since(&self, before: Arc<LiveConfig>) {
         let budgets = Arc::clone(&self.budgets);
         tokio::task::spawn_blocking(move || {
-            // The counter logs what its warning would say.
+            // The returned warning is ignored, because the budget counter logs the problem itself.
             budgets.count_since(&before, &ChangedPart::All);
             budgets.save();
         });
     }
 
-    /// Returns the time before which no further poll is needed, unless a change is announced.
+    /// Applies the store's changes, and returns when the next poll is due if no change is announced.
     fn poll_entities(&self) -> Instant {
         let (began, in_cluster) = (Instant::now(), self.recovery.counters.is_none());
         if let Some(freezes) = &self.freezes {
@@ -179,7 +180,8 @@ impl WatchTargets {
 
 impl StoreRecovery {
     fn poll(&self) {
-        // Read first, so that a node serves again only with the counts of the one that it has waited for.
+        // Read this before the counts, so that a node that waited for another node serves again only with
+        // that node's counts.
         let is_in_use = self.node.status().is_database_in_use();
         let awaits_counts =
             self.readiness.is_degraded(Degraded::DatabaseInUse) && self.node.degraded();
@@ -196,7 +198,7 @@ impl StoreRecovery {
     }
 }
 
-/// Reloads all certificates.
+/// Reloads all certificates. A certificate that fails to load keeps its previous version.
 pub(crate) fn reload_tls(certificates: &[Arc<TlsIdentity>]) {
     for error in certificates.iter().filter_map(|it| it.reload().err()) {
         tracing::error!(%error, "cannot reload the certificate; the old one stays in use");

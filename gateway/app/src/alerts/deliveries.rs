@@ -1,7 +1,11 @@
 //! The latest message that each webhook has accepted about each incident. No I/O and no clock.
 //!
-//! All nodes keep this log and merge their copies, in which the later message wins. So a new leader
-//! does not repeat an alert, and it reports the recovery of an incident that its predecessor announced.
+//! Every node keeps this log and merges the copies of its peers, and the later message wins. So a new
+//! leader does not repeat an alert, and it reports the recovery of an incident that its predecessor
+//! announced.
+//!
+//! For example, node A sends `firing` at second 10 and then dies. Node B has merged that delivery, so it
+//! sends nothing while the incident lasts. When the incident ends at second 70, B sends `resolved`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,28 +15,31 @@ use gateway_config::live::AlertChannel;
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::leader_task::key;
 use super::webhook::{AlertStatus, Message};
 use crate::conditions::{Ending, Incident, IncidentState};
 
 /// How long a delivery is kept after its incident has stopped firing.
 const RETENTION: Duration = Duration::from_secs(3_600);
 
-/// An incident that has caused this many messages is flapping. Its end must then last before it is sent.
+/// After this many messages, an incident counts as flapping, and its end is sent only after `FLAPPING_HOLD`
+/// without failures.
 const FLAPPING_MESSAGES: u32 = 7;
 const FLAPPING_HOLD: Duration = Duration::from_secs(600);
 
 const MAX_DELIVERIES: usize = 10_000;
 const MAX_NODES: usize = 10;
 
-/// By webhook and `Condition::key`.
+/// The latest delivery for each pair of webhook name and `Condition::key`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct DeliveryLog(pub(super) BTreeMap<String, Delivery>);
 
-/// Times are Unix milliseconds by the cluster's clock.
+/// The latest message to one webhook about one incident. Times are Unix milliseconds by the cluster's
+/// clock.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Delivery {
-    /// `None` once the end was sent.
+    /// The condition that was sent as firing; `None` once its end was sent.
     announced: Option<Condition>,
     sent_at: u64,
     /// The number of messages so far.
@@ -54,7 +61,7 @@ impl DeliveryLog {
         }
     }
 
-    /// Keeps the deliveries of firing incidents, and forgets the others after a while.
+    /// Extends the deliveries of firing incidents, and removes expired deliveries.
     pub(super) fn expire(
         &mut self,
         channels: &[AlertChannel],
@@ -80,7 +87,7 @@ impl DeliveryLog {
         self.0.retain(|_, delivery| delivery.expires_at > cutoff.0);
     }
 
-    /// Returns the message that a webhook is still owed about an incident.
+    /// Returns the message that must be sent to a webhook about an incident, if any.
     pub(super) fn due<'a>(
         &self,
         channel: &'a AlertChannel,
@@ -92,7 +99,8 @@ impl DeliveryLog {
         let announced = previous.filter(|delivery| delivery.announced.is_some());
         let (status, prefix) = match (incident.state, announced) {
             (IncidentState::Firing, None) if super::webhook::receives(channel, condition) => {
-                // The end of an incident may reach this node later than the message about it.
+                // Do not fire again without a newer failure. This node may learn that the end was sent
+                // before it sees the incident end.
                 if previous.is_some_and(|delivery| incident.last_failure.0 <= delivery.sent_at) {
                     return None;
                 }
@@ -118,7 +126,7 @@ impl DeliveryLog {
             None => condition.key(),
         };
         let mut text = format!("{prefix}{}", condition.description());
-        // Chats show only the text.
+        // Chat webhooks show only the text, so it must name the nodes.
         if status == AlertStatus::Firing
             && condition.provider().is_none()
             && !condition.nodes.is_empty()
@@ -134,7 +142,7 @@ impl DeliveryLog {
         })
     }
 
-    /// Returns the conditions whose end a webhook still awaits.
+    /// Returns the conditions that a webhook has received as firing, but not yet as resolved.
     pub(super) fn announced(&self) -> Vec<Condition> {
         self.0
             .values()
@@ -148,7 +156,7 @@ impl DeliveryLog {
         let previous = self.0.get(&key);
         let delivery = Delivery {
             announced: (message.status == AlertStatus::Firing).then(|| Condition {
-                // A delivery must fit into one notice.
+                // Truncate the nodes, because a delivery must fit into one cluster notice.
                 nodes: message
                     .condition
                     .nodes
@@ -158,7 +166,7 @@ impl DeliveryLog {
                     .collect(),
                 ..message.condition.clone()
             }),
-            // It must win over its predecessor even if the clock was set back.
+            // The new delivery must win a merge with the previous one, even if the clock was set back.
             sent_at: now
                 .0
                 .max(previous.map_or(0, |delivery| delivery.sent_at + 1)),
@@ -167,8 +175,4 @@ impl DeliveryLog {
         };
         self.0.insert(key, delivery);
     }
-}
-
-fn key(channel: &AlertChannel, incident: &str) -> String {
-    format!("{} {incident}", channel.name)
 }

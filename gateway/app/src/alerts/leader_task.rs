@@ -1,10 +1,12 @@
-//! Reports the conditions that every node knows: budgets, keys, certificates, sites and lost nodes.
+//! Sends alerts for the conditions that every node knows: budgets, keys, certificates, sites and lost
+//! nodes.
 //!
-//! A leader task sends what is new. Its outcome, which all nodes get and the store keeps, lists what
-//! was sent, so that the next leader does not send it again. Earlier versions read the same list. What
-//! could not be delivered is sent with the next run, as long as its condition holds.
+//! A leader task sends the alerts that are new. Its outcome lists what was sent, and goes to all nodes and
+//! to the store, so that the next leader does not repeat an alert. An alert that could not be delivered is
+//! sent with the next run, as long as its condition holds.
 //!
-//! The conditions of sites with one cause share a message. Sites that follow wait for the next one.
+//! Site conditions with the same cause share a message. For example, three sites reject a bundle at 12:00,
+//! and one message names them all. A fourth site that follows at 12:01 is reported at 12:05.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,27 +27,29 @@ use super::webhook::{self, AlertStatus, Message};
 /// The task's name in a cluster.
 pub(crate) const TASK: &str = "alerts";
 
-/// How often a cluster looks for conditions.
+/// How often the leader of a cluster checks for new alerts.
 const CLUSTER_EVERY: Duration = Duration::from_secs(15);
-/// How often a single node does. It has no outcome to store.
+/// How often a node without a cluster checks for new alerts. It can check more often, because it stores no
+/// outcome.
 const NODE_EVERY: Duration = Duration::from_secs(2);
 
-/// A condition that returns within this time is the same one.
+/// A condition that returns within this time causes no new alert.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
 
 /// The least time between two messages about one cause, like Alertmanager's `group_interval`.
 const GROUP_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Maximum number of messages of one run. The others follow with the next one.
+/// Maximum number of messages per run. Further messages are sent in the next run.
 pub(super) const MESSAGES: usize = 20;
 
 /// Maximum number of alerts that are remembered; the oldest are forgotten.
 const MAX_SENT: usize = 20_000;
 
-/// What a single node remembers of sent alerts.
+/// The file in `data_dir` in which a node without a cluster saves the sent alerts.
 const FILE: &str = "alerts.json";
 
-/// Describes the task to the cluster. A second run sends nothing twice, but for a crash between.
+/// Describes the task to the cluster. It is idempotent: an alert is sent twice only after a crash during a
+/// run.
 pub(crate) fn task() -> Task {
     Task {
         name: TASK.to_owned(),
@@ -55,14 +59,14 @@ pub(crate) fn task() -> Task {
     }
 }
 
-/// Runs the task.
+/// The task that sends the alerts of budgets, keys, certificates, sites and lost nodes.
 pub(crate) struct AlertTask {
     pub(crate) state: AdminState,
     /// The directory in which a single node remembers what was sent.
     pub(crate) data_dir: PathBuf,
 }
 
-/// The alerts that were sent, by webhook and id, and when their condition last held.
+/// The alerts that were sent, by webhook and id, each with the time at which its condition last held.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub(super) struct SentAlerts(pub(super) BTreeMap<String, u64>);
@@ -81,7 +85,7 @@ impl AlertTask {
                 }
                 TaskCommand::Run { scope, term } => {
                     self.send_new(&mut sent).await;
-                    // A map of texts can always be written.
+                    // Serializing a map with string keys cannot fail.
                     let body = serde_json::to_vec(&sent).unwrap_or_default();
                     reporter.done(Outcome {
                         task: TASK.to_owned(),
@@ -111,7 +115,7 @@ impl AlertTask {
         }
     }
 
-    /// Sends what is new. Returns true if anything was sent.
+    /// Sends the alerts that are not in `sent`. Returns true if any was delivered.
     async fn send_new(&self, sent: &mut SentAlerts) -> bool {
         let live = self.state.live.load_full();
         let scanned = self.state.conditions.scanned.load_full();
@@ -202,7 +206,7 @@ impl SentAlerts {
         for channel in channels {
             let mut unsent = Vec::new();
             for alert in current.iter().filter(|it| webhook::receives(channel, it)) {
-                // A budget at 80 % is past 50 %, too, so nothing is sent if its limit is raised.
+                // An alert for 80 % implies 50 %, so no alert for 50 % follows if the budget is raised.
                 let own = Some(key(channel, &alert.id)).filter(|key| self.0.contains_key(key));
                 let mut beyond = alert.included_in.iter();
                 let known = own.or_else(|| beyond.find_map(|id| self.starting(&key(channel, id))));
@@ -220,7 +224,8 @@ impl SentAlerts {
             let groups = by_cause(unsent).into_iter();
             new.extend(groups.map(|group| (channel, group)).enumerate());
         }
-        // Last, so that a condition that held while no node ran is still the same one.
+        // Expire entries after refreshing them, so that a condition that held while no node ran is not sent
+        // again.
         self.0
             .retain(|_, seen| now.since(Timestamp(*seen)) < REMEMBERED);
         while self.0.len() > MAX_SENT {
@@ -230,7 +235,7 @@ impl SentAlerts {
             };
             self.0.remove(&oldest);
         }
-        // Webhooks take turns, so that one that fails does not use up the messages of a run.
+        // Interleave the webhooks, so that a failing webhook does not use up the messages of a run.
         new.sort_by_key(|(turn, _)| *turn);
         new.into_iter().take(MESSAGES).map(|(_, it)| it).collect()
     }

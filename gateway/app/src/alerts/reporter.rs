@@ -21,12 +21,12 @@ use super::state_file;
 use super::webhook::{self, Message};
 use crate::conditions::{Incident, PeerExchange};
 
-/// The prefix of the notices that carry deliveries.
+/// The topic prefix of the cluster notices that carry the delivery log.
 pub(crate) const TOPIC: &str = "alerts/";
 
 const FILE: &str = "incidents.json";
 
-/// A node that has just joined waits this long for the deliveries of the others.
+/// A node that has just joined waits this long for its peers' delivery logs before it sends alerts.
 const JOIN_DELAY: Duration = Duration::from_secs(10);
 
 /// The pause after a round of messages, which also paces retries.
@@ -35,7 +35,7 @@ const ROUND_PAUSE: Duration = Duration::from_secs(3);
 /// Maximum number of messages per webhook and round.
 const MAX_MESSAGES: usize = 20;
 
-/// How often the deliveries are saved while none is added.
+/// How often the delivery log is saved while no message is sent.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct IncidentReporter {
@@ -46,7 +46,7 @@ pub(crate) struct IncidentReporter {
 }
 
 impl IncidentReporter {
-    /// Reports until the future is dropped.
+    /// Sends the alerts of incidents until the future is dropped.
     pub(crate) async fn run(mut self) {
         let file = self.data_dir.join(FILE);
         let mut log: DeliveryLog = state_file::load(&file);
@@ -108,8 +108,8 @@ impl IncidentReporter {
     }
 }
 
-/// Returns true if this node reports for a region or, without one, for the cluster. If there is no
-/// leader, the first node by name stands in.
+/// Returns true if this node sends the alerts of `region`, or of the whole cluster if `region` is `None`.
+/// Without a leader, the first node by name sends them.
 fn is_reporter(view: &ClusterView, region: Option<&str>) -> bool {
     let candidates = view.members.iter().filter(|member| {
         !matches!(member.state, MemberState::Down | MemberState::Left)

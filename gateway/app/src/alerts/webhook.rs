@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 /// Maximum time for one message.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The wait after a 429 without `Retry-After`, and the longest one.
+/// The wait after a 429 without `Retry-After`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
@@ -34,7 +34,8 @@ pub(super) struct Message<'a> {
     pub(super) condition: &'a Condition,
     pub(super) status: AlertStatus,
     pub(super) text: String,
-    /// The source of `webhook-id`: equal for a retry, or if two nodes send the same message.
+    /// `webhook-id` is a hash of this key, which is equal for a retry and for the same message from another
+    /// node.
     pub(super) deduplication_key: String,
 }
 
@@ -48,24 +49,20 @@ pub(super) enum AlertStatus {
 /// Why an alert was not delivered.
 #[derive(Debug, thiserror::Error)]
 enum WebhookError {
-    /// The URL cannot be used.
     #[error("the URL of the webhook cannot be used")]
     Url(#[from] UpstreamError),
-    /// No response.
     #[error("the webhook cannot be reached")]
     Send(#[from] SendError),
-    /// The response took too long.
     #[error("the webhook did not respond within {TIMEOUT:?}")]
     TimedOut,
-    /// It asks Tyr to wait so long.
+    /// The duration is how long the webhook asks Tyr to wait.
     #[error("the webhook returned 429")]
     Throttled(Duration),
-    /// Another status than success.
     #[error("the webhook returned {0}")]
     Status(u16),
 }
 
-/// Returns true if a webhook wants to know of a condition.
+/// Returns true if a webhook subscribes to the type and the team of a condition.
 pub(super) fn receives(channel: &AlertChannel, condition: &Condition) -> bool {
     let is_of_team = |teams: &Vec<String>| {
         condition
@@ -76,7 +73,7 @@ pub(super) fn receives(channel: &AlertChannel, condition: &Condition) -> bool {
     channel.on.contains(&condition.kind) && channel.teams.as_ref().is_none_or(is_of_team)
 }
 
-/// Returns the messages that were accepted. A webhook that hangs does not delay the others.
+/// Sends messages to all webhooks concurrently, and returns the accepted messages.
 pub(super) async fn deliver<'a>(
     channels: &[AlertChannel],
     messages: &'a [Message<'a>],
@@ -131,7 +128,8 @@ async fn deliver_to<'a>(
                         retry_at,
                     },
                 );
-                // Without a response, each further alert would wait for the timeout, too.
+                // Skip the remaining alerts for a webhook that is unreachable or throttles. Each could wait
+                // for the timeout again.
                 if !matches!(error, WebhookError::Status(_)) {
                     break;
                 }
@@ -168,7 +166,8 @@ async fn send(message: &Message<'_>, node: &str, now: Timestamp) -> Result<(), W
 
 fn body(message: &Message<'_>, node: &str, now: Timestamp) -> serde_json::Value {
     let condition = message.condition;
-    // Team leads choose the names of keys, and chats read `<…>` as a mention or a link.
+    // Team leads choose the names of keys, and chat apps read `<…>` as a mention or a link, so replace the
+    // brackets.
     let text = message.text.replace('<', "‹").replace('>', "›");
     match message.channel.format {
         AlertFormat::Text => json!({"text": without_markup(&text)}),
@@ -202,8 +201,8 @@ fn body(message: &Message<'_>, node: &str, now: Timestamp) -> serde_json::Value 
     }
 }
 
-/// Mattermost reads `@all` as a mention, and `[…](…)` as a link. A word joiner breaks both invisibly. An
-/// address gets none, because readers copy it into commands.
+/// Inserts an invisible word joiner into `@all` and `[…](…)`, which Mattermost reads as a mention and a
+/// link. Email addresses stay unchanged, because readers copy them into commands.
 fn without_markup(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.replace("](", "]\u{2060}(").chars() {
@@ -242,8 +241,8 @@ fn request(message: &Message<'_>, node: &str, now: Timestamp) -> Request<Full<By
     request
 }
 
-/// The specification writes a key as `whsec_` and its base64. Receivers that were set up for earlier
-/// versions use the text itself, so such a secret gives two signatures.
+/// Signs a message. Standard Webhooks writes a key as `whsec_` plus base64, while existing receivers may
+/// use the text itself as the key. A secret in that form therefore gives two signatures.
 fn signatures(secret: &str, message: &str) -> String {
     let decoded = secret
         .strip_prefix("whsec_")

@@ -5,9 +5,8 @@ use std::path::Path;
 use cluster_store::audit::{AuditKey, VerifyError};
 
 use gateway_admin::{AuditedChange, display};
-use serde_json::Value;
 
-use super::node::{NodeArgs, query, table};
+use super::node::{NodeArgs, table};
 use super::{CommandError, OpenedStore, open_existing};
 
 /// A row names at most this many of the entities of an apply.
@@ -15,7 +14,7 @@ const ENTITIES_NAMED: usize = 3;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuditListArgs {
-    /// Only changes of entities whose name contains this text, also by an apply, rollback or reload.
+    /// Only changes of entities whose name contains this text, including applies, rollbacks and reloads.
     #[arg(long, visible_alias = "name")]
     search: Option<String>,
     /// Only changes of this kind of entity, such as team.
@@ -27,13 +26,13 @@ pub(crate) struct AuditListArgs {
     /// Only this action, such as apply or revoke.
     #[arg(long)]
     action: Option<String>,
-    /// A day, a time, or a duration before now such as 7d.
+    /// The start: a day, time, or duration ago such as 7d.
     #[arg(long, visible_alias = "since")]
     from: Option<String>,
-    /// The same for the end, which is exclusive.
+    /// The exclusive end, written like --from.
     #[arg(long)]
     to: Option<String>,
-    /// The number of changes.
+    /// Maximum number of changes.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     limit: u16,
     #[command(flatten)]
@@ -51,35 +50,18 @@ pub(crate) fn list_audit(arguments: &AuditListArgs) -> Result<String, CommandErr
         limit,
         node,
     } = arguments;
-    let (node, order, mut before) = (node.client()?, Some("newest".to_owned()), None);
-    let mut rows = Vec::new();
-    // A node searches for a limited time, so a page may be short or empty although more rows follow.
-    while rows.len() < usize::from(*limit) {
-        let left = Some((usize::from(*limit) - rows.len()).to_string());
-        let parameters = [
-            ("search", search),
-            ("kind", kind),
-            ("actor", actor),
-            ("action", action),
-            ("from", from),
-            ("to", to),
-            ("order", &order),
-            ("limit", &left),
-            ("before", &before),
-        ];
-        let mut page: Value = node.api.get(&query("/api/audit", &parameters))?;
-        rows.extend(
-            page["data"]
-                .as_array_mut()
-                .into_iter()
-                .flat_map(std::mem::take),
-        );
-        before = page["next"].as_str().map(str::to_owned);
-        if before.is_none() {
-            break;
-        }
-    }
-    node.format(rows.into(), |rows: Vec<AuditedChange>| {
+    let (node, order) = (node.client()?, Some("newest".to_owned()));
+    let parameters = [
+        ("search", search),
+        ("kind", kind),
+        ("actor", actor),
+        ("action", action),
+        ("from", from),
+        ("to", to),
+        ("order", &order),
+    ];
+    let rows = node.list("/api/audit", &parameters, "before", usize::from(*limit))?;
+    node.format(rows, |rows: Vec<AuditedChange>| {
         let rows = rows.iter().map(|it| {
             [
                 display::time(&it.at),
@@ -94,7 +76,7 @@ pub(crate) fn list_audit(arguments: &AuditListArgs) -> Result<String, CommandErr
     })
 }
 
-/// Those that match the search come first.
+/// Names the entities that an apply has changed, beginning with those that match the search.
 fn changed_entities(change: &AuditedChange, search: Option<&str>) -> String {
     let search = search.unwrap_or_default().to_lowercase();
     let all = change.entities().map(|(kind, name)| {

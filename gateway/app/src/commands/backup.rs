@@ -11,17 +11,15 @@ use policy::Clock;
 
 use super::{CommandError, print_error, require_database, settings, usual_configuration};
 
-/// The arguments of `tyr backup`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// The new file, or a directory in which it is named by the time.
+    /// The file to create, or a directory for a timestamped file.
     file: PathBuf,
     /// One YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = usual_configuration())]
     conf: PathBuf,
 }
 
-/// The arguments of `tyr restore`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
     /// A backup, or the snapshot from before a migration.
@@ -29,7 +27,7 @@ pub(crate) struct RestoreArgs {
     /// One YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = usual_configuration())]
     conf: PathBuf,
-    /// Bring back the keys and admin tokens that were deleted since the backup. Revoked ones stay revoked.
+    /// Also restore keys and admin tokens deleted since the backup. Revoked ones stay revoked.
     #[arg(long)]
     undelete: bool,
 }
@@ -85,7 +83,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<String, CommandError> {
             source,
         })?;
     warn_of_losses(&summary);
-    // The whole path shows if the command ran in the wrong directory.
+    // Print the absolute path, which reveals if the command ran in the wrong directory.
     let database =
         std::path::absolute(restore.database).unwrap_or_else(|_| restore.database.to_owned());
     let mut text = format!(

@@ -20,23 +20,23 @@ const DATABASE_FLAG: &str = "--database";
 /// A configuration of another gateway.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportSource {
-    /// Bifrost's `config.json`.
+    /// Convert Bifrost's `config.json`.
     Bifrost {
-        /// The file.
+        /// The file to convert.
         file: PathBuf,
     },
-    /// LiteLLM's `config.yaml`, or the keys, teams and spend in its database.
+    /// Convert LiteLLM's `config.yaml`, or the keys, teams and spend in its database.
     Litellm {
-        /// The file.
+        /// The file to convert.
         file: PathBuf,
-        /// Print the keys and teams of this Postgres database instead, for `tyr apply`. It is only read.
-        /// `env.NAME` or `file.PATH` keeps the password out of the command line.
+        /// Instead, print this Postgres database's keys and teams for `tyr apply`. The database is only
+        /// read. `env.NAME` or `file.PATH` hides the password.
         #[arg(long, value_name = "URL")]
         database: Option<String>,
         /// Write the current spend to this file, for `tyr limits opening-balance --from`.
         #[arg(long, value_name = "PATH", requires = "database")]
         balances_to: Option<PathBuf>,
-        /// Keep keys active without this restriction, named as in the notes. May be repeated.
+        /// Keep keys active despite losing this restriction, named as in the notes; may be repeated.
         #[arg(
             long,
             value_name = "RESTRICTION",

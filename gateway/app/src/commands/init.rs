@@ -169,7 +169,7 @@ fn home() -> Option<PathBuf> {
 }
 
 /// Writes a file that only its owner can read. Fails if it exists.
-fn write_new(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)

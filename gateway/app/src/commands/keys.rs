@@ -26,30 +26,30 @@ pub(crate) enum KeysCommand {
     },
     /// Create a key. Prints only its value to stdout.
     Create(Box<NewKey>),
-    /// Give a key a new value, and print that.
+    /// Give a key a new value, and print the value.
     Rotate {
         name: String,
         /// How long the old value stays valid; 0s ends it at once.
         #[arg(long, default_value = "24h")]
         grace: String,
     },
-    /// Refuse a key's value on all nodes, for good.
+    /// Permanently revoke a key on all nodes.
     Revoke { name: String },
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NewKey {
     name: String,
-    /// The team that it belongs to.
+    /// The key's team.
     #[arg(long)]
     team: Option<String>,
-    /// The customer that it belongs to.
+    /// The key's customer.
     #[arg(long, conflicts_with = "team")]
     customer: Option<String>,
-    /// The access profile that gives it models, limits, tools and guardrails.
+    /// The access profile that supplies models, limits, tools and guardrails.
     #[arg(long, value_name = "NAME")]
     access_profile: Option<String>,
-    /// Allow all models of a provider, or one of them; may be repeated.
+    /// Allow one model, or all models of a provider; may be repeated.
     #[arg(
         long = "allow",
         value_name = "PROVIDER[/MODEL]",
@@ -65,7 +65,7 @@ pub(crate) struct NewKey {
     /// A limit on tokens, such as 100000/1h; may be repeated.
     #[arg(long, value_name = "AMOUNT/PERIOD", value_parser = |text: &str| limit("tokens", text))]
     tokens: Vec<Value>,
-    /// When it expires: a day, a time, or a duration such as 30d.
+    /// The key's expiry: a day, time, or duration such as 30d.
     #[arg(long, value_parser = super::limits::future_time)]
     expires: Option<String>,
     /// A field that the team's lead cannot change, such as budgets; may be repeated.
@@ -155,7 +155,8 @@ pub(super) fn run(command: &KeysCommand, node: &NodeClient<'_>) -> Result<String
             node.api.send(Method::POST, KEYS, Some(&new.body()))?,
             |key: Key| {
                 print_warnings(&key.warnings);
-                // Without the value, because stderr often ends up in a log.
+                // The example on stderr has a placeholder instead of the key's value, because stderr often
+                // ends up in a log.
                 if let Ok(choices) = node
                     .api
                     .get::<KeyChoices>(&url("/api/key-choices", [("key", &*key.name)]))

@@ -40,30 +40,30 @@ pub(crate) enum LimitsCommand {
         #[arg(long)]
         search: Option<String>,
     },
-    /// Replace the amount of a limit for a time.
+    /// Temporarily override the amount of a limit.
     Raise {
-        /// As `tyr limits list` shows it.
+        /// The limit's id in `tyr limits list`.
         id: String,
-        /// Dollars, requests or tokens.
+        /// The new amount: dollars, requests or tokens.
         amount: String,
-        /// A day, a time, or a duration such as 2h [default: the end of the limit's period]
+        /// The end: a day, time, or duration such as 2h [default: the end of the limit's period]
         #[arg(long, value_parser = future_time)]
         until: Option<String>,
     },
-    /// Add spend to a budget that the usage records lack, such as that at a previous gateway.
+    /// Add unrecorded spend to a budget, such as spend at a previous gateway.
     OpeningBalance {
-        /// As `tyr limits list` shows it.
+        /// The budget's id in `tyr limits list`.
         #[arg(required_unless_present = "from")]
         id: Option<String>,
         /// Dollars; replaces an earlier opening balance [default: the recorded spend]
         amount: Option<String>,
-        /// Set the balances of a CSV file with the columns `limit` and `amount_usd`, as `tyr import` writes it.
+        /// Read balances from a CSV file with the columns `limit` and `amount_usd`, as `tyr import` writes.
         #[arg(long, value_name = "PATH", conflicts_with = "id")]
         from: Option<PathBuf>,
     },
     /// Set the usage of a limit to zero.
     Reset {
-        /// As `tyr limits list` shows it.
+        /// The limit's id in `tyr limits list`.
         id: String,
     },
 }
@@ -74,7 +74,7 @@ struct Changed {
     until: Option<String>,
 }
 
-/// Returns a day, a time or a duration from now in RFC 3339.
+/// Converts a day, a time or a duration from now to an RFC 3339 time.
 pub(super) fn future_time(text: &str) -> Result<String, &'static str> {
     let later = || DurationText::parse(text).map(|it| SystemClock.now().plus(it.get()));
     let time = Timestamp::from_rfc3339(text)

@@ -1,9 +1,8 @@
 //! `tyr login`, `tyr logout` and `tyr token`: a virtual key for the person at this machine.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,9 +22,8 @@ use super::{CommandError, print_error};
 const HEAD_MAX: u64 = 64 * 1024;
 
 /// How long the browser may take to send its request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The arguments of `tyr login`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LoginArguments {
     /// URL of the console.
@@ -33,14 +31,14 @@ pub(crate) struct LoginArguments {
     admin: String,
 }
 
-/// What `tyr login` stores.
+/// The content of `login.json`, which `tyr login` writes.
 #[derive(Deserialize, Serialize)]
 struct Login {
-    /// The virtual key.
+    /// The secret value of the virtual key.
     value: String,
-    /// Its end.
+    /// When the virtual key expires.
     expires_at: TimestampText,
-    /// For the admin API.
+    /// The bearer token of the session, for the admin API.
     session: String,
     /// The URL of the console; absent in the files of version 0.2.
     admin: Option<String>,
@@ -60,7 +58,8 @@ pub(crate) fn token() -> Result<String, CommandError> {
     }
 }
 
-/// The session of `tyr login`, if it is for this address. Any other server could use it there.
+/// Returns the session of `tyr login`, but only for the address that issued it. Another server could replay
+/// the session.
 pub(super) fn session(address: &str) -> Option<String> {
     let login = read()?;
     let is_own = login
@@ -78,7 +77,7 @@ pub(crate) fn logout(arguments: &LoginArguments) -> Result<String, CommandError>
     let Some((login, file)) = read().zip(path()) else {
         return Ok("You are not signed in.\n".to_owned());
     };
-    // Any other gateway would not know the key.
+    // Call the gateway that issued the key, because no other gateway knows the key.
     let client = AdminClient::without_token(login.admin.as_ref().unwrap_or(&arguments.admin));
     let body = json!({"value": login.value});
     client.send(Method::POST, "/session/logout", Some(&body))?;
@@ -95,7 +94,7 @@ pub(crate) fn login(arguments: &LoginArguments) -> Result<String, CommandError> 
     })?;
     let admin = arguments.admin.trim_end_matches('/');
     let client = AdminClient::without_token(admin);
-    // Otherwise this would wait for a browser that can never come.
+    // Check that the gateway is reachable, or the command would wait forever for the browser.
     if let Err(error @ (AdminClientError::Unreachable { .. } | AdminClientError::Address(_))) =
         client.send(Method::GET, "/livez", None)
     {
@@ -122,15 +121,16 @@ pub(crate) fn login(arguments: &LoginArguments) -> Result<String, CommandError> 
         let (stream, _) = listener
             .accept()
             .map_err(|error| failed("cannot wait for the browser", error))?;
-        // Browsers also ask for icons, and other programs may connect.
+        // Ignore requests without the code: browsers also request icons, and other programs may connect.
         if let Some(code) = code_of(&stream, &state) {
             break code;
         }
     };
     let body = json!({"code": code, "verifier": verifier});
     let login = client.send(Method::POST, "/session/key", Some(&body))?;
-    let mut login: Login = serde_json::from_value(login)
-        .map_err(|_| CommandError::CheckFailed("unexpected response of the node".to_owned()))?;
+    let mut login: Login = serde_json::from_value(login).map_err(|_| {
+        CommandError::CheckFailed("unexpected sign-in response; check --admin".to_owned())
+    })?;
     login.admin = Some(admin.to_owned());
     write(&file, &login).map_err(|error| failed(&file.display().to_string(), error))?;
     Ok(format!(
@@ -141,7 +141,7 @@ pub(crate) fn login(arguments: &LoginArguments) -> Result<String, CommandError> 
 
 /// Reads the browser's request and responds to it. Returns the code if it is for this login.
 fn code_of(mut stream: &TcpStream, state: &str) -> Option<String> {
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     let mut line = String::new();
     BufReader::new(stream.take(HEAD_MAX))
         .read_line(&mut line)
@@ -164,7 +164,7 @@ fn code_of(mut stream: &TcpStream, state: &str) -> Option<String> {
         "HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\
          connection: close\r\n\r\n{text}"
     );
-    // The code is here, whether or not the browser reads the response.
+    // A failed write does not matter, because the code has already arrived.
     let _ = stream.write_all(response.as_bytes());
     code.cloned()
 }
@@ -187,11 +187,5 @@ fn write(file: &Path, login: &Login) -> std::io::Result<()> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut options = OpenOptions::new();
-    let mut written = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(file)?;
-    written.write_all(&serde_json::to_vec(login)?)
+    super::init::write_new(file, &serde_json::to_string(login)?)
 }

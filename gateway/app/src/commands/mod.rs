@@ -79,7 +79,7 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Print stored entities as a file for `tyr apply`, without secrets.
+    /// Print stored entities, without secrets, as a file for `tyr apply`.
     Export {
         /// Only the entities of this source.
         #[arg(long)]
@@ -113,7 +113,7 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Show who has spent what; by default in the last 30 days.
+    /// Show usage and cost, by default for the last 30 days.
     Usage {
         #[command(flatten)]
         arguments: usage::UsageArgs,
@@ -169,10 +169,9 @@ pub(crate) fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -
     print(&String::from_utf8_lossy(&script))
 }
 
-/// Why a command failed. What it reported as done stays done.
+/// Why a command failed. Steps that the command has already reported as done are not undone.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {
-    /// The operator corrects the configuration.
     #[error("the configuration is invalid:\n{}", lines(.0))]
     Configuration(Vec<Problem>),
     /// The files of a source are invalid, or the caller may not apply them.
@@ -181,10 +180,9 @@ pub(crate) enum CommandError {
     /// The settings of the store or of the command are wrong.
     #[error("store: {0}")]
     Settings(String),
-    /// The command reads what a node stored, and there is nothing.
+    /// The command needs an existing SQLite database, and there is none at this path.
     #[error("no database at {}: run this command in the directory in which tyr serve runs", .0.display())]
     NoDatabase(PathBuf),
-    /// The store cannot be opened.
     #[error("{0}")]
     Open(#[from] StartError),
     /// A call of the store failed. The command can be repeated.
@@ -198,26 +196,13 @@ pub(crate) enum CommandError {
     Unreadable {
         /// The file, or the flag that names the database.
         input: String,
-        /// The cause.
         reason: String,
     },
-    /// A file cannot be written.
     #[error("cannot write {}: {reason}", file.display())]
-    File {
-        /// The file.
-        file: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// A backup was not restored.
+    File { file: PathBuf, reason: String },
     #[error("cannot restore {}: {source}", file.display())]
-    Restore {
-        /// The backup.
-        file: PathBuf,
-        /// The cause.
-        source: RestoreError,
-    },
-    /// A check failed.
+    Restore { file: PathBuf, source: RestoreError },
+    /// Any other failure, with a complete message for the operator.
     #[error("{0}")]
     CheckFailed(String),
 }
@@ -259,8 +244,8 @@ fn open(
     Ok(OpenedStore { store, ring })
 }
 
-/// Opens the store of a node that has run before. A wrong path must not create an
-/// empty database, whose audit log would be intact.
+/// Opens the store of a node that has run before. A wrong path must not create an empty database, whose
+/// audit log would pass verification.
 fn open_existing(conf: &Path) -> Result<OpenedStore, CommandError> {
     let (config, ring) = settings(conf)?;
     if let StoreConfig::Sqlite { path } = &config {

@@ -13,7 +13,7 @@ const PAGE_MAX: usize = 1_000;
 /// The node to call, and the output format.
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodeArgs {
-    /// Address of the node's admin port; also from TYR_ADMIN_URL or `tyr login`.
+    /// URL of the node's admin port; also from TYR_ADMIN_URL or `tyr login`.
     #[arg(long, global = true, default_value_t = default_url())]
     pub(super) admin: String,
     /// Print JSON.
@@ -21,7 +21,8 @@ pub(crate) struct NodeArgs {
     pub(super) json: bool,
 }
 
-/// The address of `tyr login` applies only together with its session, so that no admin token goes there.
+/// Returns the default of `--admin`. The address from `tyr login` is used only if `TYR_ADMIN_TOKEN` is
+/// unset, so that no admin token is sent there.
 pub(super) fn default_url() -> String {
     let variable = |name: &str| Environment::of_process().secret(name).ok();
     let remembered =
@@ -53,7 +54,7 @@ pub(crate) struct NodeClient<'a> {
 }
 
 impl NodeClient<'_> {
-    /// Returns a response as JSON, or as the text that `for_people` makes of it.
+    /// Formats a response as JSON with `--json`, and otherwise with `for_people`.
     pub(super) fn format<T: DeserializeOwned>(
         &self,
         response: Value,
@@ -68,8 +69,8 @@ impl NodeClient<'_> {
         }
     }
 
-    /// Returns a whole list as JSON, or as the text that `for_people` makes of what `keep` takes from
-    /// each entry. Parsed JSON is ten times as large as its text, so only one page is kept in that form.
+    /// Reads all pages of a list, and formats them as JSON or with `for_people`. `keep` reduces each entry
+    /// as it arrives, because parsed JSON is ten times as large as its text.
     pub(super) fn format_list<T: DeserializeOwned, K>(
         &self,
         path: &str,
@@ -78,7 +79,7 @@ impl NodeClient<'_> {
         for_people: impl FnOnce(Vec<K>) -> String,
     ) -> Result<String, CommandError> {
         let (mut json, mut kept) = (String::from("["), Vec::new());
-        self.for_each(path, parameters, usize::MAX, |entry| {
+        self.for_each(path, parameters, "after", usize::MAX, |entry| {
             if self.json {
                 json += &format!("\n{entry:#},").replace('\n', "\n  ");
             } else {
@@ -95,33 +96,36 @@ impl NodeClient<'_> {
         Ok(json + "]\n")
     }
 
-    /// Returns the first `most` entries of a list.
+    /// Returns the first `most` entries of a list. `cursor` names the parameter that selects the next page.
     pub(super) fn list(
         &self,
         path: &str,
         parameters: &[(&str, &Option<String>)],
+        cursor: &str,
         most: usize,
     ) -> Result<Value, CommandError> {
         let mut entries = Vec::new();
-        self.for_each(path, parameters, most, |entry| {
+        self.for_each(path, parameters, cursor, most, |entry| {
             entries.push(entry);
             Ok(())
         })?;
         Ok(entries.into())
     }
 
-    /// Visits the first `most` entries of a list, from as many pages as that takes.
+    /// Visits the first `most` entries of a list, from as many pages as that takes. A page may be short
+    /// or empty even if more follow, because a node searches only for a limited time.
     fn for_each(
         &self,
         path: &str,
         parameters: &[(&str, &Option<String>)],
+        cursor: &str,
         mut most: usize,
         mut visit: impl FnMut(Value) -> serde_json::Result<()>,
     ) -> Result<(), AdminClientError> {
         let mut after = None;
         while most > 0 {
             let limit = Some(PAGE_MAX.min(most).to_string());
-            let parameters = [parameters, &[("limit", &limit), ("after", &after)]].concat();
+            let parameters = [parameters, &[("limit", &limit), (cursor, &after)]].concat();
             let mut page = self
                 .api
                 .send(Method::GET, &query(path, &parameters), None)?;
@@ -172,7 +176,8 @@ pub(super) fn table<const N: usize>(
         + "\n"
 }
 
-/// Clients choose names of models and users, which must not control the operator's terminal.
+/// Replaces control characters. Clients choose names of models and users, and must not control the
+/// operator's terminal.
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

@@ -87,7 +87,7 @@ enum BalanceFileError {
     Until(String),
 }
 
-/// Returns each balance with the end of its period.
+/// Reads a CSV file of opening balances, each with the end of its period.
 fn read_file(path: &Path) -> Result<Vec<(OpeningBalance, Option<Timestamp>)>, BalanceFileError> {
     let (header, records) = super::spreadsheet::read(&encoding::decode(&std::fs::read(path)?)?)?;
     if !header.is_empty() && !header.iter().any(|column| column == "limit") {

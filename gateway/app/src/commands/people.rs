@@ -13,7 +13,7 @@ const HEADS: [&str; 6] = ["NAME", "STATE", "TEAM", "PROFILE", "MACHINES", "SPEND
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum PeopleCommand {
-    /// List the members of teams who have signed in, with their spend of the last 30 days.
+    /// List signed-in team members with their spend of the last 30 days.
     List {
         /// Only the members of this team.
         #[arg(long)]
@@ -26,7 +26,7 @@ pub(crate) enum PeopleCommand {
     Show { name: String },
     /// End a person's sessions, keys and admin tokens, and refuse their sign-ins.
     Lock {
-        /// As `tyr people list` shows it, or ISSUER/NAME for someone who is not listed.
+        /// A name from `tyr people list`, or ISSUER/NAME for someone not listed.
         name: String,
     },
     /// Let a person sign in again. Their former keys stay revoked.

@@ -32,18 +32,18 @@ pub(crate) struct PlanArgs {
     /// The new YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = super::usual_configuration())]
     conf: PathBuf,
-    /// Plan `tyr apply` for this source, instead of a change of the node's own file.
+    /// Plan `tyr apply` for this source, instead of changing the node's file.
     #[arg(long, required_if_eq_any = [("adopt", "true"), ("allow_empty", "true"), ("allow_unread", "true")])]
     source: Option<String>,
     #[command(flatten)]
     options: SourceOptions,
-    /// Read no `env.` or `file.` reference, and assume the stored values. For unreviewed files.
+    /// Skip `env.` and `file.` references, and assume the stored values. Use for unreviewed files.
     #[arg(long, requires = "source")]
     skip_references: bool,
-    /// Replay the requests of this time, such as 7d, or those since a day.
+    /// Replay the requests of a recent duration, such as 7d, or since a day.
     #[arg(long)]
     replay: Option<String>,
-    /// Markdown suits a comment on a pull request.
+    /// The output format; Markdown suits pull request comments.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Text, conflicts_with = "json")]
     format: Format,
     #[command(flatten)]

@@ -15,25 +15,26 @@ use super::{CommandError, print, print_error};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ProvidersCommand {
-    /// Test endpoints and credentials at no cost, or a model with real requests. Fails if a test fails.
+    /// Test endpoints and credentials for free, or a model with billed requests. Fails if a test fails.
     Test {
         /// The providers [default: all]
         names: Vec<String>,
-        /// Test requests, streams and tool calls in each client protocol, and each credential, at every choice of this model.
+        /// Test every choice and credential of this model with requests, streams and tool calls in each
+        /// client protocol.
         #[arg(long, conflicts_with = "names")]
         model: Option<String>,
-        /// The most dollars that the test of a model may cost.
+        /// The maximum cost of a model test, in dollars.
         #[arg(long, value_name = "USD", default_value = DEFAULT_MAX_COST, requires = "model")]
         max_cost: String,
     },
-    /// Send no new requests to a provider for a time. Its other choices serve them.
+    /// Temporarily stop sending requests to a provider. Requests go to other choices.
     Pause {
         #[command(flatten)]
         target: PauseTarget,
-        /// How long, such as 2h, or until which day or time.
+        /// A duration such as 2h, or the ending day or time.
         #[arg(long = "for", value_name = "DURATION", value_parser = super::limits::future_time)]
         until: String,
-        /// Why, for other operators and the audit log.
+        /// The reason, for other operators and the audit log.
         #[arg(long)]
         reason: String,
     },
@@ -46,7 +47,7 @@ pub(crate) enum ProvidersCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PauseTarget {
-    /// The provider.
+    /// The provider's name.
     name: String,
     /// Only this model of the provider.
     #[arg(long)]
@@ -173,7 +174,7 @@ fn test_model(model: &str, max_cost: &str, node: &NodeClient<'_>) -> Result<Stri
 fn test_connections(names: &[String], node: &NodeClient<'_>) -> Result<String, CommandError> {
     let mut names = names.to_vec();
     if names.is_empty() {
-        let all = node.list("/api/providers", &[], usize::MAX)?;
+        let all = node.list("/api/providers", &[], "after", usize::MAX)?;
         names.extend(
             all.as_array()
                 .into_iter()

@@ -27,23 +27,23 @@ pub(crate) enum SitesCommand {
         /// A provider that the site receives, with its credentials; may be repeated.
         #[arg(long = "provider", value_name = "PROVIDER")]
         providers: Vec<String>,
-        /// How long it works after its last contact with the hub.
+        /// How long the site works without contact to the hub.
         #[arg(long, default_value = "1d")]
         offline_for: String,
-        /// US dollars that it may spend between two contacts.
+        /// US dollars that the site may spend between two contacts.
         #[arg(long, value_name = "USD", default_value = "0")]
         offline_allowance: String,
-        /// What it serves once that time has passed.
+        /// What the site serves after --offline-for has passed.
         #[arg(long, default_value = "local_models", value_parser = ["local_models", "refuse"])]
         on_expiry: String,
     },
-    /// Give a site a new token, while the old one stays valid. Prints only the token to stdout.
+    /// Give a site a new token; the old one stays valid. Prints only the token to stdout.
     Rotate {
         name: String,
         /// How long the old token stays valid; 0s ends it at once [default: the site's offline time, at least 7d]
         #[arg(long)]
         grace: Option<String>,
-        /// Make no new token, and end the former ones now.
+        /// Invalidate the former tokens now, without creating one.
         #[arg(long, conflicts_with = "grace")]
         finish: bool,
     },

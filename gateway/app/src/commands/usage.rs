@@ -10,10 +10,10 @@ use super::{CommandError, print_error};
 
 #[derive(Debug, clap::Args)]
 struct Filters {
-    /// A day, a time, or a duration before now such as 7d.
+    /// The start: a day, time, or duration ago such as 7d.
     #[arg(long, visible_alias = "since")]
     from: Option<String>,
-    /// The same for the end, which is exclusive.
+    /// The exclusive end, written like --from.
     #[arg(long)]
     to: Option<String>,
     /// Only this virtual key.
@@ -56,7 +56,8 @@ impl Filters {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UsageArgs {
-    /// Some of key, person, team, customer, user, model, requested-model, provider, credential and tag:NAME, with commas.
+    /// Comma-separated groups: key, person, team, customer, user, model, requested-model, provider,
+    /// credential, tag:NAME.
     #[arg(long, default_value = "team")]
     by: Option<String>,
     /// One row for each period, such as 1d, 1w or 1M.
@@ -68,7 +69,7 @@ pub(crate) struct UsageArgs {
     /// Only this person.
     #[arg(long)]
     person: Option<String>,
-    /// Only requests that asked for this name, such as an alias.
+    /// Only requests for this model name or alias.
     #[arg(long)]
     requested_model: Option<String>,
     #[command(flatten)]
@@ -80,23 +81,23 @@ pub(crate) struct UsageArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RequestsArgs {
-    /// Show one request with its route and timeline, by the id of Tyr, the client or the provider.
+    /// Show one request's route and timeline, by Tyr's, the client's or the provider's id.
     id: Option<String>,
-    /// Only requests that ended like this.
+    /// Only requests with this outcome.
     #[arg(long, ignore_case = true, value_parser = ["succeeded", "failed", "rejected", "refused", "cancelled"])]
     outcome: Option<String>,
-    /// Only requests that took at least so many milliseconds.
+    /// Only requests that took at least this many milliseconds.
     #[arg(long, value_name = "MS")]
     slower_than: Option<String>,
     /// Only requests with at least this many attempts; 2 finds retries and failovers.
     #[arg(long, value_name = "N")]
     min_attempts: Option<String>,
-    /// Which requests come first.
+    /// The sort order.
     #[arg(long, value_parser = ["newest", "slowest"], conflicts_with_all = ["trace", "id"])]
     order: Option<String>,
     #[command(flatten)]
     filters: Filters,
-    /// The number of requests.
+    /// Maximum number of requests.
     #[arg(long, default_value_t = 20, default_value_if("trace", "true", "10000"))]
     limit: usize,
     /// Print only arrival times and token counts, as CSV for k6's replay.js. The default limit is then 10000.
@@ -222,6 +223,7 @@ pub(super) fn requests(
     let found = node.list(
         "/api/requests",
         &parameters,
+        "after",
         if id.is_some() { 1 } else { *limit },
     )?;
     if id.is_some() && found[0].is_null() {
@@ -233,7 +235,7 @@ pub(super) fn requests(
         return node.format(found, |records| as_trace(records, *limit));
     }
     node.format(found, |mut records: Vec<UsageRecord>| {
-        // Each page has the slowest of the requests that it covers.
+        // Sort again, because each page is sorted only within the requests that it covers.
         if order.as_deref() == Some("slowest") {
             records.sort_by_key(|it| std::cmp::Reverse(it.duration_ms));
         }
@@ -269,7 +271,8 @@ pub(super) fn requests(
     })
 }
 
-/// Returns the requests that have used tokens, oldest first. Times count from the first one.
+/// Formats the requests that used tokens as a CSV trace, oldest first. Times are seconds since the first
+/// request.
 fn as_trace(mut records: Vec<UsageRecord>, limit: usize) -> String {
     if records.len() >= limit {
         print_error(&format!(

@@ -12,7 +12,7 @@ use policy::{Snapshot, Timestamp};
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
 const KEY_NOTICE: Duration = Duration::from_secs(7 * 86_400);
 
-/// Maximum number of keys that are reported at a time: those that expire first.
+/// Maximum number of expiring keys that are reported. The keys that expire first are chosen.
 const MAX_KEYS: usize = 100;
 
 pub(super) fn certificates(served: &[Arc<TlsIdentity>], now: Timestamp) -> Vec<Condition> {
@@ -41,7 +41,8 @@ pub(super) fn certificates(served: &[Arc<TlsIdentity>], now: Timestamp) -> Vec<C
     served.iter().filter_map(condition).collect()
 }
 
-/// Reads every key. Those of `tyr login` are left out: their owners sign in again.
+/// Scans all keys for those that expire within a week. Personal keys are skipped, because their owners just
+/// sign in again.
 pub(super) fn keys(policy: &Snapshot, now: Timestamp) -> Vec<Condition> {
     let mut soonest = BTreeSet::new();
     let mut overflow = None;

@@ -1,10 +1,14 @@
 //! Merges the observations of all nodes into incidents. No I/O and no clock.
 //!
-//! An incident fires once its failures have lasted: the first and the latest one, on any nodes, are far
-//! enough apart. A quiet cluster therefore reports about as early as a busy one, and a blip never does.
+//! An incident fires once its first and its latest failure, on any nodes, are far enough apart. A quiet
+//! cluster therefore reports about as early as a busy one, and a brief failure is never reported.
 //!
-//! It ends only on evidence: no node observes it, and one has seen its end after the latest failure.
-//! If its observers merely stop, or get no more requests, it is unconfirmed and no recovery is reported.
+//! An incident ends only on evidence: no node observes it, and some node has seen its end after the latest
+//! failure. If its observers merely stop, or get no more requests, it becomes unconfirmed and no recovery
+//! is reported.
+//!
+//! For example, a provider fails on node A at second 0 and on node B at second 12. That is more than 10 s,
+//! so the incident fires. A sees a success at second 20 and B at second 25, and the incident ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,17 +17,18 @@ use gateway_admin::conditions::Condition;
 use policy::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// How long most failures must last before they fire.
+/// The default time that failures must last before their incident fires.
 pub(super) const PENDING_FOR: Duration = Duration::from_secs(10);
 
 /// An observation that its node has not repeated for this long is dropped.
 const OBSERVATION_TTL: Duration = Duration::from_secs(20);
 
-/// A node whose latest failure is older than this has no requests to notice a recovery with, so it
-/// does not contradict another node that has seen one.
+/// A node whose latest failure is older than this may have no requests with which to notice a recovery. Its
+/// observation then yields to a recovery on another node.
 const IDLE_AFTER: Duration = Duration::from_secs(120);
 
-/// How long an incident is kept without observations, for a webhook that is unavailable.
+/// How long an incident is kept without observations, so that an unavailable webhook can still receive its
+/// end.
 const RETENTION: Duration = Duration::from_secs(3_600);
 
 const MAX_INCIDENTS: usize = 2_000;
@@ -32,13 +37,14 @@ const MAX_INCIDENTS: usize = 2_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Observation {
     pub(super) condition: Condition,
-    /// The key of an incident that includes this one. While that fires, this one does not begin to.
+    /// The key of a larger incident that includes this failure. While that incident fires, this one does
+    /// not start firing.
     pub(super) part_of: Option<String>,
     pub(super) first_failure: u64,
     pub(super) last_failure: u64,
     /// How long the failures must last before the incident fires.
     pub(super) pending_for: Duration,
-    /// When and how it ended on this node.
+    /// When and how the condition ended on the observing node; `None` while it holds.
     pub(super) end: Option<(u64, Ending)>,
 }
 
@@ -60,11 +66,11 @@ impl Observation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ending {
-    /// What failed works again.
+    /// The failed component works again.
     Recovered,
-    /// What failed is no longer in the configuration.
+    /// The failed component was removed from the configuration.
     Removed,
-    /// The node cannot tell, so this ends no incident.
+    /// The node has no evidence of a recovery, so the incident does not end.
     Unobserved,
 }
 
@@ -78,7 +84,7 @@ pub(crate) struct Incident {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IncidentState {
-    /// It has not lasted long enough, or it is no longer observed.
+    /// The failures have not lasted long enough, or no node observes them any more.
     Unconfirmed,
     Firing,
     Ended(Ending),
@@ -96,7 +102,7 @@ struct IncidentEntry {
     last_failure: u64,
     last_end: Option<(u64, Ending)>,
     part_of: Option<String>,
-    /// Failures until this time were reported as part of that other incident.
+    /// Failures until this time were covered by the incident `part_of`, and do not make this incident fire.
     covered_until: u64,
     updated: Timestamp,
 }
@@ -184,7 +190,7 @@ impl IncidentEntry {
             .min_by_key(|observation| observation.first_failure)
         {
             let lasted = Timestamp(self.last_failure).since(Timestamp(earliest.first_failure));
-            // It keeps firing while the nodes recover one by one.
+            // A firing incident keeps firing while the nodes recover one by one.
             let is_firing = self.state == IncidentState::Firing
                 || (lasted >= earliest.pending_for && self.last_failure > self.covered_until);
             let latest = observations.clone().max_by_key(|it| it.last_failure);

@@ -31,12 +31,12 @@ pub(crate) use self::incidents::{Ending, Incident, IncidentState};
 use self::observer::Observer;
 pub(crate) use self::scan::Scanner;
 
-/// The prefix of the notices that carry observations.
+/// The topic prefix of the cluster notices that carry observations.
 pub(crate) const TOPIC: &str = "conditions/";
 
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the incidents current until the future is dropped.
+/// Merges the observations of all nodes into incidents once a second, until the future is dropped.
 pub(crate) async fn track_incidents(
     state: AdminState,
     mut peers: PeerExchange,
@@ -54,7 +54,7 @@ pub(crate) async fn track_incidents(
             .iter()
             .filter(|observation| observation.end.is_none())
             .count();
-        // An end that arrives late could join two separate blips into one incident.
+        // Send a change at once. An end that arrives late could join two brief failures into one incident.
         if open == open_before {
             peers.repeat(&own);
         } else {

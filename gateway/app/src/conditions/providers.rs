@@ -1,8 +1,12 @@
-//! Turns the outages that this node's requests meet into observations, and finds evidence of their end.
+//! Turns the provider outages that this node's requests meet into observations, and finds evidence of their
+//! end.
 //!
-//! A circuit breaker reacts within seconds, and people should not. Each observation therefore says how
-//! long its failures must last. An outage can also vanish without a recovery: it is forgotten, or the
-//! node restarts. So only a successful request or health check ends a condition.
+//! A circuit breaker reacts within seconds, which is too early for an alert. Each observation therefore
+//! says how long its failures must last. An outage can also vanish without a recovery, because it expires
+//! or the node restarts. So only a successful request or health check ends a condition.
+//!
+//! For example, server errors cause an alert after 10 s, and responses with 429 after 20 s. A single 429
+//! with a `retry-after` of two minutes causes an alert after 45 s, because no request can fail meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,7 +21,7 @@ use policy::{Model, Timestamp};
 
 use super::incidents::{Ending, Observation, PENDING_FOR};
 
-/// How long a provider must keep asking for pauses. Short ones are normal.
+/// How long a provider must keep throttling before an alert. Short periods of throttling are normal.
 const THROTTLED_FOR: Duration = Duration::from_secs(20);
 
 /// A failure cannot repeat during a long `retry-after`, so a cooldown of this length counts as lasting.
@@ -26,29 +30,30 @@ const LONG_COOLDOWN: Duration = Duration::from_secs(45);
 /// How long a provider must work before it no longer counts as down.
 const UP_FOR: Duration = Duration::from_secs(10);
 
-/// An outage that vanishes later than this after its last failure may only have been forgotten.
+/// If an outage disappears this long after its last failure, it may have expired rather than recovered.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_500);
 
-/// An observation must fit into one notice.
+/// Errors are truncated to this length, because an observation must fit into one cluster notice.
 const MAX_ERROR_CHARS: usize = 200;
 
 pub(super) struct ProviderObserver {
     state: AdminState,
-    /// By the id of the condition.
+    /// The outages being observed, by the id of their condition.
     watched: BTreeMap<String, WatchedOutage>,
 }
 
 struct WatchedOutage {
     observation: Observation,
-    /// The endpoint and the credential that failed, by numbers that change with the URL and the secret.
+    /// Identifies the failed endpoint. The id changes with the URL, as `credential_id` does with the
+    /// secret.
     endpoint_id: u64,
     credential_id: Option<u64>,
-    /// True if a health check or the sign-in to a cloud fails. These repeat without requests.
+    /// True if the failure is a health check or a cloud sign-in, which are retried even without requests.
     is_checked: bool,
     last_seen: Instant,
 }
 
-/// One provider at one moment.
+/// The configuration and health of one provider at one moment.
 struct ProviderView<'a> {
     live: &'a LiveConfig,
     upstream: &'a Upstream,
@@ -116,7 +121,8 @@ impl ProviderObserver {
         (current, ended)
     }
 
-    /// Returns this node's latest evidence against a condition, whichever node has observed it.
+    /// Returns the time and kind of this node's latest evidence that a condition has ended, even if another
+    /// node observed the condition.
     pub(super) fn evidence_against(
         &self,
         condition: &Condition,
@@ -145,7 +151,8 @@ impl ProviderObserver {
             .to_owned()
     }
 
-    /// With little traffic, one failing model must not pass for the whole provider while others are in use.
+    /// Returns false if only one model fails while other models are in use. With little traffic, that must
+    /// not count as an outage of the whole provider.
     fn affects_all_models(&self, provider: &ProviderView<'_>, outages: &[Outage]) -> bool {
         let mut failing = outages
             .iter()
@@ -174,7 +181,8 @@ impl ProviderObserver {
         part_of: Option<String>,
     ) {
         let last_failure = provider.wall_time(outage.last_failure);
-        // A pause follows a single response, however long that took.
+        // Throttling is timed from its latest response, so that one slow response does not count as a
+        // lasting failure.
         let (first_failure, pending_for) = match outage.reason {
             _ if outage.is_in_cooldown
                 && outage.last_failure + LONG_COOLDOWN <= provider.instant =>
@@ -280,7 +288,8 @@ impl<'a> ProviderView<'a> {
         }
     }
 
-    /// Successes of a model are known only to its circuit breaker.
+    /// Returns when a part of the provider last succeeded. Returns `None` for a model, whose successes only
+    /// its circuit breaker knows.
     fn last_success(&self, part: Option<&ProviderPart>) -> Option<u64> {
         let mut by_endpoint = self
             .upstream
@@ -332,7 +341,8 @@ impl<'a> ProviderView<'a> {
             }
             self.now.since(Timestamp(*last_failure)) < FORGOTTEN_AFTER
         } else {
-            // An endpoint that returns errors is reachable again, so the end of its outage proves nothing.
+            // The end of an endpoint's outage proves nothing, because a reachable endpoint may still return
+            // errors. Only a passed check counts.
             watched.is_checked && is_unchanged
         };
         Some(if has_recovered {
@@ -342,7 +352,7 @@ impl<'a> ProviderView<'a> {
         })
     }
 
-    /// Returns `None` for a model that is no longer configured.
+    /// Converts an outage to a condition. Returns `None` if the failed part is no longer configured.
     fn describe(&self, outage: &Outage, region: &str) -> Option<Condition> {
         let part = match (&outage.model, outage.credential) {
             (Some(model), _) => ProviderPart::Model(model.to_string()),

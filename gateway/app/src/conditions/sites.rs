@@ -10,7 +10,7 @@ use cluster_store::site_overview::{Installation, SiteOverview, SiteProblem};
 use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
 
-/// How long before its end a former token is reported, if an installation still uses it.
+/// An installation that still uses a former token is reported this long before the token expires.
 const TOKEN_NOTICE: Duration = Duration::from_secs(86_400);
 
 pub(super) fn at_hub(site: &SiteOverview) -> Vec<Condition> {
@@ -37,9 +37,10 @@ fn condition(
     installation: &Installation,
     problem: SiteProblem<'_>,
 ) -> Condition {
-    // Distinguishes one occurrence of a problem from the next. Webhooks receive only these problems.
+    // A number that distinguishes one occurrence of a problem from the next. Problems without one are not
+    // sent to webhooks.
     let occurrence = match problem {
-        // Not the rejected revision, which changes with every edit at the hub.
+        // Use the applied revision, because the rejected revision changes with every edit at the hub.
         SiteProblem::BundleRejected(_) => installation
             .health
             .as_ref()
@@ -94,7 +95,7 @@ fn condition(
     }
 }
 
-/// Quotes the text of a site, so that a chat finds no link or mention in it.
+/// Quotes text that a site has sent, so that a chat app finds no link or mention in it.
 fn chat_literal(text: &str) -> String {
     format!(
         "`{}`",

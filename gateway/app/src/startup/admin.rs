@@ -141,7 +141,7 @@ impl UsageLogReader {
         }
     }
 
-    /// Returns the log once it has the records that were waiting for others.
+    /// Flushes this node's batched usage records, and returns the log, so that a read includes them.
     fn current(&self) -> &UsageLog {
         self.recorder.flush_paced();
         &self.log

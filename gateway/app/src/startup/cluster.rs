@@ -66,12 +66,11 @@ pub(super) fn cluster_config(
     })
 }
 
-/// Time to write the last log lines before the abort.
+/// The time that the log gets to write its last lines before the process aborts.
 const LAST_LINES: Duration = Duration::from_millis(250);
 
-/// Ends the process, so that its supervisor restarts it: a node must not admit
-/// requests that no other node hears of. The next start reads from `data_dir`
-/// what was settled.
+/// Aborts the process so that its supervisor restarts it. A node must not admit requests whose usage cannot
+/// reach its peers. The next start reads the settled usage from `data_dir`.
 fn fatal(why: &str) {
     tracing::error!(why, "fatal error: the process ends");
     let _ = writeln!(std::io::stderr(), "tyr: fatal error: {why}");
@@ -92,7 +91,7 @@ fn bytes_of(secrets: &[SecretText]) -> Vec<Vec<u8>> {
 /// The address of this machine on its default route. Sends nothing: connecting a
 /// datagram socket only selects the route.
 fn of_default_route(unspecified: IpAddr) -> std::io::Result<IpAddr> {
-    // Addresses that are reserved for documentation.
+    // Any remote address selects the default route. These addresses are reserved for documentation.
     let far: IpAddr = match unspecified {
         IpAddr::V4(_) => Ipv4Addr::new(192, 0, 2, 1).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
@@ -102,7 +101,8 @@ fn of_default_route(unspecified: IpAddr) -> std::io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// The limits of the running configuration. Weak, because that owns the counters that ask for them.
+/// Gives the counters access to the limits of the running configuration. The reference is weak, because the
+/// configuration owns the counters.
 #[derive(Debug)]
 pub(super) struct LiveLimits(pub(super) Weak<ArcSwap<LiveConfig>>);
 
@@ -124,8 +124,8 @@ pub(super) struct ClusterHandleNotifier {
 struct SecretsInUse(Mutex<Vec<SecretText>>);
 
 impl SecretsInUse {
-    /// Passes these secrets to `take` if they differ from the last ones. If it
-    /// refuses them, they are tried and logged again with the next configuration.
+    /// Passes `secrets` to `take` if they have changed. Refused secrets are tried and logged again with the
+    /// next configuration.
     fn change(
         &self,
         secrets: &[SecretText],
@@ -140,7 +140,9 @@ impl SecretsInUse {
                 tracing::info!(accepted = secrets.len(), "cluster secrets have changed");
                 *known = secrets.to_vec();
             }
-            Err(error) => tracing::error!(%error, "cannot change the cluster secrets"),
+            Err(error) => {
+                tracing::error!(%error, "cannot change the cluster secrets; the old ones stay in use")
+            }
         }
     }
 }
@@ -217,7 +219,7 @@ mod tests {
         assert_eq!(given, [bytes("short"), bytes("short"), bytes("new")]);
     }
 
-    /// Not a test: what the test below runs in a process of its own.
+    /// A helper that the next test runs in a child process.
     #[test]
     #[ignore = "ends the process"]
     fn that_is_lost() {

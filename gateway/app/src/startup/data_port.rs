@@ -143,7 +143,7 @@ fn data_port(
         app = app.with_proxy_protocol(parts.services.trusted_proxies.clone());
     }
     let liveness = app.liveness();
-    let mut service = DataService::new(app, parts.leave.subscribe());
+    let mut service = DataService::new(app, parts.close_data_port.subscribe());
     service.open_later(ports, may_open);
     let counted = connections.clone();
     service.throttle_accepts(move || delays_accept(counted.open()));

@@ -39,7 +39,7 @@ use certificates::Certificates;
 use gateway_admin::budget_count::BudgetCounter;
 use gateway_admin::conditions::ConditionBoard;
 use gateway_config::live::LiveConfig;
-use gateway_config::{Environment, Problem, StartupConfig};
+use gateway_config::{Environment, StartupConfig};
 use gateway_entities::ClusterNotifier;
 pub(crate) use gateway_entities::audit_key;
 use gateway_entities::cluster_events::{
@@ -68,6 +68,7 @@ use tokio::sync::watch;
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{content_log, refusal_log, start_otlp, tool_audit};
+use crate::commands::CommandError;
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
 use crate::shutdown::GracefulShutdown;
@@ -96,29 +97,29 @@ struct NodeComponents {
     startup: StartupConfig,
     node: Arc<Node>,
     node_id: Arc<str>,
-    /// The other nodes; `None` without a cluster.
+    /// The handle of the cluster; `None` for a single node.
     cluster: Option<ClusterHandle>,
     counters: Arc<CounterTable>,
     prices: PriceSync,
     budgets: Arc<BudgetCounter>,
     /// True if the store was unreachable at the start and has not been read since.
     store_pending: Arc<AtomicBool>,
-    /// Moved to the data plane and the admin API.
+    /// The bound sockets, until the data plane and the admin port take them.
     ports: BoundPorts,
-    /// The usage of the old process after a hot upgrade; moved to the config watcher.
+    /// The usage of the old process after a hot upgrade, until the config watcher takes it.
     predecessor_usage: Option<PredecessorUsage>,
     tls: Certificates,
     sites: sites::SiteRole,
-    /// Exports traces, if there is a collector; moved out when the node stops.
+    /// Exports traces and metrics, if a collector is configured.
     otlp: Option<OtlpExport>,
-    /// `true` once the requests that still run are out of time.
-    cut: watch::Sender<bool>,
-    /// `true` once the data port closes.
-    leave: watch::Sender<bool>,
+    /// Set to `true` when the drain has timed out, which aborts the running requests.
+    abort_requests: watch::Sender<bool>,
+    /// Set to `true` to close the data port.
+    close_data_port: watch::Sender<bool>,
 }
 
 impl NodeComponents {
-    /// What the config watcher checks. Moves the usage of the old process out.
+    /// Returns what the config watcher checks, and takes `predecessor_usage` out of `self`.
     fn watched(&mut self) -> WatchTargets {
         WatchTargets {
             reloader: self.reloader.clone(),
@@ -137,8 +138,8 @@ impl NodeComponents {
         }
     }
 
-    /// The background tasks for users, providers, prices, alerts and pending jobs, and the channels that give
-    /// them commands and notices of the cluster.
+    /// Returns one future that runs all background tasks, and the channels through which the cluster sends
+    /// them commands and notices.
     fn background_tasks(
         &self,
     ) -> (
@@ -206,13 +207,13 @@ impl NodeComponents {
 
 fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let huge_pages = huge_pages::disable();
-    // Early, because a container's first process ignores signals until then.
+    // Register signals early, because a container's first process ignores signals that have no handler.
     let starting = crate::shutdown::exit_while_starting().context("signals")?;
-    // Dropped last, because that writes the queued lines.
+    // This guard is dropped last, because dropping it flushes the queued log lines.
     let _lines = gateway_telemetry::init(None, LogFormat::of_stdout()).context("logging")?;
     upstreams::trust_private_cas();
     open_files::raise_limit();
-    // All TLS of the process uses one provider; a second call changes nothing.
+    // The process uses one crypto provider for all TLS. This fails only if it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut parts = build(conf, upgrade)?;
     let (stop, stopped) = watch::channel(false);
@@ -222,7 +223,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let background_tasks = async {
         tokio::join!(background_tasks, huge_pages);
     };
-    let side = ConfigWatcher::start(parts.watched(), background_tasks, stopped)?;
+    let watcher = ConfigWatcher::start(parts.watched(), background_tasks, stopped)?;
     upstreams::await_credentials(&parts.live);
     let peers = start_cluster_listener(&parts, tasks, subscribers, stop.subscribe())?;
     let (open, may_open) = watch::channel(false);
@@ -231,7 +232,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let port_failure = data.failure.clone();
     let drain = drain(&parts, data, close_admin.clone(), starting);
     server.bootstrap();
-    // Sockets of the old process are open already.
+    // After a hot upgrade the node is ready at once, because the inherited sockets are already listening.
     parts.readiness.set_ready(upgrade);
     let admin = if upgrade {
         catch_up::take_over(&parts, admin_ports, admin_closed)?
@@ -257,11 +258,11 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     });
     crate::shutdown::wait_until_settled(&parts.metrics);
     stop.send_replace(true);
-    // Ends the thread that still waits for the port to open.
+    // Dropping the sender ends the thread `tyr-ready`, if that still waits for the port to open.
     drop(open);
     close_admin.send_replace(true);
     catch_up::join(caught_up.into_iter().chain([ready]));
-    side.join();
+    watcher.join();
     if let Some(peers) = peers {
         peers.join();
     }
@@ -285,7 +286,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     let lost = status.snapshot().records_held;
     anyhow::ensure!(
         lost == 0,
-        "neither the disk nor the store took {lost} usage records"
+        "{lost} usage records are lost: neither the disk nor the store accepted them"
     );
     let port_failure = port_failure.borrow().clone();
     port_failure.map_or(Ok(()), Err).context("server.listen")
@@ -310,8 +311,8 @@ fn drain(
         upgrade_socket: upgrade_socket(&parts.startup),
         shutdown_delay: parts.startup.shutdown_delay,
         grace: parts.startup.drain_grace,
-        leave: parts.leave.clone(),
-        cut: parts.cut.clone(),
+        leave: parts.close_data_port.clone(),
+        cut: parts.abort_requests.clone(),
         close_admin,
         cluster: parts.cluster.clone(),
     }
@@ -341,7 +342,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         clock: clock.clone(),
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
-    let started = started.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    let started = started.map_err(CommandError::Configuration)?;
     upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
         tracing::warn!(problem = %warning, "configuration warning");
@@ -355,8 +356,8 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
     })
 }
 
-/// The usage of the old process after a hot upgrade. `None` in a cluster, which counts it like
-/// that of any other.
+/// Returns the usage of the old process after a hot upgrade. Returns `None` in a cluster, which counts the
+/// old process like any other node.
 fn predecessor_usage(node: &mut Node, counters: &Arc<CounterTable>) -> Option<PredecessorUsage> {
     let predecessor = node.predecessor()?;
     Some(PredecessorUsage {
@@ -378,7 +379,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
     let is_new = !::cluster::has_had_node(&started.startup.data_dir);
     let mut node = start_node(&started, upgrade, &counters, &time)?;
     let clock: Arc<dyn Clock> = time.clone();
-    // Set before `/readyz` can be called.
+    // Set the readiness flags before the admin port opens, so that `/readyz` never reports too early.
     readiness.set_catching_up(node.cluster().is_some());
     readiness.set_degraded(Degraded::DatabaseInUse, node.status().is_database_in_use());
     let tls = Certificates::load(&started.startup)?;
@@ -395,7 +396,8 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         &clock,
         &metrics,
     );
-    // After the prices, so that sites never receive the built-in list in place of the hub's own.
+    // Start sites after loading the prices, so that a site never receives the built-in price list instead
+    // of the hub's.
     let entities = &started.entity_service;
     let sites = sites::start(
         &node,
@@ -406,7 +408,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         &counters,
         &time,
     )?;
-    let [(cut, is_cut), (leave, leaving)] = [false, false].map(watch::channel);
+    let [(abort_requests, is_cut), (close_data_port, leaving)] = [false, false].map(watch::channel);
     let (exporter, otlp) = start_otlp(&startup, &metrics)?.unzip();
     let services = Arc::new(Services {
         live: started.live.clone(),
@@ -461,8 +463,8 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         node: Arc::new(node),
         ports,
         otlp,
-        cut,
-        leave,
+        abort_requests,
+        close_data_port,
     })
 }
 
@@ -478,7 +480,7 @@ fn start_node(
     let live = started.live.load_full();
     let prices = live.pricing.source.as_ref();
     let prices = prices.map(|prices| gateway_entities::price_sync::task(prices));
-    // An apply can add the first webhook at any time.
+    // Register the alert task even without webhooks, because an apply can add one at any time.
     let tasks: Vec<_> = prices.into_iter().chain([crate::alerts::task()]).collect();
     let cluster = settings.map(|settings| cluster_config(settings, &startup.node_id, tasks));
     let node = ::cluster::start(
@@ -511,7 +513,7 @@ fn start_node(
     let opened = started
         .entity_service
         .open(Arc::new(entities), loaded, fleet);
-    opened.map_err(|problems| anyhow::anyhow!(lines(&problems)))?;
+    opened.map_err(CommandError::Configuration)?;
     started.entity_service.follow_file_keys();
     for keys in started.live.load().token_keys() {
         keys.load_last_good(&startup.data_dir);
@@ -520,7 +522,7 @@ fn start_node(
     Ok(node)
 }
 
-/// The machine's clock. `TYR_CLOCK_OFFSET_MS` shifts it, to test nodes with a wrong clock.
+/// Returns the machine's clock. `TYR_CLOCK_OFFSET_MS` shifts it, to test nodes with a wrong clock.
 fn wall_clock() -> anyhow::Result<Arc<dyn Clock>> {
     let Ok(text) = std::env::var("TYR_CLOCK_OFFSET_MS") else {
         return Ok(Arc::new(SystemClock));
@@ -562,8 +564,8 @@ fn on_reload(
     readiness: Arc<Readiness>,
     clock: Arc<dyn Clock>,
 ) -> ConfigEventHandler {
-    Box::new(move |told| {
-        if let ConfigEvent::Reloaded(live) | ConfigEvent::EntityChanged(live) = told {
+    Box::new(move |event| {
+        if let ConfigEvent::Reloaded(live) | ConfigEvent::EntityChanged(live) = event {
             let rules = live.policy.rules().iter();
             let rules = rules.map(|rule| &*rule.spec().name);
             metrics.governance().configure_rules(rules);
@@ -577,20 +579,15 @@ fn on_reload(
             let servers = live.policy.tool_servers();
             metrics.configure(servers.map(|server| (&*server.name, OTHER)));
         }
-        let revision = match told {
+        let revision = match event {
             ConfigEvent::Reloaded(live) => Ok(live.policy.revision()),
             ConfigEvent::Refused => Err(()),
-            // The file did not change.
+            // A change of stored entities is not a reload of the file.
             ConfigEvent::EntityChanged(_) => return,
         };
         readiness.set_degraded(Degraded::Configuration, revision.is_err());
         metrics.reload(revision, clock.now());
     })
-}
-
-fn lines(problems: &[Problem]) -> String {
-    let lines: Vec<String> = problems.iter().map(Problem::to_string).collect();
-    format!("the configuration is invalid:\n{}", lines.join("\n"))
 }
 
 fn upgrade_socket(startup: &StartupConfig) -> PathBuf {

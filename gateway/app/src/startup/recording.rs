@@ -12,7 +12,7 @@ use gateway_telemetry::Metrics;
 use gateway_telemetry::otlp::{self, OtlpExport, RequestExporter};
 use gateway_telemetry::tool_audit::ToolCallAudit;
 
-/// Writes the calls of tools to the audit log from now on.
+/// Starts the thread that writes tool calls to the audit log.
 pub(super) fn tool_audit(entity_service: &Arc<EntityService>) -> std::io::Result<ToolCallAudit> {
     let entity_service = entity_service.clone();
     ToolCallAudit::start(move |change| entity_service.record(change))

@@ -25,7 +25,7 @@ pub(crate) fn store_config(
     }
 }
 
-/// Returns the errors of a start, without connecting to the store.
+/// Returns the errors that the store settings would cause at a start, without connecting to the store.
 pub(crate) fn check_store(
     settings: &StoreSettings,
     environment: &Environment,

@@ -1,6 +1,5 @@
-//! Background work for requests: evaluates the health of providers, runs health checks, renews
-//! credentials of clouds, tells the other nodes what this one has learned, and wakes requests that
-//! wait for a limit.
+//! Background work for requests: evaluates the health of providers, runs health checks, renews cloud
+//! credentials, sends this node's cooldowns to its peers, and wakes requests that wait for a limit.
 
 use std::sync::Arc;
 use std::thread;
@@ -17,17 +16,18 @@ use gateway_telemetry::process::anonymous_bytes;
 use outbound::ProxyRules;
 use tokio::time::MissedTickBehavior;
 
-/// The other nodes hear of a cooldown after this time at the latest.
+/// How often this node sends new cooldowns to its peers.
 const SHARE_EVERY: Duration = Duration::from_millis(50);
 
 /// Interval at which weights are updated and due health checks begin.
 const EVALUATE_EVERY: Duration = Duration::from_millis(250);
 
-/// How long a start waits for the credentials of clouds, and how often it looks.
-const LOOKUPS_WAIT: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(10);
+/// How long a starting node waits for cloud credentials.
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
+const CREDENTIALS_POLL: Duration = Duration::from_millis(10);
 
-/// Runs until it is dropped. Must not run on a thread that serves requests.
+/// Maintains providers and wait queues until the future is dropped. Must not run on a thread that serves
+/// requests.
 pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<ClusterHandle>) {
     let mut sharing = CooldownSharing::default();
     let began = clock::monotonic();
@@ -36,7 +36,7 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        // Requests of other nodes may have ended.
+        // Wake queued requests, because requests on other nodes may have ended and freed a limit.
         services.queues.wake();
         let upstreams = Arc::clone(&services.live.load().upstreams);
         if let Some(cluster) = &cluster {
@@ -71,7 +71,7 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
     }
 }
 
-/// Looks up the credential of a cloud if that is due.
+/// Starts to renew a provider's cloud credential, if the renewal is due.
 fn renew_credential(upstream: &Upstream) {
     let now = clock::monotonic();
     let cloud = upstream.cloud.as_ref().filter(|it| it.take_due(now));
@@ -89,23 +89,24 @@ pub(super) fn await_credentials(live: &ArcSwap<LiveConfig>) {
         let mut clouds = live.upstreams.iter().filter_map(|it| it.cloud.as_ref());
         clouds.all(|cloud| cloud.has_tried())
     };
-    while !have_tried() && began.elapsed() < LOOKUPS_WAIT {
-        thread::sleep(LOOK);
+    while !have_tried() && began.elapsed() < CREDENTIALS_TIMEOUT {
+        thread::sleep(CREDENTIALS_POLL);
     }
 }
 
-/// Applies `SSL_CERT_FILE`, the variable that curl and OpenSSL have for this purpose.
+/// Trusts the CAs in `SSL_CERT_FILE`, as curl and OpenSSL do.
 pub(super) fn trust_private_cas() {
     let path = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     if let Some(path) = path
         && !gateway_net::upstream::trust_cas_in(path.as_ref())
     {
-        // Not an error: the variable may be meant for other programs.
+        // Only warn, because the variable may be meant for other programs.
         tracing::warn!(path = %path.display(), "cannot read a certificate from SSL_CERT_FILE");
     }
 }
 
-/// Applies `server.outbound_proxy`. Without it, a proxy in the environment is probably expected to apply.
+/// Applies `server.outbound_proxy`. If that is unset, warns about a proxy in the environment, which Tyr
+/// ignores.
 pub(super) fn install_proxy(rules: Option<ProxyRules>) {
     if let Some(rules) = rules {
         return rules.install();

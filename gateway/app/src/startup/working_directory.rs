@@ -1,8 +1,9 @@
 //! Refuses a start from the wrong working directory.
 //!
-//! `server.data_dir` and `store.path` may be relative. From another directory, a node would create
-//! them anew: spent budgets would be open, and revoked keys valid. So if one of them is missing here,
-//! it must not exist beside the configuration, or where the same configuration was last started.
+//! `server.data_dir` and `store.path` may be relative. From another directory, a node would create them
+//! anew: spent budgets would admit requests, and revoked keys would be valid. So the start fails if
+//! `data_dir` is missing here, but exists beside the configuration or where that configuration was last
+//! started. It also fails if a node that has run before lacks its database.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -16,7 +17,8 @@ use policy::KeyHash;
 /// The file of a data directory that shows that a node has run there.
 const NODE_KEY: &str = "node-key";
 
-/// Fails if the data of this node is elsewhere. Otherwise remembers the working directory.
+/// Fails if the node's data exists in another directory. Otherwise records the working directory for the
+/// next start.
 pub(super) fn check(conf: &Path, startup: &StartupConfig) -> anyhow::Result<()> {
     let data_dir = &startup.data_dir;
     let database = match &startup.store {
@@ -31,7 +33,7 @@ pub(super) fn check(conf: &Path, startup: &StartupConfig) -> anyhow::Result<()> 
     let memo = memo_file(&conf);
     let last = memo.as_ref().and_then(|memo| fs::read(memo).ok());
     let last = last.map(|bytes| PathBuf::from(OsString::from_vec(bytes)));
-    // The configuration is a file, or a directory of files.
+    // `conf` may be a directory or a file, so check both the path and its parent.
     for other in conf.ancestors().take(2).chain(last.as_deref()) {
         if !data_dir.exists() && other.join(data_dir).join(NODE_KEY).exists() {
             bail!(

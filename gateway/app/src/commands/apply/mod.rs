@@ -34,19 +34,19 @@ pub(crate) struct ApplyArgs {
     /// A YAML file with entities, or a directory whose `*.yaml` files are merged.
     #[arg(long)]
     conf: PathBuf,
-    /// The owner of these entities. Its entities that the files lack are removed. Default: `default`,
-    /// unless the apply would remove most of that source.
+    /// The source that owns these entities. Its entities missing from the files are removed. Default:
+    /// `default`, unless most of that source would be removed.
     #[arg(long)]
     source: Option<String>,
     #[command(flatten)]
     options: SourceOptions,
-    /// Do not ask.
+    /// Skip the confirmation.
     #[arg(long, short)]
     yes: bool,
-    /// For this time, such as 5m, undo the change if it harms traffic.
+    /// Watch traffic this long, such as 5m, and undo the apply if harmful.
     #[arg(long, value_name = "DURATION", value_parser = watch::parse_length)]
     watch: Option<Duration>,
-    /// Add a replay of this time, such as 1h, to the plan. A watch accepts the refusals that it predicts.
+    /// Replay recent requests, such as the last 1h, in the plan. A watch ignores the predicted refusals.
     #[arg(long)]
     replay: Option<String>,
     /// Append generated keys and tokens to this file instead of printing them.
@@ -65,12 +65,12 @@ pub(crate) struct HistoryArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RollbackArgs {
-    /// The apply to undo; by default the latest one that is not undone.
+    /// The apply to undo [default: the latest that is not undone]
     id: Option<u64>,
     /// Undo the latest apply of this source.
     #[arg(long, conflicts_with = "id")]
     source: Option<String>,
-    /// Do not ask.
+    /// Skip the confirmation.
     #[arg(long, short)]
     yes: bool,
 }
@@ -86,7 +86,7 @@ pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<Stri
     if !arguments.yes && !plan.changes.is_empty() {
         confirm("Apply these changes?")?;
     }
-    // The node returns the values only once, so the file must be writable before the call.
+    // The node returns generated secrets only once, so open the file before the call.
     let values_file = arguments
         .values_to
         .as_deref()
@@ -103,7 +103,7 @@ pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<Stri
         .inspect_err(warn_if_unconfirmed)?;
     if let Some(mut file) = values_file {
         let written = file.write_all(value_lines(&outcome).as_bytes());
-        // The output of a pipeline is often public, so the values are not printed instead.
+        // Never fall back to printing the secrets, because the output of a pipeline is often public.
         outcome.values.clear();
         if let Err(error) = written {
             finish(&outcome, arguments.watch, node).map(|text| print(&text))?;
@@ -115,8 +115,8 @@ pub(super) fn apply(arguments: &ApplyArgs, node: &NodeClient<'_>) -> Result<Stri
     finish(&outcome, arguments.watch, node)
 }
 
-/// Fails if a plan removes more entities of its source than it keeps. The files then probably belong to
-/// another repository, whose pipeline has also left out `--source`.
+/// Fails if a plan removes more entities of its source than it keeps. The files then probably come from a
+/// second repository whose pipeline also omits `--source`.
 fn refuse_replacement(plan: &ApplyPlan) -> Result<(), CommandError> {
     let count = |action| plan.changes.iter().filter(|it| it.action == action).count();
     let removed = count(ChangeAction::Remove);
@@ -196,7 +196,7 @@ fn records(
     Ok(data)
 }
 
-/// With `--json`, stdout has only the result.
+/// Prints a plan. With `--json` it goes to stderr, so that stdout has only the result.
 fn show(plan: &ApplyPlan, replay: Option<&Replay>, node: &NodeClient<'_>) {
     let text = render_all(&plan_sections(plan, replay), Format::Text);
     if node.json {
@@ -246,7 +246,7 @@ fn value_lines(outcome: &ApplyOutcome) -> String {
         .collect()
 }
 
-/// Reports a stored change, and waits for its effect.
+/// Prints the outcome of a stored change, and waits for its rollout and its watch.
 fn finish(
     outcome: &ApplyOutcome,
     watch_length: Option<Duration>,
@@ -264,7 +264,7 @@ fn finish(
             print(&format!("{line}\n"));
         }
     });
-    // Even after a failure, because nothing else has the generated values.
+    // Print the result even after a failure, because it is the only copy of the generated secrets.
     if node.json {
         print(&format!("{result:#}\n"));
     }

@@ -15,14 +15,14 @@ use crate::commands::plan::request_plan;
 /// What an apply may do beyond changing its own entities.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct SourceOptions {
-    /// Take over entities from the nodes' files or from another source, and overwrite secrets and
-    /// deactivations from outside the source.
+    /// Take over entities from the nodes' files or another source, and overwrite secrets and deactivations
+    /// set elsewhere.
     #[arg(long)]
     pub(crate) adopt: bool,
-    /// Let files without entities remove all entities of the source.
+    /// Let empty files remove all entities of the source.
     #[arg(long)]
     pub(crate) allow_empty: bool,
-    /// Remove entities even if the directory has YAML files that are not read.
+    /// Remove entities even if the directory has unread YAML files.
     #[arg(long)]
     pub(crate) allow_unread: bool,
 }

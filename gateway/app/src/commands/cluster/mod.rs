@@ -27,13 +27,12 @@ pub(crate) enum ClusterCommand {
     Status(NodeArgs),
     /// Test the connections to every node.
     Diagnose(NodeArgs),
-    /// Compare usage records, totals and counts of limits, and explain each
-    /// difference. Fails if one is unexplained.
+    /// Explain differences between usage records, stored totals and live counts. Fails if one is
+    /// unexplained.
     Audit(AuditArgs),
-    /// Return the stranded leases of a failed node to their strict limits. Its last
-    /// requests then do not count.
+    /// Release a failed node's stranded leases of strict limits. Its last requests then do not count.
     Forget {
-        /// The name of the node, as `tyr cluster status` shows it.
+        /// The node's name in `tyr cluster status`.
         node: String,
         /// The node to call, and the output format.
         #[command(flatten)]

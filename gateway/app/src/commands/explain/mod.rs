@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
     /// Request header for the routing rules, as name=value; may be repeated.
     #[arg(long = "header", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// Number of responses that the request asks for (`n`).
+    /// Number of requested responses (`n`).
     #[arg(long, default_value_t = 1)]
     answers: u64,
     /// End user that sends the request.

@@ -28,16 +28,16 @@ const DEPLOYMENTS: &str = "/api/prompt-deployments";
 pub(crate) enum PromptsCommand {
     /// Write all prompts and their deployments as YAML.
     Export {
-        /// Address of the node's admin port.
+        /// URL of the node's admin port.
         #[arg(long, default_value_t = super::node::default_url())]
         admin: String,
-        /// Write a file for each prompt to this directory instead of stdout.
+        /// Write one file per prompt to this directory instead of stdout.
         #[arg(long)]
         dir: Option<PathBuf>,
     },
-    /// Create and change the prompts and deployments of these files. Others stay.
+    /// Create or update the prompts and deployments in these files. Deletes nothing.
     Import {
-        /// Address of the node's admin port.
+        /// URL of the node's admin port.
         #[arg(long, default_value_t = super::node::default_url())]
         admin: String,
         /// YAML files, or directories of `*.yaml` files.

@@ -26,7 +26,7 @@ use crate::commands::{CommandError, print};
 pub(crate) struct AuditArgs {
     #[command(flatten)]
     cluster: NodeArgs,
-    /// Compare the periods of this time or day, such as 2026-11-30 [default: now].
+    /// Compare the periods containing this time or day, such as 2026-11-30 [default: now].
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
     /// Only the limit with this id, as in `GET /api/limits`.
@@ -38,19 +38,18 @@ pub(crate) struct AuditArgs {
     /// Only the limits of this team.
     #[arg(long, value_name = "NAME")]
     team: Option<String>,
-    /// Also compare tokens per model and day with this usage report of OpenAI or
-    /// Anthropic, JSON or CSV. Can be repeated.
+    /// Also compare daily tokens per model with this OpenAI or Anthropic usage report (JSON or CSV); may be
+    /// repeated.
     #[arg(long, value_name = "FILE")]
     provider_report: Vec<PathBuf>,
-    /// The provider in Tyr that the report is about [default: `openai` or
-    /// `anthropic`, by its format].
+    /// Tyr's name for the report's provider [default: `openai` or `anthropic`, by its format].
     #[arg(long, value_name = "NAME", requires = "provider_report")]
     provider: Option<String>,
 }
 
-/// Compares everything, and prints the result.
+/// Runs the audit and prints its result. Fails if any difference is unexplained.
 pub(super) fn audit(arguments: &AuditArgs) -> Result<ExitCode, CommandError> {
-    // A report that cannot be read is noticed before the long calls.
+    // Read the reports first, so that an unreadable file fails before the slow calls.
     let report = read_reports(&arguments.provider_report)?;
     let client = admin_client(&arguments.cluster.admin)?;
     let mut response: Value = client.get(&arguments.path())?;

@@ -15,7 +15,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// Tokens by the provider's name of the model.
 pub(super) type ReportedModels = BTreeMap<String, TokenTotals>;
 
-/// Who made a report.
+/// The provider whose format a usage report has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReportSource {
     OpenAi,
@@ -27,7 +27,7 @@ pub(super) enum ReportSource {
 pub(super) struct ProviderReport {
     source: ReportSource,
     days: BTreeMap<String, ReportedModels>,
-    /// The time that the report covers.
+    /// The start of the period that the report covers.
     from: Timestamp,
     until: Timestamp,
 }
@@ -60,7 +60,7 @@ pub(super) enum ReportError {
 struct ReportRow {
     from: Timestamp,
     until: Timestamp,
-    /// `None` if nothing was used.
+    /// The model and its tokens; `None` if the period had no usage.
     usage: Option<(String, TokenTotals)>,
 }
 
@@ -75,7 +75,7 @@ impl ReportSource {
 }
 
 impl ProviderReport {
-    /// Parses a report.
+    /// Parses a provider's usage report in JSON or CSV.
     pub(super) fn parse(text: &str) -> Result<Self, ReportError> {
         let text = text.trim_start_matches('\u{feff}').trim_start();
         let (source, rows) = if text.starts_with(['{', '[']) {
@@ -102,7 +102,7 @@ impl ProviderReport {
         })
     }
 
-    /// Adds another part of the same report.
+    /// Adds the usage of another report file from the same provider.
     pub(super) fn merge(&mut self, other: Self) -> Result<(), ReportError> {
         if other.source != self.source {
             return Err(ReportError::MixedProviders);
@@ -140,7 +140,7 @@ impl ProviderReport {
         days.filter(move |(day, _)| **day >= first && **day < after)
     }
 
-    /// Returns the number of days of which the report has a part only.
+    /// Returns the number of days that the report covers only in part.
     pub(super) fn part_days(&self, now: Timestamp) -> usize {
         self.days.len() - self.whole_days(now).count()
     }

@@ -8,13 +8,13 @@ use policy::Timestamp;
 use super::{DAY_MS, ReportError, ReportRow, ReportSource};
 use crate::commands::spreadsheet;
 
-/// The columns of one kind of file. The first name that the file has is used.
+/// The column names of one provider's CSV format. Of alternative names, the first one in the file is used.
 struct Columns {
     source: ReportSource,
     from: &'static [&'static str],
     until: &'static [&'static str],
     model: &'static [&'static str],
-    /// Their sum is the whole input.
+    /// The columns that add up to all input tokens, each with its alternative names.
     input: &'static [&'static [&'static str]],
     cached: &'static [&'static str],
     output: &'static [&'static str],
@@ -51,7 +51,7 @@ const ANTHROPIC: Columns = Columns {
     output: &["usage_output_tokens", "output_tokens"],
 };
 
-/// One line with the names of its columns.
+/// One row of a CSV file, with the file's header.
 struct Line<'a> {
     names: &'a StringRecord,
     values: &'a StringRecord,
@@ -115,10 +115,11 @@ impl Line<'_> {
         (!value.is_empty()).then_some(value)
     }
 
-    /// Unix seconds, a time or a day.
+    /// Parses a column as Unix seconds, an RFC 3339 time or a day.
     fn time(&self, columns: &'static [&'static str]) -> Result<Timestamp, ReportError> {
         let read = |text: &str| {
-            // Other numbers are milliseconds, or the days that a spreadsheet counts from 1900.
+            // Accept only ten digits. Other numbers could be milliseconds, or a spreadsheet's days since
+            // 1900.
             let seconds = text.parse::<u64>().ok().filter(|_| text.len() == 10);
             let at = seconds.and_then(|seconds| seconds.checked_mul(1_000));
             at.map(Timestamp)
@@ -128,7 +129,7 @@ impl Line<'_> {
         at.ok_or_else(|| self.fault(columns))
     }
 
-    /// An empty or absent column is zero.
+    /// Parses a column as a number of tokens. An empty or absent column counts as zero.
     fn tokens(&self, columns: &'static [&'static str]) -> Result<u64, ReportError> {
         let Some(text) = self.value(columns) else {
             return Ok(0);
