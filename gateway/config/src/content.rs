@@ -20,12 +20,13 @@ use crate::live::LiveConfig;
 #[derive(Debug, Default)]
 pub struct ContentConfig {
     pub(crate) guardrails: HashMap<Arc<str>, Arc<Guardrail>>,
-    /// These four have only settings that differ from the defaults.
+    /// Settings that apply to all keys. Like the three maps below, it omits settings that are all
+    /// defaults.
     pub(crate) global: Option<ContentSettings>,
     pub(crate) customers: HashMap<String, ContentSettings>,
     pub(crate) teams: HashMap<String, ContentSettings>,
     pub profiles: HashMap<String, ContentSettings>,
-    /// By `ModelId`.
+    /// The parameter and header changes of each model, indexed by `ModelId`.
     pub(crate) changes: Vec<Option<Arc<RequestChanges>>>,
     /// Encrypts the content log.
     pub ring: KeyRing,
@@ -34,7 +35,8 @@ pub struct ContentConfig {
 #[derive(Debug)]
 pub struct Guardrail {
     pub name: Arc<str>,
-    /// A hash of its definition. Verdicts and cached responses are valid for one version.
+    /// A hash of the guardrail's definition. Cached verdicts and responses are valid only for one
+    /// version.
     pub version: [u8; 32],
     pub check: Vec<Direction>,
     pub action: GuardrailAction,
@@ -70,20 +72,23 @@ pub enum CheckerAddress {
     },
 }
 
-/// What is changed in the requests for one model.
+/// The changes that Tyr makes to the parameters and headers of one model's requests.
 #[derive(Debug, Default)]
 pub struct RequestChanges {
-    /// The rules of the model and its provider.
+    /// The rules for text generation: the model's own, on top of its provider's.
     pub(crate) all: ParameterRules,
-    /// Those of the model, and the provider's removals of fields that Tyr does not know.
+    /// The rules for other endpoints: the model's own, plus the provider's removals of fields that Tyr
+    /// does not know.
     pub(crate) own: ParameterRules,
     pub drops_refused: bool,
-    /// Besides those of its provider.
+    /// The model's own headers, which are sent in addition to its provider's.
     pub headers: Vec<(HeaderName, Secret)>,
 }
 
 impl RequestChanges {
-    /// A provider's rules are meant for text generation; its other endpoints would refuse them.
+    /// Returns the parameter rules for an endpoint, or `None` if it has none. A provider's rules are
+    /// meant for text generation, so most of them are left out for other endpoints, which would refuse
+    /// them.
     pub fn rules(&self, endpoint: ApiOperation) -> Option<&ParameterRules> {
         let rules = match endpoint {
             _ if endpoint.is_translated() || endpoint == ApiOperation::Completions => &self.all,
@@ -104,12 +109,12 @@ impl Guardrail {
             .any(|name| Some(&**name) == provider)
     }
 
-    /// Returns true if no request waits for its verdict.
+    /// Returns true if requests do not wait for this guardrail: it is external and only logs.
     pub fn runs_in_background(&self) -> bool {
         self.action == GuardrailAction::Log && matches!(self.checker, Checker::External(_))
     }
 
-    /// Returns the provider whose credentials it uses.
+    /// Returns the provider whose credentials this guardrail uses, if it calls one.
     pub fn provider(&self) -> Option<&str> {
         match &self.checker {
             Checker::External(ExternalChecker {
@@ -132,8 +137,8 @@ impl ExternalChecker {
     }
 }
 
-/// Returns a test for the credentials that may serve a call that is not routed, such as a guardrail's
-/// check with `model`. Credentials that are confined to other models pass only if all are.
+/// Returns a filter for the credentials that may serve a call outside routing, such as a guardrail's
+/// check with `model`. If no credential allows that model, the filter accepts all of them.
 pub fn side_call_filter(provider: &Provider, model: &str) -> impl Fn(&CredentialRef) -> bool {
     let allows_model = move |credential: &CredentialRef| credential.models.allows(model);
     let are_all_confined = !provider.credentials.iter().any(allows_model);
@@ -145,19 +150,13 @@ impl ContentConfig {
         self.guardrails.get(name)
     }
 
-    fn checker_address(&self, guardrail: &str) -> Option<&CheckerAddress> {
-        match &self.guardrail(guardrail)?.checker {
-            Checker::External(external) => Some(&external.address),
-            Checker::Builtin(_) => None,
-        }
-    }
-
     /// Returns the provider whose credentials a guardrail uses.
     pub fn guardrail_provider(&self, guardrail: &str) -> Option<&str> {
         self.guardrail(guardrail)?.provider()
     }
 
-    /// Returns the model that an external guardrail asks.
+    /// Returns the model that an external guardrail calls, or `None` for a built-in or unknown
+    /// guardrail.
     pub fn guardrail_model(&self, guardrail: &str) -> Option<&str> {
         match &self.guardrail(guardrail)?.checker {
             Checker::External(external) => Some(external.model()),
@@ -166,13 +165,11 @@ impl ContentConfig {
     }
 
     pub fn has_api_key(&self, guardrail: &str) -> bool {
-        matches!(
-            self.checker_address(guardrail),
-            Some(CheckerAddress::Url {
-                api_key: Some(_),
-                ..
-            })
-        )
+        let Some(Checker::External(external)) = self.guardrail(guardrail).map(|it| &it.checker)
+        else {
+            return false;
+        };
+        matches!(&external.address, CheckerAddress::Url { api_key, .. } if api_key.is_some())
     }
 
     pub fn changes(&self, model: ModelId) -> Option<&Arc<RequestChanges>> {
@@ -185,24 +182,18 @@ impl LiveConfig {
     pub fn uses_guardrail(&self, name: &str) -> bool {
         let names_it =
             |settings: &ContentSettings| settings.guardrails.iter().any(|it| **it == *name);
-        let ContentConfig {
-            global,
-            customers,
-            teams,
-            profiles,
-            ..
-        } = &*self.content;
-        let owners = [customers, teams, profiles]
+        let content = &*self.content;
+        let owners = [&content.customers, &content.teams, &content.profiles]
             .into_iter()
             .flat_map(HashMap::values);
-        global.iter().chain(owners).any(names_it)
+        content.global.iter().chain(owners).any(names_it)
             || self
                 .policy
                 .keys()
                 .any(|key| key.options.iter().any(|it| names_it(&it.content)))
     }
 
-    /// The global settings, and those of a key's customer and team.
+    /// Returns the content settings above a key: the global ones, its customer's and its team's.
     pub fn content_settings_of_owners(
         &self,
         key: &VirtualKey,
@@ -218,21 +209,20 @@ impl LiveConfig {
         levels.into_iter().flatten()
     }
 
-    /// Returns what applies to a key; `None` if nothing does. A key can add to the guardrails and the
-    /// logging of its owners, but cannot turn them off.
+    /// Returns the combined content settings of a key, or `None` if all are defaults. A key can add to
+    /// the guardrails and logging of its team and customer, but cannot turn them off.
     pub fn content_settings(&self, key: &VirtualKey) -> Option<ContentSettings> {
-        let ContentConfig {
-            global,
-            customers,
-            teams,
-            profiles,
-            ..
-        } = &*self.content;
-        if key.options.is_none() && global.is_none() && customers.is_empty() && teams.is_empty() {
+        let content = &*self.content;
+        if key.options.is_none()
+            && content.global.is_none()
+            && content.customers.is_empty()
+            && content.teams.is_empty()
+        {
             return None;
         }
         let own = [
-            key.access_profile().and_then(|name| profiles.get(name)),
+            key.access_profile()
+                .and_then(|name| content.profiles.get(name)),
             key.options.as_ref().map(|it| &it.content),
         ];
         let mut all = ContentSettings::default();

@@ -7,12 +7,12 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use serde::de::value::{SeqDeserializer, StrDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
+use serde::de::value::{MapDeserializer, SeqDeserializer, StrDeserializer};
+use serde::de::{Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::file::text::MONEY;
-use crate::tree::{ConfigField, ConfigNode, Value, number};
+use crate::tree::{ConfigNode, Value, number};
 
 /// Why a value could not be typed.
 #[derive(Debug, thiserror::Error)]
@@ -82,10 +82,12 @@ impl<'de> Deserializer<'de> for &'de ConfigNode {
             },
             Value::Text(text) => visitor.visit_borrowed_str(text),
             Value::List(items) => visitor.visit_seq(SeqDeserializer::new(items.iter())),
-            Value::Map(entries) => visitor.visit_map(NodeMapAccess {
-                entries: entries.iter(),
-                value: None,
-            }),
+            Value::Map(entries) => {
+                let fields = entries
+                    .iter()
+                    .map(|entry| (entry.key.as_str(), &entry.node));
+                visitor.visit_map(MapDeserializer::new(fields))
+            }
         };
         result.map_err(|error| error.at(self))
     }
@@ -151,37 +153,5 @@ impl<'de> IntoDeserializer<'de, TypeError> for &'de ConfigNode {
 
     fn into_deserializer(self) -> Self {
         self
-    }
-}
-
-struct NodeMapAccess<'de> {
-    entries: std::slice::Iter<'de, ConfigField>,
-    value: Option<&'de ConfigNode>,
-}
-
-impl<'de> MapAccess<'de> for NodeMapAccess<'de> {
-    type Error = TypeError;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(
-        &mut self,
-        seed: K,
-    ) -> Result<Option<K::Value>, TypeError> {
-        let Some(entry) = self.entries.next() else {
-            return Ok(None);
-        };
-        self.value = Some(&entry.node);
-        let key: StrDeserializer<'_, TypeError> = entry.key.as_str().into_deserializer();
-        seed.deserialize(key)
-            .map(Some)
-            .map_err(|error| error.at(&entry.node))
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TypeError> {
-        match self.value.take() {
-            Some(node) => seed.deserialize(node),
-            None => Err(<TypeError as serde::de::Error>::custom(
-                "a value was requested before its field name",
-            )),
-        }
     }
 }

@@ -11,31 +11,31 @@ use crate::index::EntityKind;
 use crate::load::Document;
 use crate::redaction::{redacted, redacted_base};
 
-/// Most changes in one row of the audit log.
+/// Maximum number of changed fields whose values one row of the audit log shows.
 pub const AUDITED_MAX: usize = 1_000;
 
-/// The field of an audit row that lists the changed entities whose fields it leaves out.
+/// The field of an audit row that names the entities whose changes exceed `AUDITED_MAX`.
 pub const FURTHER_CHANGES: &str = "further changes";
 
 /// A field or an entity that differs. Defaults are filled in, and secrets are masked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigChange {
-    /// Such as `teams[search].budgets[0].limit_usd`.
+    /// The changed field or entity, such as `teams[search].budgets[0].limit_usd`.
     pub path: String,
-    /// Null if it is new.
+    /// The old value; null for an addition.
     pub before: Value,
-    /// Null if it is removed.
+    /// The new value; null for a removal.
     pub after: Value,
-    /// The names in `path`, without the items of lists.
+    /// The field names in `path`, without list positions or entity names.
     #[serde(skip)]
     pub fields: Vec<String>,
 }
 
-/// A part of one document.
+/// One value of a document, in its masked and its original form.
 #[derive(Clone, Copy)]
 struct Part<'a> {
     masked: &'a Value,
-    /// As it was written. Only this shows that a secret has changed.
+    /// The value with its secrets. Masked values look the same even if a secret has changed.
     written: &'a Value,
 }
 
@@ -84,7 +84,7 @@ fn compare_sides(
     compare(path, fields, before, after, changes);
 }
 
-/// Compares two decrypted bodies of an entity. A new or removed one is shown without its defaults.
+/// Compares two decrypted bodies of an entity. A new or removed entity is shown without its defaults.
 pub fn of_entity(
     kind: EntityKind,
     name: &str,
@@ -115,7 +115,7 @@ pub fn of_entity(
     changes
 }
 
-/// Returns the values before and after, each as a JSON object by path.
+/// Returns the old and the new values for an audit row, each as a JSON object keyed by path.
 pub fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
     let (mut before, mut after) = (Map::new(), Map::new());
     for change in changes.iter().take(AUDITED_MAX) {
@@ -125,7 +125,7 @@ pub fn for_audit(changes: &[ConfigChange]) -> [Option<String>; 2] {
         after.insert(change.path.clone(), change.after.clone());
     }
     if changes.len() > AUDITED_MAX {
-        // A search for an entity must still find this row.
+        // List the remaining entities by name, so that a search for one of them still finds this row.
         let rest = changes[AUDITED_MAX..]
             .iter()
             .map(|it| it.path.find("].").map_or(&*it.path, |end| &it.path[..=end]));
@@ -198,8 +198,8 @@ fn compare(
     }
 }
 
-/// Returns each name of the old or new list with its position in both; `usize::MAX` where it is missing.
-/// Notes a change if the items that both lists have are in another order.
+/// Returns each item name with its positions in the old and the new list, or `usize::MAX` where a list
+/// lacks it. Also records a change if the items that are in both lists were reordered.
 fn pair_items<'a>(
     path: &str,
     fields: &[&str],

@@ -1,4 +1,4 @@
-//! Text files as editors save them.
+//! Decodes text files in the encodings that editors commonly save.
 
 use encoding_rs::UTF_8;
 
@@ -6,7 +6,7 @@ use encoding_rs::UTF_8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: not {encoding}: save the file as UTF-8")]
 pub struct EncodingError {
-    /// The first line with other bytes, from 1.
+    /// The first line with invalid bytes, counted from 1.
     line: usize,
     encoding: &'static str,
 }
@@ -15,7 +15,7 @@ pub struct EncodingError {
 /// wrong guess would change names and keys.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
-    // UTF-16 without a mark is valid UTF-8 that is full of zeros.
+    // UTF-16 without a byte order mark passes as UTF-8, but contains zero bytes.
     match text.find(|it| it == '\0' || is_malformed && it == char::REPLACEMENT_CHARACTER) {
         Some(at) => Err(EncodingError {
             line: 1 + text[..at].matches('\n').count(),

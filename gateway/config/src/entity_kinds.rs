@@ -4,7 +4,7 @@
 //! place in `encryption/body.rs`. The admin API, permissions, the console, storage and replication
 //! read the table. Modules that need a part of it pass a macro to `entity_kinds!`.
 
-/// Fields that the admin API adds to an entity that is read. A write ignores them.
+/// Fields that the admin API adds to an entity in its responses. They are ignored in writes.
 pub const READ_ONLY_FIELDS: [&str; 10] = [
     "source",
     "applied_from",
@@ -38,7 +38,8 @@ pub const READ_ONLY_FIELDS: [&str; 10] = [
 #[macro_export]
 macro_rules! entity_kinds {
     ($table:ident) => {
-        // Nodes of earlier releases would refuse a token whose `ceiling` names a new resource.
+        // These kinds share an existing resource in permissions. Older nodes would refuse a token whose
+        // `ceiling` names a resource that they do not know.
         $crate::entity_kinds! { $table,
             /// Limits on all requests together.
             GlobalLimits: file::GlobalLimits, Limits "global-limits" Operator {
@@ -223,7 +224,7 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "new", "tools": ["files/read_file", "files/list_*"]}"#,
             }
-            /// Checks of content. An external one receives prompts.
+            /// Checks on request and response content. An external guardrail receives prompts.
             Guardrail: file::Guardrail, Guardrails "guardrails" Admin {
                 store: "guardrail",
                 words: "guardrail",
@@ -266,7 +267,7 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "new", "role": "viewer"}"#,
             }
-            /// Roles of such tokens.
+            /// Roles of admin tokens.
             Role: file::RoleEntry, Roles "roles" Admin {
                 store: "role",
                 words: "role",
@@ -276,7 +277,7 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"name": "new", "permissions": [{"resource": "usage", "operations": ["read"]}]}"#,
             }
-            /// Amounts that replace a limit's own, named as the limit.
+            /// Temporary replacements of a limit's amount, named by the limit's id.
             LimitOverride: file::LimitOverride, LimitOverrides "limit-overrides" Operator {
                 store: "limit_override",
                 words: "limit override",
@@ -286,7 +287,7 @@ macro_rules! entity_kinds {
                 effects: [],
                 example: r#"{"limit": "virtual_key/demo/requests/1m/sliding", "amount": 5}"#,
             }
-            /// Approvals of calls to tools that need one.
+            /// Approvals of calls to MCP tools that need approval.
             McpApproval: file::McpApproval, McpApprovals "mcp-approvals" Operator {
                 store: "mcp_approval",
                 words: "MCP approval",

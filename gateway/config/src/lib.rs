@@ -50,8 +50,8 @@ pub use resolve::{
 };
 pub use schema::{schema, schema_text};
 
-/// Returns the counters for the node of the file at `path`. Only a cluster and a site need to know
-/// which of them change. `start` reports the problems of an invalid file.
+/// Returns the right type of counter table for the configuration at `path`. Only cluster nodes and edge
+/// sites need to track which counters change. An invalid file is ignored here, and reported at startup.
 pub fn counter_table(path: &std::path::Path) -> policy::CounterTable {
     match load(path).map(|document| document.file) {
         Ok(file) if file.cluster.enabled => policy::CounterTable::tracking(),

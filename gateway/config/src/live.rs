@@ -1,9 +1,7 @@
-//! The configuration that the request path reads: an immutable [`LiveConfig`],
-//! replaced as a whole.
+//! The configuration that the request path reads: an immutable [`LiveConfig`], replaced as a whole.
 //!
-//! Only `config::watch` and `config::entities` write it, one after the other. A
-//! request loads it once and keeps it until it ends, so a reload never changes a
-//! request in flight.
+//! Only `gateway_entities` replaces it, one change at a time. A request loads it once and keeps it
+//! until it ends, so a reload never changes a request in flight.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +32,7 @@ use crate::{DanglingReferences, EntityIndex, MemoryGrant, MemoryPool, MemoryUse,
 /// A clone shares all parts.
 #[derive(Clone, Debug)]
 pub struct LiveConfig {
-    /// Who may call what, within which limits, at which price.
+    /// The keys, permissions, limits, routing rules and prices that decide each request.
     pub policy: Snapshot,
     /// How to reach each provider; the index is `ProviderId.0`.
     pub upstreams: Arc<[Arc<Upstream>]>,
@@ -44,11 +42,11 @@ pub struct LiveConfig {
     pub counters: Arc<CounterTable>,
     /// Limits on what a client may send.
     pub bounds: RequestBounds,
-    /// The HTTP status of a refusal for a spent budget; `None` = that of the protocol.
+    /// The HTTP status for an exhausted budget. `None` uses the default of the client's protocol.
     pub budget_status: Option<u16>,
-    /// The part of the successful requests that the access log has.
+    /// The fraction of successful requests that the access log records, from 0 to 1.
     pub access_log_sample: f64,
-    /// How many teams may have their own metrics; `None` if these are disabled.
+    /// How many teams may have their own metrics, or `None` if team metrics are disabled.
     pub max_teams_in_metrics: Option<usize>,
     /// The origins of web pages that may read responses.
     pub cors: Arc<[HeaderValue]>,
@@ -66,29 +64,29 @@ pub struct LiveConfig {
     pub admin: Arc<AdminAccess>,
     /// Webhooks that receive alerts.
     pub alerts: Arc<[AlertChannel]>,
-    /// The edge sites of the cluster. Each new base has a new `Arc`.
+    /// The edge sites of the cluster. The `Arc` is replaced whenever the base is resolved again.
     pub sites: Arc<cluster::hub::Sites>,
-    /// The tokens of these sites that a rotation has replaced.
+    /// Site tokens that a rotation has replaced, each valid until its expiry.
     pub former_site_tokens: Arc<cluster::hub::FormerTokens>,
     /// The MCP servers, and selections of their tools.
     pub mcp: Arc<McpConfig>,
-    /// Guardrails, and the changes to requests.
+    /// Guardrails, and the parameter and header changes of each model.
     pub content: Arc<crate::content::ContentConfig>,
-    /// What is removed from calls of their tools.
+    /// What is redacted from the arguments and results of MCP tools.
     pub tool_redaction: Arc<ToolRedaction>,
     /// The configuration file as `GET /api/config` shows it, secrets masked.
     pub redacted: Arc<RedactedFile>,
-    /// The memory for large work; see [`LiveConfig::memory_grant`].
+    /// The pool from which memory-intensive work reserves; see [`LiveConfig::memory_grant`].
     pub memory: Arc<MemoryPool>,
-    /// Entities as they can be read and written, of the file and of the API.
+    /// The unresolved entities of the file and the store, as the admin API reads and writes them.
     pub entries: EntityIndex,
     /// Virtual keys that name entities unknown to this node, and why. In `policy`
     /// they are inactive.
     pub unresolved: RedBlackTreeMapSync<Arc<str>, Arc<str>>,
     /// References of stored entities to things that this node does not have.
     pub dangling: DanglingReferences,
-    /// Why entities other than virtual keys that another process stored are not
-    /// in use here: they do not fit this node's file. `None` if all are in use.
+    /// Why this node cannot use the base entities that another process has stored, such as a conflict
+    /// with its own file. `None` if all are in use.
     pub entity_conflict: Option<Arc<str>>,
 }
 
@@ -105,7 +103,7 @@ pub struct Destination<'a> {
 }
 
 impl LiveConfig {
-    /// Returns an empty grant, which large work must grow before it allocates.
+    /// Returns an empty memory grant. Work that needs much memory must grow it before it allocates.
     pub fn memory_grant(&self, usage: MemoryUse) -> MemoryGrant {
         self.memory.grant(usage, self.bounds.max_memory)
     }
@@ -133,7 +131,7 @@ impl LiveConfig {
             && !self.entries.bundle().is_rejected()
     }
 
-    /// Draws whether a request gets a line in the access log. A failed one always does.
+    /// Decides at random whether the access log records a request. Failed requests are always recorded.
     pub fn logs_request(&self, is_success: bool) -> bool {
         let sample = self.access_log_sample;
         !is_success || sample >= 1.0 || rand::random::<f64>() < sample
@@ -157,7 +155,7 @@ impl LiveConfig {
         arguments: Option<&Map<String, Value>>,
         now: Timestamp,
     ) -> bool {
-        // The approvals of a removed key are deleted when the store gets its removal.
+        // The key was removed or replaced, but the store has not deleted its approvals yet.
         if !self.entries.unsaved_key_events(key).is_empty() {
             return false;
         }
@@ -169,16 +167,16 @@ impl LiveConfig {
             .any(|approval| approval.covers(key, tool, arguments, now))
     }
 
-    /// The models of a provider that have an entry. All others follow these, so a
-    /// request does not look at thousands.
+    /// Returns the models of a provider that have an entry in `models`. They come first in the
+    /// snapshot, so the search stops before the thousands of models from the price list.
     pub fn entries_of(&self, provider: ProviderId) -> impl Iterator<Item = &Model> + Clone {
         let models = self.policy.models().iter();
         let entries = models.take_while(|model| !model.is_implicit);
         entries.filter(move |model| model.provider == provider)
     }
 
-    /// What a model costs that a provider knows by this name: by the
-    /// configuration, else by the price list.
+    /// Returns the price of the model with this upstream name: from the configuration, else from the
+    /// price list.
     pub fn price_of(&self, provider: ProviderId, upstream_name: &str) -> Option<Cow<'_, Price>> {
         let models = self
             .entries_of(provider)
@@ -202,7 +200,7 @@ impl LiveConfig {
         })
     }
 
-    /// The prices of the provider's models in `policy` include it already.
+    /// Returns the provider's `price_multiplier`. The model prices in `policy` already include it.
     pub fn price_multiplier(&self, provider: ProviderId) -> Option<PriceMultiplier> {
         *self.pricing.multipliers.get(usize::from(provider.0))?
     }
@@ -235,8 +233,8 @@ impl LiveConfig {
         hub_list.unwrap_or(&self.pricing.list).find(&wanted)
     }
 
-    /// The models in use whose vendor has set the day of their retirement. In use is what
-    /// has an entry, or had requests, as `had_requests` returns by provider and model.
+    /// Returns the models in use that have a retirement date. A model is in use if it has an entry, or
+    /// if `had_requests` returns true for its provider and name.
     pub fn retiring(
         &self,
         had_requests: impl Fn(&str, &str) -> bool,
@@ -257,16 +255,14 @@ impl LiveConfig {
     }
 }
 
-/// The end of a model at its vendor.
+/// A vendor's announcement that it will retire a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retirement<'a> {
-    /// The provider's name.
     pub provider: &'a str,
-    /// The model's name.
     pub model: &'a str,
     /// The first day on which requests may fail, as `2027-01-14`.
     pub day: &'a str,
-    /// What the vendor recommends instead.
+    /// The model that the vendor recommends instead.
     pub successor: Option<&'a str>,
 }
 
@@ -285,21 +281,22 @@ impl fmt::Display for Retirement<'_> {
 pub struct RequestBounds {
     /// Largest decoded body in bytes.
     pub max_body: u64,
-    /// Most bytes of request bodies that all requests may hold together.
+    /// Maximum total size of the request bodies in memory, in bytes.
     pub max_held_bodies: u64,
-    /// Most requests that run at a time.
+    /// Maximum number of concurrent requests.
     pub max_requests: u64,
-    /// Longest time for which threads may be late before new requests are refused.
+    /// How long new requests may wait for a thread before that thread sheds load.
     pub max_thread_delay: std::time::Duration,
-    /// Most memory of the process before new requests are refused, in bytes.
+    /// New requests are refused while the process uses more memory than this, in bytes.
     pub max_memory: u64,
     /// Slowest accepted upload in bytes per second, checked after ten seconds.
     pub body_min_rate: u64,
     /// Deepest nesting of a JSON body.
     pub max_json_depth: usize,
-    /// Most values of a JSON body that is parsed as a whole. Each takes hundreds of bytes then.
+    /// Maximum number of values in a JSON body that is parsed into a tree, where each takes hundreds of
+    /// bytes.
     pub max_json_values: usize,
-    /// How long a client may refuse to read before it is cut.
+    /// A client that reads nothing for this long is disconnected.
     pub write_stall: std::time::Duration,
     /// Silence on a stream after which a keep-alive comment is sent.
     pub keep_alive: std::time::Duration,
@@ -308,62 +305,60 @@ pub struct RequestBounds {
 /// A webhook that receives alerts.
 #[derive(Clone, Debug)]
 pub struct AlertChannel {
-    /// Its name in logs.
+    /// The webhook's name in logs.
     pub name: Arc<str>,
-    /// Where messages are sent.
+    /// The URL to which alerts are posted.
     pub url: Uri,
-    /// Signs them.
+    /// The key that signs messages. Without it, they are unsigned.
     pub secret: Option<Secret>,
     pub format: crate::file::AlertFormat,
-    /// If set, it receives only the alerts of these teams.
+    /// If set, the webhook receives only the alerts about these teams.
     pub teams: Option<Vec<String>>,
-    /// The alerts that it receives.
+    /// The kinds of alerts that the webhook receives.
     pub on: BTreeSet<AlertKind>,
-    /// True if it may have a private address.
+    /// True if the URL may resolve to a loopback or private address.
     pub allow_private: bool,
 }
 
 /// Access to the admin API. Default: none.
 #[derive(Clone, Default)]
 pub struct AdminAccess {
-    /// Those of the file and of the API.
+    /// The admin tokens from both the file and the store.
     pub tokens: Vec<AdminToken>,
-    /// Where people have accounts.
+    /// The OpenID Connect issuers with which people sign in.
     pub issuers: Vec<Arc<Issuer>>,
     /// The URL of the admin port for browsers, if it differs from the address.
     pub public_url: Option<String>,
-    /// Signs sessions, on all nodes; `None` without `encryption.keys`.
+    /// The key with which all nodes sign session cookies. `None` without `encryption.keys`.
     pub session_key: Option<DerivedKey>,
 }
 
 impl AdminAccess {
-    /// The token with this name.
     pub fn token(&self, name: &str) -> Option<&AdminToken> {
         self.tokens.iter().find(|token| *token.name == *name)
     }
 
-    /// The issuer with this name.
     pub fn issuer(&self, name: &str) -> Option<&Arc<Issuer>> {
         self.issuers.iter().find(|issuer| *issuer.name == *name)
     }
 }
 
-/// A bearer of permissions on the admin port.
+/// A bearer token of the admin API, with its resolved permissions.
 #[derive(Clone, Debug)]
 pub struct AdminToken {
     /// The name in the audit log.
     pub name: Arc<str>,
-    /// The name of its role.
+    /// The name of the token's role.
     pub role: Arc<str>,
     /// What the bearer may do: what the role allows, within the token's ceiling.
     pub rights: Permissions,
-    /// What the bearer may do instead, if the role is limited to teams or customers.
+    /// The permissions of a role that is limited to teams or customers. `rights` is then empty.
     pub scoped: Option<ScopedPermissions>,
     /// SHA-256 of the token; the token itself is not kept.
     pub hash: KeyHash,
-    /// Its owner in the file. That of a token of the API is in a record.
+    /// The `owner` from the file. For a stored token, the owner is in its record of holders.
     pub owner: Option<String>,
-    /// Refused from this instant on.
+    /// The token is refused from this time on. `None` if it never expires.
     pub expires_at: Option<Timestamp>,
 }
 

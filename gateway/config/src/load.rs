@@ -29,21 +29,20 @@ pub struct Document {
     /// The typed content.
     pub file: ConfigFile,
     pub tree: ConfigNode,
-    /// Unknown fields. They are removed from `file` and `tree`, so that the
-    /// rest can be validated in the same run. A document that has any is
-    /// refused.
+    /// The problems about unknown fields. Those fields are removed from `file` and `tree`, so that the
+    /// rest can be validated in the same run. A document with any unknown field is refused.
     pub(crate) pending: Vec<Problem>,
-    /// Files in its directory that may be meant as configuration, but are not read.
+    /// Files in the configuration directory that look like configuration, but are not read.
     pub ignored: Vec<PathBuf>,
 }
 
 impl Document {
-    /// A problem with the field at `path`.
+    /// Returns a problem with the file and line of the field at `path`.
     pub fn problem(&self, path: &FieldPath, finding: impl Into<Finding>) -> Problem {
         self.tree.problem(path, finding)
     }
 
-    /// The files that references of the document point to, as they are opened.
+    /// Returns the paths of all files that the document's `file.` references point to.
     pub fn referenced(&self, environment: &Environment) -> BTreeSet<PathBuf> {
         let mut found = BTreeSet::new();
         self.tree.for_each_text(&mut |_, text| {
@@ -54,7 +53,8 @@ impl Document {
         found
     }
 
-    /// The items of the list at `section`. A mapping of lists is one item, unless all are empty.
+    /// Returns the entities in a section. A section that is a single entity, such as
+    /// `governance.global`, counts as one item if any of its lists has an item.
     pub fn items(&self, section: &[&str]) -> &[ConfigNode] {
         let list =
             (section.iter()).try_fold(&self.tree, |node, name| Some(&node.entry(name)?.node));
@@ -83,8 +83,8 @@ impl Document {
         self.tree.has(path)
     }
 
-    /// `file:line` of the field at `path`, or the entity of the API that has
-    /// it.
+    /// Returns the location of the field at `path`: `file:line`, or `api: kind/name` for a stored
+    /// entity.
     pub(crate) fn place(&self, path: &FieldPath) -> String {
         match self.tree.place(path) {
             (entity, 0) => entity.display().to_string(),
@@ -98,7 +98,7 @@ impl Document {
     }
 }
 
-/// The tree holds secrets as they were written and is left out.
+/// Omits the tree, which holds secrets in plain text.
 impl fmt::Debug for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Document")
@@ -113,7 +113,7 @@ pub fn load(path: &Path) -> Result<Document, Vec<Problem>> {
     load_within(path, &mut MemoryGrant::default())
 }
 
-/// Like [`load`], on a node that serves requests. See [`parse_within`].
+/// Like [`load`], but reserves the memory for it from `memory`, for a node that serves requests.
 pub fn load_within(path: &Path, memory: &mut MemoryGrant) -> Result<Document, Vec<Problem>> {
     let files = sources(path).map_err(|error| vec![unreadable(path, &error)])?;
     if files.is_empty() {
@@ -173,7 +173,7 @@ pub fn read_sources(path: &Path) -> Result<Vec<(PathBuf, String)>, Vec<Problem>>
     texts.map_err(|error| vec![unreadable(path, &error)])
 }
 
-/// Accepts the section `roles` in place of `admin.roles`.
+/// Moves a top-level `roles` section to `admin.roles`, unless that is also defined.
 fn move_roles(tree: &mut ConfigNode) {
     let Some(roles) = tree.entry("roles").cloned() else {
         return;
@@ -246,8 +246,8 @@ pub fn parse_within(
     }
 }
 
-/// The file itself, or the directory's `*.yaml` sorted by name. Includes symbolic
-/// links, because mounted config maps consist of them.
+/// Returns `path` if it is a file, or else the directory's `*.yaml` files sorted by name. Symbolic
+/// links are followed, because mounted config maps consist of them.
 pub fn sources(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !fs::metadata(path)?.is_dir() {
         return Ok(vec![path.to_path_buf()]);
@@ -271,10 +271,11 @@ fn is_hidden(file: &Path) -> bool {
         .is_some_and(|name| name.to_string_lossy().starts_with('.'))
 }
 
-/// The files of `directory` that are not among `sources`, and the YAML files below it.
+/// Returns the files that an operator may expect Tyr to read, but that it ignores: other files in
+/// `directory`, and YAML files in its subdirectories.
 fn ignored(directory: &Path, sources: &[PathBuf]) -> Vec<PathBuf> {
     const NO_CONFIGURATION: &[&str] = &["crt", "db", "db-shm", "db-wal", "key", "log", "md", "pem"];
-    /// Also ends a loop of symbolic links.
+    /// Bounds the search, so that a loop of symbolic links cannot make it endless.
     const DIRECTORIES_MAX: usize = 1_000;
     let visible = |directory: &Path| {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -384,7 +385,7 @@ fn may_be_split(section: &str) -> bool {
     kinds.any(|kind| kind.section() == Some(&[section]))
 }
 
-/// Adds one section of a further file.
+/// Adds a top-level section of another file to the merged document.
 fn join(merged: &mut ConfigNode, entry: ConfigField) -> Result<(), Problem> {
     let Value::Map(sections) = &mut merged.value else {
         let path = FieldPath::root();
@@ -399,7 +400,7 @@ fn join(merged: &mut ConfigNode, entry: ConfigField) -> Result<(), Problem> {
             items.extend(more);
             Ok(())
         }
-        // Each file may say which format it is written in.
+        // Every file may repeat `version`, if the values agree.
         (Value::Number(one), Value::Number(other)) if entry.key == "version" && *one == other => {
             Ok(())
         }

@@ -12,30 +12,31 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const MIB: u64 = 1 << 20;
 
-/// The memory of a node. All revisions of its configuration share one pool.
+/// Tracks a node's measured memory and its open grants. All revisions of the configuration share one
+/// pool.
 #[derive(Debug, Default)]
 pub struct MemoryPool {
     measured: AtomicU64,
     granted: AtomicU64,
 }
 
-/// What memory is needed for. This decides how much must stay free.
+/// The purpose of a grant, which decides how much memory must stay free.
 #[derive(Clone, Copy, Debug)]
 pub enum MemoryUse {
-    /// A response that Tyr holds as a whole.
+    /// A response that Tyr buffers completely.
     Response,
     /// A reload, plan, apply or export.
     Administration,
 }
 
-/// Memory that other work cannot get until this is dropped. The default has no limit.
+/// Memory that is reserved for one piece of work until this is dropped. The default grant has no limit.
 #[derive(Debug)]
 pub struct MemoryGrant {
     pool: Arc<MemoryPool>,
     /// What all grants may hold together. It is fixed when the work begins, because later measurements
     /// include what this grant has allocated.
     room: u64,
-    /// Work of this size is never refused.
+    /// A grant of up to this many bytes is never refused.
     exempt: u64,
     bytes: u64,
     was_refused: bool,
@@ -62,7 +63,7 @@ impl MemoryPool {
         self.measured.load(Relaxed)
     }
 
-    /// Returns an empty grant of a node that may use `max_memory` bytes.
+    /// Returns an empty grant for a node that may use `max_memory` bytes in total.
     pub fn grant(self: &Arc<Self>, usage: MemoryUse, max_memory: u64) -> MemoryGrant {
         let (kept_free, exempt) = match usage {
             MemoryUse::Response => (max_memory / 16, MIB),
@@ -80,12 +81,12 @@ impl MemoryPool {
 }
 
 impl MemoryGrant {
-    /// Adds to the grant. A refusal leaves it as it was.
+    /// Adds `bytes` to the grant. If they are refused, the grant keeps its size.
     pub fn grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.grow_to(self.bytes.saturating_add(bytes as u64))
     }
 
-    /// Makes the grant at least this large. A refusal leaves it as it was.
+    /// Grows the grant to at least `needed` bytes. If that is refused, the grant keeps its size.
     pub fn grow_to(&mut self, needed: u64) -> Result<(), NoMemory> {
         if needed <= self.bytes {
             return Ok(());

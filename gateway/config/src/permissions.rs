@@ -3,6 +3,9 @@
 //! A permission is a pair of a resource and an operation; [`Permissions`] is a set of them.
 //! A token never has more permissions than its creator had: the ceiling that was
 //! stored with it limits the permissions of its role at each use.
+//!
+//! For example, a caller with only `virtual-keys:*` and `admin-tokens:create` creates a token with the
+//! role `admin`. The stored ceiling limits the new token to those 6 pairs.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +15,7 @@ use std::fmt;
 
 use crate::entity_kinds;
 
-/// The built-in role that may change a resource.
+/// The lowest built-in role that may change a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LeastRole {
     Operator,
@@ -23,11 +26,11 @@ macro_rules! resources {
     ($($(#[$says:meta])* $kind:ident: $type:ty, $resource:ident $path:literal $least_role:ident {
         $($entity:tt)*
     })*) => {
-        /// What a call is about: the path's first part under `/api/`.
+        /// The object of an admin API call, usually the first path segment after `/api/`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum AdminResource {
             $($(#[$says])* $resource,)*
-            /// The configuration in use, and this API's description.
+            /// The running configuration, and the admin API's own description.
             Config,
             /// Usage records.
             Usage,
@@ -41,7 +44,7 @@ macro_rules! resources {
             Reload,
             /// Explaining the decision about a request.
             Explain,
-            /// The other nodes.
+            /// The state of the cluster and its nodes.
             Cluster,
             /// Purging the response cache.
             Cache,
@@ -50,7 +53,7 @@ macro_rules! resources {
         }
 
         impl AdminResource {
-            /// All of them.
+            /// Every resource, in the order of the enum.
             pub const ALL: [AdminResource; [$($path,)*].len() + 10] = [
                 $(AdminResource::$resource,)*
                 AdminResource::Config,
@@ -65,7 +68,7 @@ macro_rules! resources {
                 AdminResource::Content,
             ];
 
-            /// The word in paths and permissions.
+            /// Returns the resource's name in paths and permissions, such as `virtual-keys`.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(AdminResource::$resource => $path,)*
@@ -99,19 +102,20 @@ entity_kinds!(resources,);
 /// What a call does to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AdminOperation {
-    /// Read it.
+    /// Read an entity or a state.
     Read,
-    /// Create a new one.
+    /// Create an entity.
     Create,
-    /// Change one.
+    /// Change an entity.
     Update,
-    /// Delete one.
+    /// Delete an entity.
     Delete,
     /// Run an action, such as a reload.
     Run,
 }
 
-/// A set of pairs of a resource and an operation. Default: none.
+/// A set of permissions, stored as one byte per resource with one bit per operation. The default is
+/// empty.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Permissions([u8; AdminResource::ALL.len()]);
 
@@ -123,7 +127,7 @@ pub struct ScopedPermissions {
     pub customers: Vec<String>,
 }
 
-/// A text that names no right.
+/// A text that is not a valid permission.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "'{0}' is not a permission: expected resource:operation such as virtual-keys:read, \
@@ -132,7 +136,7 @@ pub struct ScopedPermissions {
 pub struct RightError(String);
 
 impl AdminOperation {
-    /// All of them.
+    /// Every operation, in the order of the enum.
     pub const ALL: [AdminOperation; 5] = [
         AdminOperation::Read,
         AdminOperation::Create,
@@ -141,7 +145,7 @@ impl AdminOperation {
         AdminOperation::Run,
     ];
 
-    /// The word in permissions.
+    /// Returns the operation's name in permissions, such as `read`.
     pub fn as_str(self) -> &'static str {
         match self {
             AdminOperation::Read => "read",
@@ -154,9 +158,9 @@ impl AdminOperation {
 }
 
 impl Permissions {
-    /// Nothing.
+    /// The empty set of permissions.
     pub const NONE: Permissions = Permissions([0; _]);
-    /// Everything: the role `admin`.
+    /// Every permission, as the role `admin` has.
     pub const ALL: Permissions = Permissions([(1 << AdminOperation::ALL.len()) - 1; _]);
 
     /// The permissions of a built-in role: `admin`, `operator` or `viewer`.
@@ -185,12 +189,14 @@ impl Permissions {
         Self::parse_all(all).unwrap_or_default()
     }
 
-    /// What the `leads` of a team may do in it. Reading the prompts of its members takes a role.
+    /// Returns the permissions that `leads` have in their team. These exclude the content log, which
+    /// needs a role.
     pub fn of_leads() -> Self {
         Self::scopable().difference(Self::one(AdminResource::Content, AdminOperation::Read))
     }
 
-    /// Every read but that of content, and `explain:run`.
+    /// Returns the permissions of `viewer`: `explain:run`, and reading everything except the content
+    /// log.
     fn viewer() -> Self {
         Self::parse_all(["*:read", "explain:run"]).unwrap_or_default()
     }
@@ -205,7 +211,7 @@ impl Permissions {
             })
     }
 
-    /// A set of one right.
+    /// Returns the set with only this permission.
     pub fn one(resource: AdminResource, operation: AdminOperation) -> Self {
         Permissions(from_fn(|at| {
             u8::from(at == resource as usize) << operation as u8
@@ -223,7 +229,8 @@ impl Permissions {
                 rights = rights.union(Self::one(one, two));
             }
         }
-        // Whoever may read the configuration must not gain all prompts with it.
+        // `*:read` excludes the content log, so that reading the configuration does not expose all
+        // prompts.
         if text == "*:read" {
             rights = rights.difference(Self::one(AdminResource::Content, AdminOperation::Read));
         }
@@ -240,7 +247,7 @@ impl Permissions {
             .try_fold(Self::NONE, |all, text| Ok(all.union(Self::parse(text)?)))
     }
 
-    /// Returns true if the set has this right.
+    /// Returns true if the set allows `operation` on `resource`.
     pub fn contains(self, resource: AdminResource, operation: AdminOperation) -> bool {
         Self::one(resource, operation).is_within(self)
     }
@@ -250,22 +257,22 @@ impl Permissions {
         self.difference(other) == Self::NONE
     }
 
-    /// Those in both.
+    /// Returns the permissions that are in both sets.
     pub fn intersection(self, other: Self) -> Self {
         Permissions(from_fn(|at| self.0[at] & other.0[at]))
     }
 
-    /// Those in either.
+    /// Returns the permissions that are in either set.
     pub fn union(self, other: Self) -> Self {
         Permissions(from_fn(|at| self.0[at] | other.0[at]))
     }
 
-    /// Permissions that `other` lacks.
+    /// Returns the permissions of this set that `other` lacks.
     pub fn difference(self, other: Self) -> Self {
         Permissions(from_fn(|at| self.0[at] & !other.0[at]))
     }
 
-    /// The shortest list that `parse_all` reads back, in the order of resources.
+    /// Formats the set for `parse_all`, with `resource:*` for a resource that has every operation.
     pub fn to_short_strings(self) -> Vec<String> {
         if self == Self::ALL {
             return vec!["*:*".to_owned()];
@@ -285,7 +292,7 @@ impl Permissions {
         AdminResource::ALL.into_iter().flat_map(of).collect()
     }
 
-    /// Each right as `parse` reads it, without `*`, in the order of resources.
+    /// Formats each permission as `resource:operation`, without wildcards.
     pub fn to_strings(self) -> Vec<String> {
         pairs()
             .filter(|(resource, operation)| self.contains(*resource, *operation))

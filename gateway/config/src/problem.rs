@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::index::EntityKind;
 
-/// One finding. Shown as `file:line: path: message`.
+/// An error or warning about a configuration. It is shown as `file:line: path: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The file, as the operator named it (or below the directory they named);
@@ -29,7 +29,7 @@ pub struct Problem {
     pub cause: Cause,
 }
 
-/// What else is involved in a problem, besides the field at its path.
+/// The type of a problem, with the other fields or entities that it involves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Cause {
     /// Only the value of the field is wrong.
@@ -159,31 +159,31 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// The way from the document's root to a field.
+/// The path from the document's root to a field, such as `teams[0].budgets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldPath(Vec<PathSegment>);
 
 /// One step of a `FieldPath`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathSegment {
-    /// Into the field of a mapping.
+    /// Selects a field of a mapping by name.
     Key(String),
-    /// Into an item of a list, from 0.
+    /// Selects an item of a list by its position, from 0.
     Index(usize),
 }
 
 impl FieldPath {
-    /// The whole document.
+    /// Returns the empty path, which stands for the whole document.
     pub fn root() -> Self {
         FieldPath::default()
     }
 
-    /// The field `name` below this one.
+    /// Returns this path extended by the field `name`.
     pub fn key(&self, name: &str) -> Self {
         self.with(PathSegment::Key(name.to_owned()))
     }
 
-    /// The item `index` of this list, from 0.
+    /// Returns this path extended by the list position `index`.
     pub fn index(&self, index: usize) -> Self {
         self.with(PathSegment::Index(index))
     }
@@ -208,7 +208,7 @@ impl FieldPath {
         FieldPath(self.0[from..].to_vec())
     }
 
-    /// As a JSON pointer (RFC 6901).
+    /// Formats the path as a JSON pointer (RFC 6901).
     pub fn pointer(&self) -> String {
         let mut pointer = String::new();
         for step in &self.0 {

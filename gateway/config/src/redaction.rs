@@ -17,7 +17,7 @@ use crate::index::EntityKind;
 pub struct RedactedFile {
     /// Everything except the virtual keys.
     pub base: Value,
-    /// A key takes a tenth of the memory as text that it takes as a `Value`.
+    /// The virtual keys as JSON text, which takes a tenth of the memory of a `Value`.
     keys: Vec<Box<RawValue>>,
 }
 
@@ -27,7 +27,8 @@ impl RedactedFile {
         Self::new(redacted_base(&document.file.without_keys()), keys)
     }
 
-    /// Joins parts that are masked already. `base` has an empty list of `virtual_keys`.
+    /// Joins a base and virtual keys that are already masked. `base` must have an empty `virtual_keys`
+    /// list.
     pub fn new(base: Value, keys: impl IntoIterator<Item = Value>) -> Self {
         let keys = keys
             .into_iter()
@@ -118,7 +119,8 @@ fn mask_query(text: &mut String) {
     }
 }
 
-/// Keeps only the name of an option. A short option may have its value attached, as in `-psecret`.
+/// Masks a command-line argument, and keeps only the name of an option. A long argument with one dash
+/// is masked whole, because it may have a value attached, as in `-psecret`.
 fn mask_argument(argument: &mut String) {
     let is_option = |text: &str| match text.strip_prefix("--") {
         Some(name) => name

@@ -25,7 +25,7 @@ pub fn is_reference(text: &str) -> bool {
 /// Where references are read from.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// `None`: those of this process.
+    /// The environment variables. `None` reads the variables of this process.
     variables: Option<BTreeMap<String, String>>,
     /// Base of relative paths; empty for the working directory.
     folder: PathBuf,
@@ -43,7 +43,7 @@ impl Environment {
         }
     }
 
-    /// These variables, and files relative to `folder`.
+    /// Returns an environment with these variables, in which file paths are relative to `folder`.
     pub fn of(variables: BTreeMap<String, String>, folder: PathBuf) -> Self {
         Environment {
             variables: Some(variables),
@@ -52,7 +52,7 @@ impl Environment {
         }
     }
 
-    /// The same environment with these values in place of the files on disk.
+    /// Returns a copy that takes these values instead of reading the files on disk.
     pub fn with_files(&self, pinned: FileValues) -> Self {
         Environment {
             pinned,
@@ -72,7 +72,7 @@ impl Environment {
         }
     }
 
-    /// The variables with names that `is_wanted` accepts, for libraries that look for them.
+    /// Returns the variables whose names `is_wanted` accepts, for code that does its own lookups.
     pub(crate) fn variables(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
         let all = match &self.variables {
             Some(variables) => variables.clone(),
@@ -87,8 +87,8 @@ impl Environment {
             .collect()
     }
 
-    /// Returns the name and value of a proxy variable, such as `HTTPS_PROXY`. As in curl, its name in
-    /// lower case comes first.
+    /// Returns the name and value of a proxy variable, such as `HTTPS_PROXY`. As in curl, the
+    /// lower-case name takes precedence.
     pub fn proxy_variable(&self, name: &str) -> Option<(String, String)> {
         let mut names = [name.to_lowercase(), name.to_owned()].into_iter();
         names.find_map(|name| self.variable(&name).ok().map(|value| (name, value)))
@@ -114,7 +114,8 @@ impl Environment {
         }
     }
 
-    /// The path that is opened for `path`.
+    /// Returns the location of a referenced file, taking a relative path from this environment's
+    /// directory.
     pub(crate) fn locate(&self, path: &str) -> PathBuf {
         self.folder.join(path)
     }
@@ -128,7 +129,7 @@ impl Environment {
     }
 }
 
-/// Reads these files. Leaves out those that are missing, empty or not text.
+/// Reads the files at `paths`, and skips any that is missing, empty or not text.
 pub fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValues {
     let read = |path: &PathBuf| Some((path.clone(), Secret::new(file_value(path).ok()?)));
     paths.into_iter().filter_map(read).collect()
@@ -137,7 +138,7 @@ pub fn file_values<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> FileValu
 fn file_value(path: &Path) -> Result<String, String> {
     let content = bytes(path).map_err(|error| format!("cannot be read: {error}"))?;
     let text = crate::encoding::decode(&content).map_err(|_| "is not UTF-8")?;
-    // Editors and `echo` end files with white space that is no part of a secret.
+    // Editors and `echo` add a trailing newline, which is not part of the secret.
     match text.trim_ascii_end() {
         "" => Err("is empty".to_owned()),
         text => Ok(text.to_owned()),
@@ -162,13 +163,13 @@ pub fn host_name() -> Option<String> {
 /// How references are handled.
 #[derive(Clone, Copy, Debug)]
 pub enum References<'a> {
-    /// Read them from this environment. A missing one is a problem at its line.
+    /// Read references from this environment. A missing variable or file is reported as a problem.
     Resolve(&'a Environment),
-    /// Check only their syntax.
+    /// Check only the syntax of references, without reading them.
     Skip,
 }
 
-/// A text after its reference was handled.
+/// The result of resolving a text that may be a reference.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ResolvedText {
     /// The literal text, or the value that the reference points to.
@@ -217,7 +218,7 @@ fn foreign(text: &str) -> Option<&str> {
     let braced = text
         .strip_prefix("${")
         .and_then(|text| text.strip_suffix('}'));
-    // With a default, as in `${NAME:-value}`, the name ends before it.
+    // In `${NAME:-value}`, the name ends where the default begins.
     let braced = braced.map(|text| text.split([':', '-', '?']).next().unwrap_or(text));
     let name = braced.or_else(|| text.strip_prefix("os.environ/"))?;
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -225,7 +226,7 @@ fn foreign(text: &str) -> Option<&str> {
 }
 
 impl References<'_> {
-    /// Resolves `text`.
+    /// Returns a literal text unchanged, or the value that a reference points to.
     pub fn read(&self, text: &str) -> Result<ResolvedText, String> {
         Ok(match (text_source(text)?, self) {
             (TextSource::Literal(text), _) => ResolvedText::Text(text.to_owned()),

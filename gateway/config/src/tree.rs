@@ -16,7 +16,7 @@ use crate::problem::{FieldPath, Finding, PathSegment, Problem};
 #[derive(Clone, Debug)]
 pub struct ConfigNode {
     pub file: Arc<Path>,
-    /// From 1; 0 in an entity of the API, which `file` names.
+    /// The line, counted from 1. It is 0 for a stored entity, which `file` then names.
     pub line: u32,
     pub value: Value,
 }
@@ -26,7 +26,7 @@ pub struct ConfigNode {
 pub enum Value {
     Null,
     Bool(bool),
-    /// As written.
+    /// A number as its original text, so that no digit is lost.
     Number(String),
     Text(String),
     List(Vec<ConfigNode>),
@@ -43,7 +43,7 @@ pub struct ConfigField {
 }
 
 impl ConfigNode {
-    /// A text or a number, as written.
+    /// Returns the original text of a string or number, or `None` for other values.
     pub fn text(&self) -> Option<String> {
         match &self.value {
             Value::Text(text) | Value::Number(text) => Some(text.clone()),
@@ -75,7 +75,7 @@ impl ConfigNode {
         }
     }
 
-    /// File and line of the field at `path`: of its name, where it has one.
+    /// Returns the file and line of the field at `path`, or of its nearest ancestor that exists.
     pub(crate) fn place(&self, path: &FieldPath) -> (Arc<Path>, u32) {
         let mut node = self;
         let mut line = node.line;
@@ -101,19 +101,16 @@ impl ConfigNode {
         let Some((last, above)) = path.segments().split_last() else {
             return;
         };
-        let parent = above.iter().try_fold(self, |node, step| match step {
-            PathSegment::Key(name) => match &mut node.value {
-                Value::Map(entries) => {
+        let parent = above
+            .iter()
+            .try_fold(self, |node, step| match (step, &mut node.value) {
+                (PathSegment::Key(name), Value::Map(entries)) => {
                     let entry = entries.iter_mut().find(|entry| entry.key == *name);
                     entry.map(|entry| &mut entry.node)
                 }
+                (PathSegment::Index(index), Value::List(items)) => items.get_mut(*index),
                 _ => None,
-            },
-            PathSegment::Index(index) => match &mut node.value {
-                Value::List(items) => items.get_mut(*index),
-                _ => None,
-            },
-        });
+            });
         match (parent.map(|node| &mut node.value), last) {
             (Some(Value::Map(entries)), PathSegment::Key(name)) => {
                 entries.retain(|entry| entry.key != *name)
@@ -186,8 +183,8 @@ impl ConfigNode {
         }
     }
 
-    /// `path` with its list position counted within the file that holds the
-    /// item: in a directory, top-level lists are joined from several files.
+    /// Returns `path` with its list position counted within the item's own file. In a configuration
+    /// directory, top-level lists are joined from several files.
     fn within_file(&self, path: &FieldPath) -> FieldPath {
         let [
             PathSegment::Key(section),
@@ -214,8 +211,8 @@ impl ConfigNode {
         })
     }
 
-    /// The value as JSON, for validation by the schema. Only here do numbers
-    /// beyond 64 bits lose digits.
+    /// Converts the value to JSON, for validation by the schema. Numbers beyond 64 bits lose digits
+    /// here.
     pub fn to_json(&self) -> serde_json::Value {
         use serde_json::Value as Json;
         match &self.value {

@@ -19,10 +19,10 @@ const KEYS: &str = "virtual_keys";
 /// The result of validating a document by the schema.
 #[derive(Default)]
 pub(crate) struct SchemaReport {
-    /// In order of file and line; empty when the document fits.
+    /// The problems, sorted by file and line. Empty if the document is valid.
     pub problems: Vec<Problem>,
-    /// The unknown fields, if there are no other problems. Without them, the
-    /// rest can be validated in the same run.
+    /// The paths of the unknown fields, or `None` if there are other problems too. The caller removes
+    /// these fields and goes on, so that one run reports as much as possible.
     pub unknown: Option<Vec<FieldPath>>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn validate(root: &ConfigNode) -> SchemaReport {
         findings.check(&root.to_json());
         return findings.finish();
     };
-    // One key at a time, because as JSON all of them would take twice the memory of the tree.
+    // Validate one key at a time, because all keys as JSON would take twice the memory of the tree.
     findings.check(&root.without(KEYS).to_json());
     for (index, key) in keys.iter().enumerate() {
         findings.first_key = index;
@@ -55,7 +55,8 @@ struct Findings<'a> {
     problems: Vec<Problem>,
     unknown: Vec<FieldPath>,
     others: bool,
-    /// The position in the document of the first virtual key of the JSON that is being checked.
+    /// The document position of the virtual key that is being checked. Each is checked alone, at
+    /// position 0.
     first_key: usize,
 }
 
@@ -108,7 +109,7 @@ impl<'a> Findings<'a> {
                 let name = property.as_str().unwrap_or_default();
                 self.report(&path, Finding::missing_field(name));
             }
-            // A wrong type is a finding of its own.
+            // Skip a constant of the wrong type, because the type error is reported separately.
             ValidationErrorKind::Constant { expected_value }
                 if std::mem::discriminant(&**expected_value)
                     != std::mem::discriminant(&**error.instance()) => {}
@@ -165,7 +166,8 @@ impl<'a> Findings<'a> {
     }
 }
 
-/// The branch that was meant: the one whose own type fits.
+/// Returns the errors of the `anyOf` or `oneOf` branch that the author probably meant: the first whose
+/// type fits.
 fn closest<'a>(
     context: &'a [Vec<ValidationError<'static>>],
     pointer: &str,
@@ -195,7 +197,7 @@ fn alternatives(context: &[Vec<ValidationError<'static>>], found: &Json) -> Stri
             ValidationErrorKind::Type { kind } => types(kind),
             _ => continue,
         };
-        // A fixed word says more than its type.
+        // Omit "text", because the allowed words are listed and say more.
         if words != "text" && !expected.contains(&words) {
             expected.push(words);
         }
@@ -267,8 +269,8 @@ fn value_problem(kind: &ValidationErrorKind, error: &ValidationError<'_>) -> Str
     }
 }
 
-/// Shows a word, a number or a length in a message. Never called with a secret,
-/// as secrets have no pattern, no list of words and no range.
+/// Formats the invalid value for a message. It never gets a secret, because secrets have no pattern,
+/// allowed words or range.
 fn found_value(found: &Json) -> String {
     match found {
         Json::String(text) => format!("`{}`", text.escape_debug()),
@@ -317,7 +319,7 @@ fn type_name(kind: JsonType) -> &'static str {
     }
 }
 
-/// The known name that `name` was most likely meant to be.
+/// Returns the known name that is closest to `name`, if it is close enough to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: &'a [String]) -> Option<&'a String> {
     let allowed = (name.chars().count() / 3).clamp(1, 3);
     known
@@ -328,7 +330,7 @@ pub(crate) fn nearest<'a>(name: &str, known: &'a [String]) -> Option<&'a String>
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits that turn one name into the other; a swap of neighbours is one.
+/// Returns the edit distance between two names. Swapping two adjacent characters counts as one edit.
 fn distance(a: &str, b: &str) -> usize {
     strsim::osa_distance(&a[..a.floor_char_boundary(64)], b)
 }

@@ -1,7 +1,11 @@
-//! The secrets in the body of an entity.
+//! Encrypts, decrypts and masks the secrets in the JSON body of an entity.
 //!
-//! The tables below are the only definition of where secrets are. Encryption,
-//! decryption, masking and key rotation all use them, so none can miss a field.
+//! The tables below are the only definition of where secrets are. Encryption, decryption, masking and
+//! key rotation all use them, so none can miss a field.
+//!
+//! For example, the path `keys`, items, `value` finds `/keys/0/value` in a provider whose first key is
+//! named `main`. Its ciphertext is bound to the provider's name and to the field `keys/main/value`. It
+//! therefore still decrypts after the list is reordered, but not after it is copied to another key.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,7 +30,8 @@ enum SecretPathStep {
 
 use SecretPathStep::{Field, Fields, Items};
 
-/// Secrets that Tyr needs in plain text, by kind. They are encrypted.
+/// The paths of the secrets that Tyr must be able to read back, by entity kind. They are stored
+/// encrypted.
 const SEALED: &[(&str, &[SecretPathStep])] = &[
     ("provider", &[Field("keys"), Items, Field("value")]),
     ("provider", &[Field("auth"), Field("access_key_id")]),
@@ -51,8 +56,8 @@ const SEALED: &[(&str, &[SecretPathStep])] = &[
     ("apply_undo", &[Field("secret_steps")]),
 ];
 
-/// Further fields that are never shown, by kind. They include values that are stored only as
-/// a hash, and the hashes, because a stolen key can be looked up by its hash.
+/// The paths of fields that are masked but not encrypted, by entity kind: values that are stored only
+/// as a hash, and those hashes, because a stolen key can be looked up by its hash.
 const MASKED: &[(&str, &[SecretPathStep])] = &[
     ("virtual_key", &[Field("value")]),
     ("virtual_key", &[Field("sha256")]),
@@ -92,20 +97,16 @@ impl fmt::Display for SecretLocation {
 /// discarded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The body must not be stored.
+    /// A secret could not be encrypted, so the body must not be stored.
     #[error("{location}: {source}")]
     Seal {
-        /// The secret.
         location: Box<SecretLocation>,
-        /// The reason.
         source: SealError,
     },
-    /// The stored body cannot be used.
+    /// A secret could not be decrypted, so the stored body cannot be used.
     #[error("{location}: {source}")]
     Open {
-        /// The secret.
         location: Box<SecretLocation>,
-        /// The reason.
         source: OpenError,
     },
 }
@@ -118,13 +119,13 @@ pub struct MissingSecret {
     pub pointer: String,
 }
 
-/// A secret in a body.
+/// A secret that was found in a body, with its location.
 struct SecretValue<'a> {
     /// The path with the names of list items: `keys/main/value`.
     field: String,
     /// The path with the positions of list items: `/keys/0/value`.
     pointer: String,
-    /// A text, unless the body is malformed.
+    /// The secret's JSON value. It is a string unless the body is malformed.
     value: &'a mut Value,
 }
 
@@ -182,7 +183,7 @@ fn descend<'a>(
                 enter(item, &name, &position);
             }
         }
-        // The body is malformed, which its validation reports.
+        // The body has another shape than the path expects. Validation reports that.
         _ => {}
     }
 }
@@ -281,7 +282,7 @@ fn open_error(place: &SecretContext<'_>, pointer: &str, source: OpenError) -> Bo
     BodyError::Open { location, source }
 }
 
-/// All fields of a kind that are never shown.
+/// Returns the paths of all fields that are masked in entities of this kind.
 fn masked(kind: &str) -> impl Iterator<Item = &'static [SecretPathStep]> {
     let all = SEALED.iter().chain(MASKED);
     all.filter(move |(of, _)| *of == kind)
@@ -303,13 +304,14 @@ pub fn mask_body(kind: &str, body: &mut Value) {
     }
 }
 
-/// Returns the URL of an MCP server with `***` for its query, in which some servers take their key.
+/// Returns an MCP server's URL with its query masked, because some servers take their API key there.
+/// Returns `None` for other kinds, and for a URL without a query.
 fn masked_url(kind: &str, body: &Value) -> Option<String> {
     let (address, _) = body.get("url")?.as_str()?.split_once('?')?;
     (kind == "mcp_server").then(|| format!("{address}?{MASK}"))
 }
 
-/// Like [`mask_body`], for a copy.
+/// Returns a copy of the body with its secrets and hashes replaced by `***`.
 pub fn masked_body(kind: &str, body: &Value) -> Value {
     let mut body = body.clone();
     mask_body(kind, &mut body);
@@ -349,7 +351,7 @@ pub fn restore_masked(
     let mut stored = stored.clone();
     let mut unkept = Vec::new();
     if let Some(url) = masked_url(kind, body).filter(|url| body["url"] == *url) {
-        // Another address must not get the stored query.
+        // Restore the stored query only for the same address, so that its secret cannot be redirected.
         if masked_url(kind, &stored) == Some(url) {
             body["url"] = stored["url"].clone();
         } else {

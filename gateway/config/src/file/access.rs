@@ -12,17 +12,16 @@ use super::text::{
 use super::{everything, one, yes};
 
 /// A customer. Its limits apply to all its teams and keys together.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Customer {
-    /// Its name in logs, metrics and limits.
+    /// Customer name in logs, metrics and limits.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The providers and models that its keys may use at most; default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Restricts the customer's keys to these providers and models; default: all.
     pub providers: Option<Vec<AllowedProvider>>,
-    /// The tools of MCP servers that its keys may use at most; default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Restricts the customer's keys to these MCP tools; default: all.
     pub mcp: Option<McpAccess>,
     /// Limits on requests, tokens or concurrency.
     #[serde(default)]
@@ -30,40 +29,35 @@ pub struct Customer {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// The guardrails of its requests.
+    /// Guardrails for the customer's requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
 }
 
 /// A team. Its limits apply to all its keys together.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Team {
-    /// Its name in logs, metrics and limits.
+    /// Team name in logs, metrics and limits.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The customer it belongs to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The customer that owns the team.
     pub customer: Option<String>,
     /// The people who get a key of this team from `tyr login`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Members>,
-    /// The people who manage its keys and prompts, and see its usage and limits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The people who manage the team's keys and prompts, and see its usage and limits.
     pub leads: Option<Leads>,
-    /// Labels of its requests in usage records and reports, such as a cost centre. They replace those
-    /// of its keys. No client of any team can set a tag with one of these names.
+    /// Labels for the team's requests in usage records and reports, such as a cost centre. They
+    /// override a key's tags. No client of any team can set these tag names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// Its share of limits with `fair`, relative to other teams; default: 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The team's relative share of limits with `fair: true`; default: 1.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub weight: Option<u32>,
-    /// The providers and models that its keys may use at most; default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Restricts the team's keys to these providers and models; default: all.
     pub providers: Option<Vec<AllowedProvider>>,
-    /// The tools of MCP servers that its keys may use at most; default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Restricts the team's keys to these MCP tools; default: all.
     pub mcp: Option<McpAccess>,
     /// Limits on requests, tokens or concurrency.
     #[serde(default)]
@@ -71,25 +65,25 @@ pub struct Team {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// The guardrails of its requests.
+    /// Guardrails for the team's requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
-    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    /// If true, the team's prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_content: bool,
 }
 
-/// The members of a team. Someone who matches several teams belongs to the first by name.
+/// The members of a team. Someone who matches several teams joins the alphabetically first.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Members {
-    /// Their groups at the issuer.
+    /// The members' OpenID Connect groups.
     pub groups: Vec<String>,
-    /// One of `admin.oidc`. Required if there are several.
+    /// The issuer's name in `admin.oidc`. Required with several issuers.
     pub issuer: Option<String>,
-    /// What they may use. Its limits count per person, across all their machines. Default: all models
-    /// of the issuer's `providers`, within the limits of the team.
+    /// The members' access profile. Its limits count per person, across all their machines. Default:
+    /// all models of the issuer's `providers`, within the team's limits.
     pub access_profile: Option<String>,
 }
 
@@ -98,9 +92,9 @@ pub struct Members {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Leads {
-    /// Their groups at the issuer.
+    /// The leads' OpenID Connect groups.
     pub groups: Vec<String>,
-    /// One of `admin.oidc`. Required if there are several.
+    /// The issuer's name in `admin.oidc`. Required with several issuers.
     pub issuer: Option<String>,
 }
 
@@ -111,7 +105,7 @@ pub struct AllowedProvider {
     /// The provider's name.
     #[schemars(regex(pattern = PROVIDER_NAME))]
     pub name: String,
-    /// Its allowed models, by `name` or a pattern such as `gpt-5*`: `["*"]` is all, `[]` none.
+    /// Allowed models, by `name` or a pattern such as `gpt-5*`: `["*"]` is all, `[]` none.
     #[serde(default = "everything")]
     pub models: Vec<String>,
 }
@@ -121,7 +115,7 @@ pub struct AllowedProvider {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VirtualKey {
-    /// Its name in logs, metrics and limits.
+    /// Key name in logs, metrics and limits.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The key: 16 or more printable characters. Set either this or `sha256`. A key with `identities`
@@ -133,17 +127,17 @@ pub struct VirtualKey {
     /// Former values that stay valid until a given time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retiring: Vec<Retiring>,
-    /// The workloads whose tokens authenticate as this key. Roles of teams or customers cannot change
-    /// this list.
+    /// The workloads whose tokens authenticate as this key. Roles limited to teams or customers cannot
+    /// change this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub identities: Vec<Identity>,
-    /// The team it belongs to. Set either this or `customer`.
+    /// The key's team. Set either this or `customer`.
     pub team: Option<String>,
-    /// The customer it belongs to. Set either this or `team`.
+    /// The key's customer. Set either this or `team`.
     pub customer: Option<String>,
-    /// Labels of its requests in usage records and reports, by name. They replace those of the
-    /// same name that a client sends.
+    /// Labels for the key's requests in usage records and reports. They override the tags that a client
+    /// sends.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
     /// If false, requests with this key get 403.
@@ -156,7 +150,7 @@ pub struct VirtualKey {
     /// The providers that this key may use; none if absent or `[]`.
     #[serde(default)]
     pub providers: Vec<Grant>,
-    /// The tools of MCP servers that this key may use; none if absent.
+    /// The MCP tools that this key may use; none if absent.
     pub mcp: Option<McpAccess>,
     /// Limits on requests, tokens or concurrency.
     #[serde(default)]
@@ -164,18 +158,18 @@ pub struct VirtualKey {
     /// Limits on spending.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// The access profile whose settings it has in addition to its own.
+    /// An access profile whose settings the key inherits.
     pub access_profile: Option<String>,
-    /// The guardrails of its requests.
+    /// Guardrails for the key's requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
     /// Serves identical requests from memory; default: off.
     pub cache: Option<super::Cache>,
-    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    /// If true, the key's prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_content: bool,
-    /// The fields that roles of teams or customers cannot change. These roles also cannot change this
-    /// list, or delete a key that has one.
+    /// Fields that roles limited to teams or customers cannot change. Those roles also cannot edit this
+    /// list, or delete a key with locked fields.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedField>,
 }
@@ -187,8 +181,8 @@ pub struct VirtualKey {
 pub struct Identity {
     /// The `name` of an entry of `governance.issuers`.
     pub issuer: String,
-    /// The exact values that a token must have, by the name of the claim. A list must contain the value.
-    /// A name that begins with `/` is a JSON pointer, such as `/kubernetes.io/namespace`.
+    /// Claims that a token must have, with their exact values. A claim that is a list must contain the
+    /// value. Names that begin with `/` are JSON pointers, such as `/kubernetes.io/namespace`.
     pub claims: BTreeMap<String, String>,
 }
 
@@ -213,32 +207,32 @@ pub enum LockedField {
     LogContent,
 }
 
-/// Settings for all keys that name this profile. Each key has its own count of the limits, and so has each
-/// member of a team that names it.
+/// Settings shared by all keys that name this profile. Its limits count separately for each key, or for
+/// each team member.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessProfile {
-    /// Its name in virtual keys.
+    /// The name that `access_profile` refers to.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// The providers that its keys may use.
+    /// The providers that the profile's keys may use.
     #[serde(default)]
     pub providers: Vec<Grant>,
-    /// The tools of MCP servers that its keys may use.
+    /// The MCP tools that the profile's keys may use.
     pub mcp: Option<McpAccess>,
-    /// Limits on requests, tokens or concurrency of each key.
+    /// Limits on requests, tokens or concurrency, per key.
     #[serde(default)]
     pub rate_limits: Vec<RateLimit>,
-    /// Limits on spending of each key.
+    /// Limits on spending, per key.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// The guardrails of its requests.
+    /// Guardrails for the profile's keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guardrails: Vec<String>,
     /// Serves identical requests from memory; default: off.
     pub cache: Option<super::Cache>,
-    /// If true, its prompts and responses are stored. Needs `encryption.keys`.
+    /// If true, the keys' prompts and responses are stored. Needs `encryption.keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_content: bool,
 }
@@ -250,16 +244,16 @@ pub struct Retiring {
     /// SHA-256 of the former value, hexadecimal.
     #[schemars(regex(pattern = SHA256))]
     pub sha256: String,
-    /// End of validity, RFC 3339.
+    /// Expiry time, RFC 3339.
     pub until: TimestampText,
 }
 
 /// Where a virtual key's secret comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum KeyMaterial<'a> {
-    /// Its value, or a reference to it.
+    /// The secret itself, or an `env.` or `file.` reference to it.
     Value(&'a SecretText),
-    /// Its SHA-256, hexadecimal.
+    /// The SHA-256 of the secret, in hexadecimal.
     Sha256(&'a str),
 }
 
@@ -304,32 +298,32 @@ pub struct RateLimit {
     /// Requests per `every`.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub requests: Option<u64>,
-    /// Tokens per `every`. Without `count`: input, cache writes and output; not cache reads.
+    /// Tokens per `every`. Without `count`, all tokens except cache reads count.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub tokens: Option<u64>,
-    /// With `tokens`: which tokens count. A change starts a new counter.
+    /// With `tokens`: which tokens count. Changing this resets the counter.
     pub count: Option<TokenCount>,
-    /// Concurrent requests; without `every`.
+    /// Maximum concurrent requests. Omit `every`.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub concurrent: Option<u64>,
     /// Length of the window: a number with `s`, `m`, `h`, `d` or `w`, at most 366 days.
     pub every: Option<LimitPeriod>,
     /// The kind of window; default: `sliding`.
     pub window: Option<Window>,
-    /// Counts only requests that these models serve, whichever alias or rule chose them: names,
-    /// `provider/name` or patterns with `*`. Not for limits of models, end users or MCP servers.
+    /// Counts only requests served by these models, even through an alias or rule: names,
+    /// `provider/name` or patterns with `*`. Not allowed in limits of models, end users or MCP servers.
     /// Absent or empty: all requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<String>,
-    /// How much of the limit a request reserves while it runs.
+    /// Whether the limit is a hard cap.
     #[serde(default)]
     pub enforcement: Enforcement,
     /// With `tokens` and `strict`: what happens to a request that could exceed
     /// the limit; default: `refuse`.
     pub on_tight: Option<OnTight>,
-    /// How requests wait for room. Default: `5s` with `tokens`; otherwise they are refused at once.
+    /// Lets requests wait while the limit is full. Default: `5s` with `tokens`, otherwise no waiting.
     pub queue: Option<Queue>,
-    /// If true, teams share the limit by their `weight`, and borrow what others leave. A team's own
+    /// If true, teams share the limit by their `weight`, and can borrow unused shares. A team's own
     /// limit is shared equally among its keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fair: bool,
@@ -345,13 +339,13 @@ pub struct RateLimit {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Queue {
-    /// Maximum number of waiting requests on one node. In a full queue, the newest request of the
-    /// team and key with the most waiting gets 429. Default: 200.
+    /// Maximum waiting requests per node. When the queue is full, the team and key with the most
+    /// waiting requests lose their newest one with 429. Default: 200.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max: Option<u32>,
-    /// How long a request may wait before it gets 429. If it passes several queues, the timeout of
-    /// the first one covers all of them. In a limit, `0s` refuses at once.
+    /// How long a request may wait before it gets 429. With several queues, the first queue's timeout
+    /// covers the whole wait. In a limit, `0s` disables waiting.
     pub timeout: DurationText,
 }
 
@@ -375,9 +369,9 @@ pub enum TokenCount {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Window {
-    /// Every interval of this length stays within the limit.
+    /// No interval of length `every` exceeds the limit.
     Sliding,
-    /// Like `sliding`, with the oldest part interpolated.
+    /// Like `sliding`, but the oldest usage expires gradually.
     Smooth,
     /// Consecutive windows, aligned to the Unix epoch.
     Fixed,
@@ -388,11 +382,11 @@ pub enum Window {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Enforcement {
-    /// A request reserves its worst case less a discount. A budget can be exceeded by a tenth or by
-    /// one request, and a limit on tokens by a quarter.
+    /// Requests reserve less than their worst case. A budget can be exceeded by 10 % or one request,
+    /// and a token limit by 25 %.
     #[default]
     Eventual,
-    /// A request reserves the most it can use, so the limit is a hard cap.
+    /// Requests reserve their worst case, so the limit is never exceeded.
     Strict,
 }
 
@@ -401,10 +395,10 @@ pub enum Enforcement {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum OnTight {
-    /// It is refused.
+    /// Tyr refuses the request.
     #[default]
     Refuse,
-    /// Its maximum output is reduced to what is left.
+    /// Tyr lowers the request's maximum output to fit.
     Clamp,
 }
 
@@ -419,24 +413,24 @@ pub struct Budget {
     /// or `h` is a fixed period, aligned to the Unix epoch. `never` is for prepaid credit, which
     /// does not reset.
     pub every: LimitPeriod,
-    /// With a calendar period: the IANA time zone in which days begin, such as `Europe/Berlin`.
-    /// Periods follow daylight saving time, from a database that is built into Tyr. Default: UTC.
+    /// With a calendar period: the IANA time zone in which days begin, such as `Europe/Berlin`. Tyr's
+    /// built-in time zone database handles daylight saving time. Default: UTC.
     pub timezone: Option<String>,
     /// With `1Q` and `1Y`: the month in which the year starts; default: 1.
     #[schemars(range(min = 1, max = 12))]
     pub fiscal_start: Option<u8>,
-    /// Counts only requests that these models serve, whichever alias or rule chose them: names,
-    /// `provider/name` or patterns with `*`. Not for limits of models, end users or MCP servers.
+    /// Counts only requests served by these models, even through an alias or rule: names,
+    /// `provider/name` or patterns with `*`. Not allowed in limits of models, end users or MCP servers.
     /// Absent or empty: all requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<String>,
-    /// How much of the limit a request reserves while it runs.
+    /// Whether the budget is a hard cap.
     #[serde(default)]
     pub enforcement: Enforcement,
     /// With `strict`: what happens to a request that could exceed the budget;
     /// default: `refuse`.
     pub on_tight: Option<OnTight>,
-    /// How requests wait while only the reservations of running requests fill the budget; default: `5s`.
+    /// Lets requests wait while running requests have reserved the remaining budget; default: `5s`.
     pub queue: Option<Queue>,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]

@@ -20,8 +20,8 @@ pub struct LimitOverride {
     pub limit_usd: Option<Money>,
     /// When the override ends, RFC 3339; default: never.
     pub until: Option<TimestampText>,
-    /// Instead of `until`: the number of the limit's periods that the override
-    /// lasts, including the current one. It is stored as `until`.
+    /// Instead of `until`: how many periods of the limit the override lasts, including the current one.
+    /// Tyr converts it to `until`.
     #[schemars(range(min = 1, max = 1_000))]
     pub periods: Option<u32>,
 }

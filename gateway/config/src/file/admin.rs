@@ -11,6 +11,7 @@ use super::text::{AddressText, IDENTIFIER, NAME, SHA256, SecretText, TimestampTe
 use crate::permissions::AdminResource;
 
 /// Access to the admin API.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Admin {
@@ -19,50 +20,47 @@ pub struct Admin {
     /// Roles in addition to the built-in `admin`, `operator` and `viewer`. Also accepted at the top
     /// level of the file.
     pub roles: Vec<RoleEntry>,
-    /// OpenID Connect issuers with whose accounts people sign in.
+    /// OpenID Connect issuers for single sign-on.
     pub oidc: Vec<OidcIssuer>,
-    /// URL of the admin port for browsers, behind a load balancer. It may have a path. Default: the
+    /// The admin port's external URL, if it is behind a load balancer. It may have a path. Default: the
     /// address of the request.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub public_url: Option<AddressText>,
-    /// URL of the data port in the examples for new keys; default: the host of the request with the
+    /// The data port's URL, as shown in the examples for new keys; default: the request's host with the
     /// port of `server.listen`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway_url: Option<String>,
 }
 
-/// An OpenID Connect issuer, and what the groups of its people may do.
+/// An OpenID Connect issuer, and the access that its groups get.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OidcIssuer {
-    /// Its name on the sign-in page and in the audit log.
+    /// Issuer name on the sign-in page and in the audit log.
     #[schemars(regex(pattern = IDENTIFIER))]
     pub name: String,
-    /// Its URL, without `/.well-known/openid-configuration`.
+    /// The issuer's URL, without `/.well-known/openid-configuration`.
     pub issuer: AddressText,
-    /// Tyr's client id there. The redirect URI is `/session/callback` of the admin port.
+    /// Tyr's OAuth client id. Register the admin port's `/session/callback` as the redirect URI.
     pub client_id: String,
-    /// The secret of the client; default: a public client.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Tyr's OAuth client secret; default: a public client.
     pub client_secret: Option<SecretText>,
     /// Scopes besides `openid`, `profile` and `email`.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// The claim with a person's groups; `a.b` is `b` in the object `a`.
+    /// The claim with a person's groups. Dots select nested claims: `realm_access.roles`.
     #[serde(default = "groups")]
     pub groups_claim: String,
-    /// The role on the admin API, by group. A person has the permissions of all their groups.
+    /// Maps groups to admin API roles. A person has the permissions of all their groups.
     #[serde(default)]
     pub roles: BTreeMap<String, String>,
-    /// The team of personal virtual keys, by group. If several groups match, the first in alphabetical
-    /// order applies. A team's `members` does the same, and can also limit each person.
+    /// Maps groups to the team of personal virtual keys. The alphabetically first matching group
+    /// applies. For limits per person, use a team's `members` instead.
     #[serde(default)]
     pub teams: BTreeMap<String, String>,
-    /// The customer of personal virtual keys of people without a team, by group.
+    /// Maps groups to the customer of personal virtual keys, for people without a team.
     #[serde(default)]
     pub customers: BTreeMap<String, String>,
     /// The providers that personal virtual keys may use; default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub providers: Option<Vec<String>>,
     /// If true, the issuer may have a loopback or private address, and use `http`.
     #[serde(default)]
@@ -78,7 +76,7 @@ fn groups() -> String {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdminTokenEntry {
-    /// Its name in logs and in the audit log.
+    /// Token name in logs and the audit log.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The token's role: `admin`, `operator`, `viewer` or one of `roles`.
@@ -89,15 +87,15 @@ pub struct AdminTokenEntry {
     /// SHA-256 of the token, hexadecimal. Set either this or `value`.
     #[schemars(regex(pattern = SHA256))]
     pub sha256: Option<String>,
-    /// The token's maximum permissions, such as `virtual-keys:read`, even if its role allows more.
-    /// A token of the admin API never exceeds its creator, and keeps its ceiling if a write omits it.
-    /// Default: those of its role.
+    /// Caps the token's permissions, such as `virtual-keys:read`, whatever its role allows. Tokens
+    /// created through the admin API never exceed their creator's permissions. An update without
+    /// `ceiling` keeps the stored one. Default: the role's permissions.
     pub ceiling: Option<Vec<String>>,
-    /// The person whose lock-out ends the token, such as `corp/ann@example.com`; at most 320 bytes.
-    /// Default: its creator, and in the file none.
+    /// The person responsible, such as `corp/ann@example.com`; at most 320 bytes. Locking them out
+    /// revokes the token. Default: its creator, or none in a file.
     pub owner: Option<String>,
-    /// When the token and its sessions end. It cannot create a token that expires later. Default:
-    /// that of the token that creates it, or never.
+    /// When the token and its sessions expire. Tokens that it creates cannot expire later. Default: the
+    /// creating token's expiry, or never.
     pub expires_at: Option<TimestampText>,
 }
 
@@ -118,18 +116,17 @@ impl AdminTokenEntry {
 }
 
 /// A named set of permissions.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleEntry {
-    /// Its name. The names of the built-in roles are reserved.
+    /// The role's name. Names of built-in roles are reserved.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// Limits the role to the keys, usage and prompts of these teams; default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub teams: Option<Vec<String>>,
     /// Limits the role to these customers and all their teams; default: no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub customers: Option<Vec<String>>,
     /// What the role allows; nothing if absent or `[]`.
@@ -147,7 +144,7 @@ pub struct Permission {
     pub operations: Vec<PermissionOperation>,
 }
 
-/// A resource of the admin API; `None` stands for all.
+/// The resource of a permission. `None` stands for `*`, which is every resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PermissionResource(Option<AdminResource>);
 
@@ -197,7 +194,7 @@ impl JsonSchema for PermissionResource {
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum PermissionOperation {
-    /// All of them.
+    /// Every operation.
     #[serde(rename = "*")]
     All,
     /// Read an entity or a state.

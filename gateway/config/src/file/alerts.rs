@@ -6,27 +6,26 @@ use serde::{Deserialize, Serialize};
 use super::text::{NAME, SecretText};
 
 /// A webhook that receives alerts.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AlertWebhook {
-    /// Its name in logs.
+    /// Webhook name in logs.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Its URL, which often contains a secret.
+    /// The webhook's URL, which often contains a secret.
     pub webhook: SecretText,
-    /// The form of its messages.
+    /// The message format.
     #[serde(default)]
     pub format: AlertFormat,
-    /// Signs the messages according to the Standard Webhooks specification; 16 or more characters.
-    /// For its libraries, write `whsec_` followed by a key in base64. `webhook-signature` then has
-    /// two signatures: one with the text of the secret as the key, and one with the decoded key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Signs messages as the Standard Webhooks specification describes; 16 or more characters. For its
+    /// libraries, use `whsec_` followed by a base64 key. `webhook-signature` then has two signatures:
+    /// one keyed with the secret's text, one with the decoded key.
     pub secret: Option<SecretText>,
-    /// The alerts that it receives.
+    /// The kinds of alerts to send.
     #[serde(default = "all")]
     pub on: Vec<AlertKind>,
-    /// If set, it receives only the alerts about the budgets and keys of these teams and their members.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// If set, only alerts about the budgets and keys of these teams and their members are sent.
     pub teams: Option<Vec<String>>,
     /// If true, the URL may have a loopback or private address.
     #[serde(default)]
@@ -43,7 +42,7 @@ pub enum AlertFormat {
     Json,
     /// Only `text`, for Slack, Mattermost and Google Chat.
     Text,
-    /// An Adaptive Card, for a workflow of Microsoft Teams.
+    /// An Adaptive Card, for Microsoft Teams workflows.
     Card,
 }
 
@@ -54,13 +53,13 @@ pub enum AlertFormat {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum AlertKind {
-    /// A budget is used by 50, 80, 95, 99 or 100 %, or refuses requests.
+    /// A budget reaches 50, 80, 95, 99 or 100 %, or refuses requests.
     Budget,
-    /// A provider fails, or one of its endpoints, credentials or models.
+    /// A provider, endpoint, credential or model fails.
     Provider,
-    /// A node of the cluster does not respond or has left stranded leases, or a node cannot apply its configuration.
+    /// A node stops responding, has left stranded leases, or cannot apply its configuration.
     Node,
-    /// A certificate ends within 14 days.
+    /// A certificate expires within 14 days.
     Certificate,
     /// An edge site rejects its bundle, or nears the end of its allowance, offline time or token.
     Site,
@@ -71,7 +70,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    /// The word in the configuration and in messages.
+    /// Returns the name of this kind as the configuration and alert messages spell it.
     pub fn as_str(self) -> &'static str {
         match self {
             AlertKind::Budget => "budget",

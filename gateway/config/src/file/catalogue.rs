@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{AddressText, DurationText};
 
-/// A price list for models with `price: catalogue`, used instead of the built-in one. A list that
-/// cannot be fetched or read changes nothing, and the last good one is kept in `server.data_dir`.
-/// In a cluster, adding or removing this section needs a restart.
+/// A price list that replaces the built-in one for models with `price: catalogue`. If a fetch fails,
+/// Tyr keeps the last good list, which it saves in `server.data_dir`. In a cluster, adding or removing
+/// this section needs a restart.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PriceCatalogue {

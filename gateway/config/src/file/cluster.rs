@@ -34,7 +34,7 @@ pub struct Cluster {
     /// and the certificates between nodes are derived from it. Optional if every
     /// address is a loopback address.
     pub secret: Option<SecretText>,
-    /// Up to three further secrets that are accepted but never used to encrypt, for rotation.
+    /// Up to three more secrets that only decrypt, for rotation.
     #[schemars(length(max = 3))]
     pub additional_secrets: Vec<SecretText>,
     /// Gossip addresses (`host:port`) of nodes to join through. The node's own address is ignored.
@@ -42,7 +42,7 @@ pub struct Cluster {
     pub peers: Vec<AddressText>,
     /// Membership and failure detection.
     pub gossip: Gossip,
-    /// Connections that exchange counters and configuration between nodes.
+    /// Node-to-node connections for counters and configuration.
     pub grpc: Grpc,
     /// How often counters are exchanged, from `10ms` to `10s`.
     pub sync_interval: DurationText,
@@ -50,16 +50,16 @@ pub struct Cluster {
     pub partition: Partition,
     /// How long a request may wait for the leases of its `strict` limits, from `100ms` to `30s`.
     pub lease_timeout: DurationText,
-    /// What `strict` limits do on a node that cannot get leases.
+    /// What `strict` limits do when a node cannot get leases.
     pub strict_fallback: StrictFallback,
-    /// A node that is unreachable for this long is declared dead, and its quota goes to the others.
-    /// This happens sooner if the store shows that the node has gone. At least `10s`.
+    /// After being unreachable for this long, a node is declared dead, and other nodes take over its
+    /// quota. This happens sooner if the store shows that it has stopped. At least `10s`.
     pub forget_after: DurationText,
     /// Certificates for connections between nodes; default: derived from `secret`.
     pub tls: Option<ClusterTls>,
     /// Finds further nodes in a registry or on the local network.
     pub discovery: Discovery,
-    /// The brokers of `type: broker`.
+    /// The brokers for `type: broker`.
     pub broker: Option<Broker>,
 }
 
@@ -105,9 +105,9 @@ pub enum ClusterType {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Partition {
-    /// Each node may use its quota, a part of what was left.
+    /// Each node may use only its share of the remaining limit.
     Share,
-    /// Each side of the partition may use all that was left.
+    /// Each side of the partition may use the whole remaining limit.
     Available,
 }
 
@@ -160,8 +160,8 @@ pub struct GossipTiming {
     /// Has no effect; accepted for compatibility.
     #[schemars(range(min = 1, max = 100))]
     pub success_threshold: u32,
-    /// Number of failed probes after which a node is suspected. The first three are always made,
-    /// within a second; each further one takes another second.
+    /// Failed probes before a node is suspected. Tyr always sends three probes within a second; each
+    /// further one adds a second.
     #[schemars(range(min = 1, max = 100))]
     pub failure_threshold: u32,
 }
@@ -211,11 +211,11 @@ pub struct ClusterTls {
     /// `spiffe://NAME/node/NODE_ID` in `subjectAltName`. An `extendedKeyUsage` must include both
     /// `serverAuth` and `clientAuth`, or nodes report `streams_blocked`.
     pub cert: AddressText,
-    /// Its private key: `file.PATH` or a path.
+    /// The certificate's private key: `file.PATH` or a path.
     pub key: AddressText,
 }
 
-/// Discovery of up to 1,000 addresses in addition to `peers`. It never removes a node from the
+/// Finds up to 1,000 node addresses in addition to `peers`. Discovery never removes a node from the
 /// cluster.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
@@ -232,12 +232,12 @@ pub struct Discovery {
     /// `gossip.port`.
     #[schemars(range(min = 1, max = 65_535))]
     pub bind_port: Option<u16>,
-    /// Timeout of a request; default: 10s.
+    /// Timeout of a discovery request; default: 10s.
     pub dial_timeout: Option<DurationText>,
     /// Networks that nodes may be in, in CIDR form; `[]`: any.
     pub allowed_address_space: Vec<String>,
-    /// Consul and etcd: if true, their credentials may be sent without TLS, because their name is in your
-    /// own network. A private address, a name without dots and names such as `*.svc` do not need it.
+    /// Consul and etcd: if true, credentials may be sent without TLS. Set it only for servers in your
+    /// own network. Private addresses, names without dots and names such as `*.svc` do not need it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_private_addresses: bool,
     /// Kubernetes: the namespace; default: `default`.
@@ -259,8 +259,7 @@ pub struct Discovery {
     pub etcd_username: Option<String>,
     /// etcd: the password.
     pub etcd_password: Option<SecretText>,
-    /// Consul and etcd: the CA for `https` as PEM, `file.PATH`; default: public
-    /// ones.
+    /// Consul and etcd: the CA for `https` as PEM, `file.PATH`; default: public CAs.
     pub ca: Option<AddressText>,
     /// UDP: the broadcast port.
     #[schemars(range(min = 1, max = 65_535))]
@@ -299,7 +298,7 @@ pub struct Broker {
     pub address: Listen,
     /// If true, nodes connect to the brokers with TLS.
     pub tls: bool,
-    /// The CA of the brokers' certificates as PEM, `file.PATH`; default: the public ones.
+    /// The CA of the brokers' certificates as PEM, `file.PATH`; default: public CAs.
     pub ca: Option<AddressText>,
     /// The token that nodes authenticate with: 32 or more characters.
     pub auth_token: Option<SecretText>,
@@ -308,7 +307,7 @@ pub struct Broker {
     /// For `tyr broker`: the port to listen on.
     #[schemars(range(min = 1, max = 65_535))]
     pub listen_port: u16,
-    /// For `tyr broker`: its certificate as PEM; default: no TLS, for platforms that terminate it.
+    /// For `tyr broker`: its certificate as PEM; default: no TLS, for platforms that terminate TLS.
     pub cert: Option<AddressText>,
     /// For `tyr broker`: the private key of `cert`.
     pub key: Option<AddressText>,

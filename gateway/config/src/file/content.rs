@@ -14,17 +14,17 @@ use super::{AddressText, DurationText, SecretText};
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Parameters {
-    /// Values for the fields that the client leaves out.
+    /// Values for fields that the client omits.
     pub defaults: Map<String, Value>,
     /// Values that replace the client's.
     pub overrides: Map<String, Value>,
-    /// The highest values: numbers, or a word for `reasoning_effort`. A higher value is lowered.
+    /// Maximum values: numbers, or a level for `reasoning_effort`. Tyr lowers higher values.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub ceilings: Map<String, Value>,
     /// Fields to remove. A dot separates the names of nested fields.
     pub remove: Vec<String>,
-    /// If true, a request is sent again without a sampling or reasoning parameter that the provider
-    /// refuses. Translated requests always are. Default: the provider's setting, else false.
+    /// If true, Tyr retries a request without a sampling or reasoning parameter that the provider
+    /// refuses. It always does for translated requests. Default: the provider's setting, else false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drop_refused: Option<bool>,
 }
@@ -37,41 +37,43 @@ pub struct Cache {
     pub ttl: DurationText,
 }
 
-/// A check of what requests or responses contain.
+/// A check on request or response content.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Guardrail {
-    /// Its name in keys, logs and metrics.
+    /// Guardrail name in keys, logs and metrics.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The kind of check.
     #[serde(rename = "type")]
     pub kind: GuardrailType,
-    /// If true, it applies to all keys. Otherwise keys, access profiles, teams and customers name it.
+    /// If true, the guardrail applies to all keys. Otherwise, list it in a key, access profile, team or
+    /// customer.
     #[serde(default)]
     pub global: bool,
-    /// What it checks.
+    /// Whether to check requests, responses or both.
     #[serde(default = "requests")]
     #[schemars(length(min = 1))]
     pub check: Vec<Direction>,
-    /// What happens after a finding.
+    /// What happens to a finding.
     #[serde(default)]
     pub action: GuardrailAction,
-    /// `action: mask`: if true, the client gets the real values in place of the placeholders in a
-    /// response. Default: false.
+    /// With `action: mask`: if true, Tyr replaces the placeholders in responses with the real values.
+    /// Default: false.
     pub restore: Option<bool>,
-    /// `restore`: the tools whose arguments get secrets back; `*` stands for any text. `SERVER/TOOL` covers
-    /// a tool of an MCP server under all its names. Only such a tool can be called with masked values.
+    /// With `restore`: tools whose arguments get masked secrets restored; `*` matches any text.
+    /// `SERVER/TOOL` covers an MCP tool under all its names. Other MCP tools cannot be called with
+    /// masked values.
     #[schemars(length(max = 100))]
     pub trusted_tools: Option<Vec<String>>,
-    /// The share of requests that it checks, from 0 to 1; default: all.
+    /// The fraction of requests to check, from 0 to 1; default: all.
     #[schemars(range(min = 0, max = 1))]
     pub sample: Option<f64>,
-    /// The providers to which it does not apply, such as your own servers. Tyr decides for each attempt.
+    /// Providers that are exempt, such as your own servers. Tyr decides this for each attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except_providers: Vec<String>,
-    /// What may pass although it cannot be checked.
+    /// Content that may pass although it cannot be checked.
     #[serde(default)]
     pub allow_unchecked: Vec<Unchecked>,
     /// `builtin`: the kinds of values to find.
@@ -79,8 +81,8 @@ pub struct Guardrail {
     /// `builtin`: patterns of your own.
     #[schemars(length(max = 100))]
     pub patterns: Option<Vec<GuardrailPattern>>,
-    /// `builtin`: values that are not findings. Each entry is a value, or a regular expression for
-    /// whole values.
+    /// `builtin`: values to ignore. Each entry is a literal, or a regular expression that matches the
+    /// whole value.
     #[schemars(length(max = 100))]
     pub allow: Option<Vec<String>>,
     /// `generic`: the base URL of the service.
@@ -94,13 +96,13 @@ pub struct Guardrail {
     pub allow_private_addresses: bool,
     /// `openai_moderation` and `bedrock`: the provider whose address and credentials are used.
     pub provider: Option<String>,
-    /// `openai_moderation`: default: `omni-moderation-latest`.
+    /// `openai_moderation`: the model; default: `omni-moderation-latest`.
     pub model: Option<String>,
     /// `bedrock`: the id or ARN of the guardrail.
     pub id: Option<AddressText>,
-    /// `bedrock`: its version, in quotes; default: `DRAFT`.
+    /// `bedrock`: the guardrail's version, in quotes; default: `DRAFT`.
     pub version: Option<String>,
-    /// The deadline of each call to a service, with its retries; default: `5s`.
+    /// Timeout of each check by a service, including retries; default: `5s`.
     pub timeout: Option<DurationText>,
     /// If true, content passes unchecked while the service fails.
     #[serde(default)]
@@ -111,9 +113,9 @@ pub struct Guardrail {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GuardrailPattern {
-    /// Its name in placeholders and logs: letters, digits, `_` and `-`.
+    /// Pattern name in placeholders and logs: letters, digits, `_` and `-`.
     pub name: String,
-    /// In the syntax of RE2.
+    /// The pattern, in RE2 syntax.
     #[schemars(length(min = 1, max = 10_000))]
     pub regex: String,
 }
@@ -123,7 +125,7 @@ pub struct GuardrailPattern {
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum GuardrailType {
-    /// Tyr itself.
+    /// Tyr's built-in detectors.
     Builtin,
     /// A service with LiteLLM's generic guardrail API.
     Generic,
@@ -143,7 +145,7 @@ pub enum GuardrailAction {
     Block,
     /// The value is replaced.
     Mask,
-    /// It is only reported.
+    /// The finding is only logged.
     Log,
 }
 

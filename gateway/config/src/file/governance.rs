@@ -31,7 +31,7 @@ pub struct Governance {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenIssuer {
-    /// Its name in the `identities` of virtual keys.
+    /// The name that a virtual key's `identities` refer to.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The required value of the `iss` claim.
@@ -40,8 +40,7 @@ pub struct TokenIssuer {
     /// The value that the `aud` claim must contain. Choose one that no other service accepts.
     #[schemars(length(min = 1))]
     pub audience: String,
-    /// The keys that verify tokens: the URL of a JWKS, or `file.PATH` of one. A URL is fetched
-    /// every five minutes.
+    /// The URL or `file.PATH` of the JWKS that verifies tokens. A URL is fetched every five minutes.
     pub jwks: AddressText,
     /// If true, the URL may have a loopback or private address.
     #[serde(default)]
@@ -80,10 +79,10 @@ pub struct GlobalLimits {
 }
 
 impl GlobalLimits {
-    /// Its name, also in the ids of its limits.
+    /// The fixed name of this entity. It also appears in the ids of global limits.
     pub const NAME: &str = "all";
 
-    /// Returns the entity of a section, unless that is empty.
+    /// Returns the section `governance.global` as an entity, or `None` if it has no limits.
     pub(crate) fn of(limits: &Limits) -> Option<Self> {
         (!limits.is_empty()).then(|| Self {
             name: Self::NAME.to_owned(),
@@ -114,7 +113,7 @@ pub struct EndUsers {
 }
 
 impl EndUsers {
-    /// Returns the entity of a section, unless that is absent.
+    /// Returns the section `governance.users` as an entity, or `None` if the file has no such section.
     pub(crate) fn of(users: &Option<Users>) -> Option<Self> {
         Some(Self {
             name: GlobalLimits::NAME.to_owned(),
@@ -133,11 +132,11 @@ impl From<EndUsers> for Option<Users> {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelLimits {
-    /// The model's name in Tyr or at its maker, without provider. In an entry without limits, it may be a
-    /// pattern such as `claude-opus-*`.
+    /// The model's name in Tyr or at its vendor, without a provider prefix. An entry without limits may
+    /// use a pattern such as `claude-opus-*`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub name: String,
-    /// The only teams whose keys may use it, also through aliases, rules and failover. Default: all keys.
+    /// Restricts the model to these teams, even through aliases, rules and failover. Default: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_teams: Option<Vec<String>>,
     /// Limits on requests, tokens or concurrency.
@@ -149,44 +148,42 @@ pub struct ModelLimits {
 }
 
 /// How end users are identified, and the limits of each user.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Users {
     /// The header that names the user, in UTF-8 or ISO 8859-1.
     #[schemars(regex(pattern = HEADER))]
     pub header: String,
-    /// Further headers, which are read in this order if `header` is absent.
+    /// Headers to try, in order, if `header` is absent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = HEADER)))]
     pub additional_headers: Vec<String>,
-    /// If true, the body of a request to a model may name the user: in `user`,
-    /// `litellm_metadata.user`, `metadata.user_id` or `safety_identifier`, in this order. The field
-    /// stays in the body. A name of more than 128 characters is shortened and ends in a hash.
-    /// Batches, realtime sessions and `/mcp` still need a header or token. Default: true if users
-    /// have limits and are not `required`, so that no request avoids them.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// If true, a request body may name the user in `user`, `litellm_metadata.user`, `metadata.user_id`
+    /// or `safety_identifier`, in this order. The field stays in the body. Names over 128 characters
+    /// are shortened with a hash. Batches, realtime sessions and `/mcp` still need a header or token.
+    /// Default: true if users have limits and are not `required`, so that no request avoids the limits.
     pub from_body: Option<bool>,
     /// Networks in CIDR form whose clients may name the user: `["*"]` is all, `[]`
     /// none.
     pub trusted_from: Vec<String>,
-    /// If true, requests without a user get 401. With `from_body`, lists of models, `/v1/usage`,
-    /// files and stored objects are exempt.
+    /// If true, requests without a user get 401. With `from_body`, model lists, `/v1/usage`, files and
+    /// stored objects are exempt.
     pub required: bool,
-    /// Maximum number of users that are counted individually. All further users share the counter
-    /// `user/(others)`. The number is lower if a third of `server.max_memory` does not hold their counters.
+    /// Maximum number of users with their own counters. Further users share the counter
+    /// `user/(others)`. Tyr tracks fewer if the counters would exceed a third of `server.max_memory`.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_tracked: u32,
     /// JSON Web Tokens that name the user.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<Jwt>,
-    /// Limits on requests, tokens or concurrency of each user.
+    /// Limits on requests, tokens or concurrency, per user.
     pub rate_limits: Vec<RateLimit>,
-    /// Limits on spending of each user.
+    /// Limits on spending, per user.
     pub budgets: Vec<Budget>,
 }
 
 impl Users {
-    /// Keeps how users are identified, and takes what is required of them from `other`.
+    /// Returns these settings with `required`, the rate limits and the budgets taken from `other`.
     pub(crate) fn with_limits_of(self, other: Users) -> Self {
         Users {
             required: other.required,
@@ -218,8 +215,7 @@ impl Default for Users {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Jwt {
-    /// The keys that verify tokens: the URL of a JWKS, or `file.PATH` of one. A URL is fetched
-    /// every five minutes.
+    /// The URL or `file.PATH` of the JWKS that verifies tokens. A URL is fetched every five minutes.
     pub jwks: AddressText,
     /// If true, the URL may have a loopback or private address.
     #[serde(default)]

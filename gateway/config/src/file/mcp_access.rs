@@ -7,13 +7,13 @@ use serde_json::{Map, Value};
 
 use super::text::{NAME, TimestampText};
 
-/// Tools of MCP servers. A virtual key may use the tools in its list. The lists of its team and
-/// of its customer restrict that.
+/// Access to MCP tools. A virtual key may use the tools that it lists, unless its team or customer
+/// restricts them.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct McpAccess {
-    /// Tools as `server/tool`; `*` in the tool's name stands for any text, and `*` alone for all
-    /// tools of all servers.
+    /// Tools as `server/tool`. `*` in a tool name matches any text; `*` alone allows all tools of all
+    /// servers.
     #[schemars(length(max = 1_000))]
     pub tools: Vec<String>,
     /// Groups of tools, by name.
@@ -39,21 +39,21 @@ fn rounds() -> u32 {
     10
 }
 
-/// The approval of a call to a tool that needs one. It is valid for each such call until it ends.
+/// Approves calls to a tool that needs approval. It covers every matching call until it expires.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct McpApproval {
-    /// Its name, such as that of a ticket.
+    /// Any name, such as a ticket number.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
     /// The virtual key that may make the call.
     pub virtual_key: String,
     /// The tool as `server/tool`.
     pub tool: String,
-    /// All arguments of the call; default: any.
+    /// The exact arguments of the call; default: any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments: Option<Map<String, Value>>,
-    /// End of validity, RFC 3339.
+    /// Expiry time, RFC 3339.
     pub until: TimestampText,
 }
 
@@ -61,19 +61,12 @@ pub struct McpApproval {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct McpRedact {
-    /// The names of fields whose values are removed, also from JSON inside a text.
+    /// Fields whose values are redacted, even in JSON inside a text.
     pub fields: Vec<String>,
-    /// Regular expressions for texts that are removed. In JSON, they are matched against each
-    /// string value.
+    /// Regular expressions for text to redact. In JSON, they apply to each string value.
     pub patterns: Vec<String>,
-    /// If true, they are also removed from the results that clients get.
+    /// If true, the results that clients receive are redacted too.
     pub results: bool,
-}
-
-impl McpRedact {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl McpApproval {

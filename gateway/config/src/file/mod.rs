@@ -77,6 +77,7 @@ pub use text::{
 /// Sizes: `32MiB`. Money: US dollars, exact to the nano-dollar. Lists: `[]`
 /// allows nothing, `["*"]` everything. A secret or an address may be a reference:
 /// `env.NAME` reads an environment variable, `file.PATH` a file.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(title = "Tyr configuration")]
@@ -84,10 +85,8 @@ pub struct ConfigFile {
     /// The version of this format: 1.
     #[schemars(extend("const" = 1))]
     pub version: u32,
-    /// Your own label for this revision of the file, shown by `GET /api/config`.
-    /// If nodes of a cluster have different files, the file with the larger number
-    /// counts as the newer one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Your own label for this revision of the file, shown by `GET /api/config`. If nodes have
+    /// different files, the larger number counts as newer.
     pub revision: Option<RevisionLabel>,
     /// Listen addresses, and limits on connections and request sizes.
     #[serde(default)]
@@ -112,7 +111,6 @@ pub struct ConfigFile {
     pub models: Vec<ModelEntry>,
     /// The price list for models with `price: catalogue`; default: the built-in
     /// list.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catalogue: Option<PriceCatalogue>,
     /// Customers, which group teams and keys under common limits.
     #[serde(default)]
@@ -120,7 +118,7 @@ pub struct ConfigFile {
     /// Teams, which group keys under common limits.
     #[serde(default)]
     pub teams: Vec<Team>,
-    /// Checks of what requests and responses contain.
+    /// Checks on request and response content.
     #[serde(default)]
     pub guardrails: Vec<Guardrail>,
     /// Settings that many virtual keys share.
@@ -144,7 +142,7 @@ pub struct ConfigFile {
     /// The MCP servers whose tools Tyr offers at `/mcp`.
     #[serde(default)]
     pub mcp_servers: Vec<McpServer>,
-    /// Selections of these tools, for virtual keys.
+    /// Named selections of MCP tools, for virtual keys.
     #[serde(default)]
     pub mcp_tool_groups: Vec<McpToolGroup>,
     /// Limits on all requests, on models and on end users.
@@ -160,13 +158,11 @@ pub struct ConfigFile {
     #[serde(default)]
     pub cluster: Cluster,
     /// The port on which this cluster serves edge sites.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hub: Option<Hub>,
     /// The edge sites of this cluster.
     #[serde(default)]
     pub sites: Vec<Site>,
     /// Makes this node an edge site of a cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteLink>,
 }
 
@@ -176,6 +172,10 @@ pub(crate) fn everything() -> Vec<String> {
 
 pub(crate) fn one() -> u32 {
     1
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 pub(crate) fn yes() -> bool {

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Money;
 
-/// Prices in US dollars per million tokens. If the price list has the model, what the table leaves out
-/// follows the list, scaled by `input`, and the fees of tools are the list's. The defaults below apply to
-/// other models. Prices that a service tier or a long prompt leaves out are taken from the rest of the
-/// table. Models that are sold by the image, minute, character or search need neither `input` nor `output`.
+/// Prices in US dollars per million tokens. If the price list has the model, omitted prices come from
+/// the list, scaled to your `input` price; tool fees are not scaled. Otherwise the defaults below
+/// apply. Service tiers and long prompts inherit omitted prices from this table. Models sold by the
+/// image, minute, character or search need neither `input` nor `output`.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -52,7 +52,7 @@ pub struct PriceTable {
     pub images: BTreeMap<String, Money>,
     /// US dollars per minute of audio that is transcribed or translated, rounded up to seconds.
     pub audio_minute: Option<Money>,
-    /// US dollars per million characters that are spoken.
+    /// US dollars per million characters of speech.
     pub characters: Option<Money>,
     /// US dollars per 1,000 searches of a rerank model. Unless the provider reports a number, each
     /// 100 documents are one search.
@@ -125,18 +125,18 @@ macro_rules! partial_price {
 }
 
 partial_price! {
-    /// Prices of a service tier, with the same fields as the table around it. If they are left out,
-    /// `reasoning` keeps its ratio to `output`, and `cache_write_1h` its ratio to `cache_write`.
+    /// Prices of a service tier, with the same fields as the enclosing table. If omitted, `reasoning`
+    /// keeps its ratio to `output`, and `cache_write_1h` its ratio to `cache_write`.
     pub struct TierPrice {
-        /// Prices of this tier for long prompts. Without them, it costs the same at every length.
+        /// This tier's prices for long prompts. Without them, prompt length does not change its prices.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub above: Vec<LongPromptPrice>,
     }
 }
 
 partial_price! {
-    /// Prices of requests with a long prompt, with the same fields as the table around it. They
-    /// apply to the whole request.
+    /// Prices of requests with a long prompt, with the same fields as the enclosing table. They apply
+    /// to the whole request.
     pub struct LongPromptPrice {
         /// The prices apply to prompts with more tokens than this, including
         /// cached ones.

@@ -9,34 +9,33 @@ use serde_json::Number;
 use super::one;
 use super::text::{IDENTIFIER, PROMPT_LABEL};
 
-/// A version of a prompt: messages and parameters that requests use by its name.
+/// One version of a prompt: stored messages and parameters that requests use by name.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Prompt {
-    /// Its name, which all its versions share.
+    /// The prompt's name, shared by all versions.
     #[schemars(regex(pattern = IDENTIFIER))]
     pub name: String,
-    /// The number of this version. Give each change a new one.
+    /// The version number. Use a new one for each change.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub version: u32,
     /// A note for people, such as what changed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// The teams whose keys may use this version; default: all keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1))]
     pub teams: Option<Vec<String>>,
-    /// The messages before those of the request. At most 512 KiB.
+    /// Messages to insert before the request's own. At most 512 KiB.
     #[schemars(length(min = 1))]
     pub messages: Vec<PromptMessage>,
     /// The variables of the messages, by name. At most 100.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, PromptVariable>,
-    /// The model or alias of requests that name none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The model or alias for requests that name none.
     pub model: Option<String>,
-    /// Parameters of requests that do not set them.
-    #[serde(default, skip_serializing_if = "PromptParameters::is_empty")]
+    /// Used if the request omits them.
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub parameters: PromptParameters,
 }
 
@@ -68,10 +67,10 @@ pub enum PromptRole {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PromptVariable {
-    /// The type of its values.
+    /// The variable's type.
     #[serde(default, rename = "type")]
     pub kind: VariableType,
-    /// The value for requests without one; by default, they must have one.
+    /// Used if the request omits the variable. Without it, the variable is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<VariableValue>,
 }
@@ -110,7 +109,7 @@ pub enum VariableValue {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PromptParameters {
-    /// The longest response, in tokens.
+    /// Maximum response length, in tokens.
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_output_tokens: Option<u32>,
     /// The sampling temperature.
@@ -124,14 +123,14 @@ pub struct PromptParameters {
     pub stop: Vec<String>,
 }
 
-/// The versions of a prompt that requests with a label get.
+/// Assigns versions of a prompt to a label.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PromptDeployment {
     /// The name of the prompt.
     #[schemars(regex(pattern = IDENTIFIER))]
     pub prompt: String,
-    /// What requests call it, such as `production` or `staging`.
+    /// The label that requests use, such as `production` or `staging`.
     #[schemars(regex(pattern = PROMPT_LABEL))]
     pub label: String,
     /// The versions, chosen by weight.
@@ -143,10 +142,10 @@ pub struct PromptDeployment {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeployedVersion {
-    /// Its number.
+    /// The version number.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub version: u32,
-    /// Its share of the conversations.
+    /// The version's relative share of conversations.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
@@ -163,11 +162,5 @@ impl PromptDeployment {
     /// The name of the prompt with the label, as `greeting@production`.
     pub fn full_name(&self) -> String {
         format!("{}@{}", self.prompt, self.label)
-    }
-}
-
-impl PromptParameters {
-    fn is_empty(&self) -> bool {
-        *self == PromptParameters::default()
     }
 }

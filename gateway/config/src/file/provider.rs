@@ -25,38 +25,37 @@ use super::{everything, one};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Provider {
-    /// Its name in models, keys and metrics: up to 63 letters, digits, spaces, parentheses, `.`,
+    /// Provider name in models, keys and metrics: up to 63 letters, digits, spaces, parentheses, `.`,
     /// `_` and `-`.
     #[schemars(regex(pattern = PROVIDER_NAME))]
     pub name: String,
-    /// The protocol of its API; use `openai` for any OpenAI-compatible server. Default: that of the
+    /// The API protocol; use `openai` for any OpenAI-compatible server. Default: the protocol of the
     /// known vendor with this name, else `openai`.
     pub kind: Option<ProviderKind>,
-    /// The known provider whose API this one has, such as `mistral` for a proxy to Mistral, or `vllm`
-    /// for any server of open models. Default: by the address, or by a word in the name.
+    /// The known vendor whose API this provider behaves like, such as `mistral` for a proxy to Mistral,
+    /// or `vllm` for any server of open models. Default: guessed from the address or name.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub profile: Option<String>,
-    /// The base URL of its API, with or without `/v1`: `https://api.openai.com/v1`,
-    /// `https://api.anthropic.com`. Default: that of a known provider, by its name. Leave it
-    /// out if `endpoints` is set.
+    /// The API's base URL, with or without `/v1`: `https://api.openai.com/v1`,
+    /// `https://api.anthropic.com`. Default: the URL of the known vendor with this name. Omit it if
+    /// `endpoints` is set.
     #[serde(default, skip_serializing_if = "AddressText::is_empty")]
     pub base_url: AddressText,
-    /// Several addresses of the provider, which share its keys. Requests are balanced
-    /// among them.
+    /// Several addresses of the provider, which share its keys. Tyr balances requests among them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000))]
     pub endpoints: Vec<ProviderEndpoint>,
-    /// Regular checks of the endpoints, for servers of your own; default: none, except with the profiles
-    /// `ollama`, `llama-cpp` and `vllm`.
+    /// Periodic health checks for your own servers; default: none, except with the profiles `ollama`,
+    /// `llama-cpp` and `vllm`.
     pub health_check: Option<HealthCheck>,
     /// Maximum number of concurrent requests from one node to each endpoint; default: no limit.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub capacity: Option<u32>,
-    /// How requests wait while all endpoints are at their capacity, before they go to the next choice.
-    /// Default: they wait only at their last choice, for `60s`.
+    /// Lets requests wait for `capacity` before they fail over to the next choice. Default: requests
+    /// wait only at their last choice, for `60s`.
     pub queue: Option<super::Queue>,
-    /// How requests are spread over its keys and endpoints; default: `cache_affinity`.
-    #[serde(default, skip_serializing_if = "Balancing::is_default")]
+    /// How requests are spread over keys and endpoints; default: `cache_affinity`.
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub balancing: Balancing,
     /// The header that identifies a conversation, for `cache_affinity`; default:
     /// `x-claude-code-session-id`.
@@ -65,12 +64,12 @@ pub struct Provider {
     /// If true, the provider may have a loopback or private address.
     #[serde(default)]
     pub allow_private_addresses: bool,
-    /// If true, this is a server that each edge site runs itself, and its address is the one that the
-    /// site connects to. The sites that list it in `providers` receive it. The hub never calls it.
+    /// If true, each edge site runs this server itself, and the address is local to the site. Sites
+    /// that list it in `providers` receive it. The hub never calls it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub site_local: bool,
-    /// Multiplies every price of its models, whether it comes from the price list or from `price`.
-    /// `0.85` is a discount of 15 %. Above 0 and at most 10, with up to six decimals; default: 1.
+    /// Multiplies all prices of the provider's models, from the price list or from `price`. `0.85` is a
+    /// 15 % discount. Above 0 and at most 10, with up to six decimals; default: 1.
     pub price_multiplier: Option<Money>,
     /// The provider's region. Nodes in the same region prefer this provider.
     #[schemars(regex(pattern = ASCII_NAME))]
@@ -79,7 +78,7 @@ pub struct Provider {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1))]
     pub keys: Vec<ProviderKey>,
-    /// How Tyr signs in to a cloud, instead of `keys`.
+    /// Cloud authentication, instead of `keys`.
     pub auth: Option<ProviderAuth>,
     /// Timeouts of requests to the provider.
     #[serde(default)]
@@ -87,9 +86,9 @@ pub struct Provider {
     /// Retries after a failure.
     #[serde(default)]
     pub retries: Retries,
-    /// Whether a provider of kind `openai` serves the Responses API. If not, requests to it are
-    /// translated to chat completions. If so, requests in other protocols are translated to it.
-    /// Default: that of a known vendor, else requests are only passed on.
+    /// For kind `openai`: whether the provider has the Responses API. If true, other protocols are
+    /// translated to that API. If false, Responses requests become chat completions. Default: the known
+    /// vendor's setting, else Responses requests pass unchanged.
     pub responses_api: Option<bool>,
     /// Whether Tyr requests usage data in streams if the client does not. Set `never` if the
     /// provider refuses `stream_options`, as some models at Databricks and Azure do. Streams
@@ -99,8 +98,8 @@ pub struct Provider {
     /// What happens to a request whose client disconnects. Default: `complete` where the provider
     /// bills output that Tyr cannot see, and `cancel` for other streams.
     pub on_disconnect: Option<OnDisconnect>,
-    /// Whether the client's own provider credential is passed on if the virtual
-    /// key was sent in `x-tyr-key`.
+    /// Whether Tyr forwards the client's own provider credential when the virtual key is in
+    /// `x-tyr-key`.
     #[serde(default)]
     pub client_credential: ClientCredential,
     /// If true, the provider receives the headers that identify the end user: `x-openwebui-*`,
@@ -108,12 +107,12 @@ pub struct Provider {
     /// `user`, `email` or `groups` in its name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward_identity_headers: bool,
-    /// Names of further request headers that the provider receives. By default it gets only those of
-    /// its protocol, of coding agents and of tracing.
+    /// Additional request headers to forward. By default, only protocol, coding agent and tracing
+    /// headers are forwarded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forward_headers: Vec<String>,
-    /// The ids of the vector stores that every key may search, or `["*"]` for all. Any other belongs
-    /// to the first team that uses it.
+    /// Ids of the vector stores that every key may search, or `["*"]` for all. Other stores belong to
+    /// the first team that uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000))]
     pub shared_vector_stores: Vec<String>,
@@ -126,29 +125,29 @@ pub struct Provider {
     /// receives large requests slowly.
     #[serde(default)]
     pub http2: Http2,
-    /// Models of the price list that the provider serves without an entry in `models`;
-    /// `*` stands for any text. `["*"]` is all that Tyr has an endpoint for and that are not retired.
-    /// With the profiles `ollama`, `llama-cpp` and `vllm`, they
-    /// are the models that the server lists, and are free.
+    /// Models from the price list to serve without an entry in `models`; `*` matches any text. `["*"]`
+    /// is every supported model that is not retired. With the profiles `ollama`, `llama-cpp` and
+    /// `vllm`, the server lists the models, and they are free.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1_000), inner(regex(pattern = MODEL_NAME)))]
     pub models: Vec<String>,
-    /// Limits on requests, tokens or concurrency of all keys at this provider.
+    /// Limits on this provider's requests, tokens or concurrency, across all keys.
     #[serde(default)]
     pub rate_limits: Vec<RateLimit>,
-    /// Limits on spending of all keys at this provider.
+    /// Limits on spending at this provider, across all keys.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// Headers to add to its requests. Their values are secrets.
+    /// Headers to add to requests. Values are treated as secrets.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, SecretText>,
-    /// Changes to the parameters of its requests.
+    /// Changes to request parameters.
     pub parameters: Option<super::Parameters>,
 }
 
 impl Provider {
-    /// The operator's own model server, by its profile or its name. A paid service may have the same
-    /// profile, so it must be allowed a private address.
+    /// Returns the vendor entry if the provider's profile or name is that of a self-hosted model
+    /// server. A paid service can use the same profile, so this also requires
+    /// `allow_private_addresses`.
     pub fn server(&self) -> Option<&'static gateway_protocol::vendor::Vendor> {
         let name = self
             .allow_private_addresses
@@ -156,7 +155,7 @@ impl Provider {
         gateway_protocol::vendor::find(name)?.as_server()
     }
 
-    /// The names of its credentials. The one that a cloud issues is named as the type of `auth`.
+    /// Returns the names of the provider's credentials. A cloud credential is named after `auth.type`.
     pub(crate) fn credential_names(&self) -> impl Iterator<Item = &str> {
         let cloud = self.auth.as_ref().map(|auth| auth.kind);
         let cloud = cloud.filter(|kind| *kind != AuthType::ApiKey);
@@ -166,40 +165,36 @@ impl Provider {
 }
 
 /// One address of a provider.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderEndpoint {
-    /// Like `base_url` of the provider.
+    /// The endpoint's URL, in the form of the provider's `base_url`.
     pub base_url: AddressText,
     /// Relative share of requests among the endpoints of one priority.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
-    /// Its region; default: the provider's. Nodes in the same region prefer this
-    /// endpoint.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The endpoint's region; default: the provider's. Nodes in the same region prefer this endpoint.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub region: Option<String>,
-    /// Its zone within the region. Nodes in the same zone prefer this endpoint to others of
-    /// the region.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The endpoint's availability zone. Within a region, nodes prefer endpoints in their own zone.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub zone: Option<String>,
-    /// Endpoints with a higher number are used only while none with a lower one works.
+    /// Lower numbers are used first. Higher ones are used only while all lower ones fail.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub priority: u32,
     /// Maximum number of concurrent requests from one node; default: the provider's `capacity`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub capacity: Option<u32>,
 }
 
-/// Regular checks of the endpoints of a provider.
+/// Periodic health checks of a provider's endpoints.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HealthCheck {
-    /// The path on the server; any status from 200 to 299 is a success.
+    /// The path to request. Any 2xx status is healthy.
     pub path: String,
     /// The time between two checks.
     #[serde(default = "HealthCheck::every")]
@@ -224,24 +219,14 @@ impl HealthCheck {
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum Balancing {
-    /// Those that have the beginning of the conversation cached.
+    /// The key and endpoint that have the conversation's prefix cached.
     #[default]
     CacheAffinity,
-    /// A random key, and the endpoint with fewer requests in flight of two random ones.
+    /// A random key, and the less busy of two random endpoints.
     LeastRequests,
 }
 
-impl Balancing {
-    #[expect(
-        clippy::trivially_copy_pass_by_ref,
-        reason = "serde passes a reference"
-    )]
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-/// Claude Code sends it with each request of a session.
+/// Claude Code sends this header with every request of a session.
 const SESSION_HEADER: &str = "x-claude-code-session-id";
 
 fn session_header() -> String {
@@ -257,18 +242,18 @@ fn is_session_header(name: &str) -> bool {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum ProviderKind {
-    /// The OpenAI API, also of compatible servers.
+    /// The OpenAI API, including compatible servers.
     OpenAi,
     /// The Anthropic API.
     Anthropic,
-    /// The Gemini API, also of Vertex AI.
+    /// The Gemini API, including Vertex AI.
     Gemini,
-    /// Converse of Amazon Bedrock.
+    /// Amazon Bedrock's Converse API.
     Bedrock,
 }
 
 impl ProviderKind {
-    /// Its protocol.
+    /// Returns the wire protocol that providers of this kind speak.
     pub fn dialect(self) -> Dialect {
         match self {
             ProviderKind::OpenAi => Dialect::OpenAi,
@@ -278,7 +263,7 @@ impl ProviderKind {
         }
     }
 
-    /// The kind of a protocol, as the configuration spells it.
+    /// Returns the value of `kind` that selects this protocol in the configuration.
     pub fn word(dialect: Dialect) -> &'static str {
         match dialect {
             Dialect::OpenAi => "openai",
@@ -293,7 +278,7 @@ impl ProviderKind {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderKey {
-    /// Its name in logs and usage records.
+    /// Credential name in logs and usage records.
     #[serde(default = "ProviderKey::main")]
     #[schemars(regex(pattern = NAME))]
     pub name: String,
@@ -304,13 +289,13 @@ pub struct ProviderKey {
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 1_000_000))]
     pub weight: u32,
-    /// The models that it is used for, by `name`.
+    /// The models that use this credential, by `name`.
     #[serde(default = "everything")]
     pub models: Vec<String>,
 }
 
 impl ProviderKey {
-    /// The name of a provider's only key.
+    /// The default name of a provider's key.
     pub const MAIN: &str = "main";
 
     fn main() -> String {
@@ -328,22 +313,21 @@ pub struct Timeouts {
     /// A connection fails within this time if the server stops responding to TCP or to HTTP/2 pings.
     /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
     pub dead_connection: Option<DurationText>,
-    /// From sending the request to receiving the response headers; default: `60s`
-    /// for streams, or `600s` at your own server if no other provider can take over. See
-    /// `first_byte_unary` for other responses.
+    /// From sending the request to receiving the response headers; default: `60s` for streams, or
+    /// `600s` at your own server if no other provider can take over. See `first_byte_unary` for other
+    /// responses.
     pub first_byte: Option<DurationText>,
-    /// Replaces `first_byte` for responses that are not streamed, whose headers arrive only when
-    /// they are complete. Default: `first_byte`, else `600s`, or `300s` if `total` is not set and
-    /// another provider can take over.
+    /// Replaces `first_byte` for non-streamed responses, whose headers arrive only at the end. Default:
+    /// `first_byte`, else `600s`, or `300s` if `total` is not set and another provider can take over.
     pub first_byte_unary: Option<DurationText>,
-    /// Longest pause between two parts of a response. A keep-alive of the provider counts as a part
-    /// while the client is connected.
+    /// Longest silence within a response. The provider's keep-alives reset this timer while the client
+    /// is connected.
     pub idle: DurationText,
     /// The whole request with all its attempts; default: none for streams, `600s` per choice
     /// for other responses, or their `first_byte` timeout if that is longer.
     pub total: Option<DurationText>,
-    /// A stream that begins with fewer tokens per second goes to the next choice, if there is
-    /// one. Output is held back for up to a second to measure this. Default: none.
+    /// A stream that starts slower than this fails over to the next choice, if there is one. Tyr delays
+    /// output for up to a second to measure the speed. Default: none.
     pub min_tokens_per_second: Option<NonZeroU32>,
 }
 
@@ -389,10 +373,10 @@ pub enum OnDisconnect {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum ClientCredential {
-    /// It is not passed on.
+    /// Tyr drops the client's credential.
     #[default]
     Drop,
-    /// It is sent instead of Tyr's own.
+    /// The client's credential replaces Tyr's.
     Pass,
 }
 
@@ -431,44 +415,43 @@ pub struct ModelEntry {
     /// The name that clients request.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub name: String,
-    /// Model: the provider that serves it.
+    /// Model: the provider's name.
     pub provider: Option<String>,
     /// Model: the name sent to the provider; default: `name`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub upstream_name: Option<String>,
-    /// Model: the model behind a deployment or an inference profile. It decides how
-    /// requests are translated; default: `upstream_name`.
+    /// Model: the model behind a deployment or inference profile, which decides how requests are
+    /// translated; default: `upstream_name`.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub base_model: Option<String>,
-    /// Model: its name in the price list. Without it, Tyr looks for `base_model` among the vendor's
-    /// models, then without the date at its end, and as `ft:BASE` for a fine-tuned model. A name
-    /// that begins with `azure/` or `azure_ai/`, or that belongs to a Bedrock ARN, also serves as
-    /// `base_model`.
+    /// Model: the name in the price list. Without it, Tyr looks up `base_model` among the vendor's
+    /// models, then without its date suffix, and as `ft:BASE` if fine-tuned. It also sets `base_model`
+    /// if it begins with `azure/` or `azure_ai/`, or if the model is a Bedrock ARN.
     #[schemars(regex(pattern = MODEL_NAME))]
     pub catalogue_name: Option<String>,
-    /// Model, required: `free`, `catalogue` (the price in the price list), or a table of US dollars
-    /// per million tokens.
+    /// Model, required: `free`, `catalogue` (from the price list), or a table of US dollars per million
+    /// tokens.
     pub price: Option<Price>,
-    /// Model: the longest response, in tokens. Strict limits reserve and enforce it. Default: the
-    /// value in the price list with `price: catalogue`, else 131072.
+    /// Model: maximum response length, in tokens. Strict limits reserve and enforce it. Default: the
+    /// price list's value with `price: catalogue`, else 131072.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_output_tokens: Option<u64>,
-    /// Model: a prompt that is estimated to have more tokens goes to the next choice, if there is one.
+    /// Model: prompts with more estimated tokens go to the next choice, if there is one.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_input_tokens: Option<u64>,
     /// Alias: `provider/model` names, tried in order. A choice cannot be another alias.
     #[schemars(length(min = 1))]
     pub choices: Option<Vec<String>>,
-    /// Model: limits on requests, tokens or concurrency of all keys at this provider.
+    /// Model: limits on requests, tokens or concurrency at this provider, across all keys.
     #[serde(default)]
     pub rate_limits: Vec<RateLimit>,
-    /// Model: limits on spending of all keys at this provider.
+    /// Model: limits on spending at this provider, across all keys.
     #[serde(default)]
     pub budgets: Vec<Budget>,
-    /// Model: headers to add to its requests. Their values are secrets.
+    /// Model: headers to add to requests. Values are treated as secrets.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, SecretText>,
-    /// Model: changes to the parameters of its requests.
+    /// Model: changes to request parameters.
     pub parameters: Option<super::Parameters>,
 }
 
@@ -487,7 +470,7 @@ impl ModelEntry {
 pub enum Price {
     /// The model costs nothing.
     Free,
-    /// The price in the price list. Without one, the model is not served.
+    /// The price comes from the price list. A model that the list lacks is not served.
     Catalogue,
     /// US dollars per million tokens.
     PerMillion(Box<PriceTable>),

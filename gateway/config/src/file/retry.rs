@@ -23,13 +23,12 @@ pub struct Retries {
     /// provider may bill each attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub after_timeout: bool,
-    /// What follows a failed attempt. The first rule that matches decides;
-    /// without one, the fault does.
+    /// Rules for failed attempts. The first match decides. If none matches, the type of failure does.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100))]
     pub rules: Vec<RetryRule>,
-    /// Bounds the retries of all requests together. Failover is not limited by it.
-    #[serde(skip_serializing_if = "RetryBudget::is_default")]
+    /// Caps the retries of all requests together. It does not limit failover.
+    #[serde(skip_serializing_if = "super::is_default")]
     pub budget: RetryBudget,
 }
 
@@ -37,20 +36,14 @@ pub struct Retries {
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetryBudget {
-    /// If false, each request may use all its retries, also in an outage.
+    /// If false, each request may use all its retries, even in an outage.
     pub enabled: bool,
-    /// Retries for each request of about the last ten seconds.
+    /// Retries allowed per request, measured over about ten seconds.
     #[schemars(range(min = 0, max = 10))]
     pub ratio: f64,
-    /// Retries that are allowed however few requests there are, except in a lasting outage.
+    /// Retries per second that are always allowed, except in a lasting outage.
     #[schemars(range(min = 0, max = 100_000))]
     pub min_per_second: u32,
-}
-
-impl RetryBudget {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 impl Default for RetryBudget {
@@ -76,20 +69,20 @@ impl Default for Retries {
     }
 }
 
-/// A rule for failed attempts. It matches if each of its conditions does.
+/// A rule for failed attempts. All its conditions must match.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetryRule {
     /// Statuses of the error response, such as `429` or `5xx`; one or a list.
-    #[serde(default, skip_serializing_if = "Texts::is_empty")]
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub status: Texts,
     /// Types or codes in the error response, such as `overloaded_error`; one or a
     /// list.
-    #[serde(default, skip_serializing_if = "Texts::is_empty")]
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub code: Texts,
-    /// `connect`, `closed`, `invalid_response`, `timeout`, `credential`,
+    /// The type of failure: `connect`, `closed`, `invalid_response`, `timeout`, `credential`,
     /// `rate_limit`, `server_error`, `redirect` or `request`; one or a list.
-    #[serde(default, skip_serializing_if = "Texts::is_empty")]
+    #[serde(default, skip_serializing_if = "super::is_default")]
     pub fault: Texts,
     /// What Tyr does.
     pub action: RetryAction,
@@ -113,12 +106,6 @@ pub enum RetryAction {
 /// One text or number, or a list of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Texts(pub Vec<String>);
-
-impl Texts {
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 impl<'de> Deserialize<'de> for Texts {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -10,11 +10,11 @@ use super::{one, yes};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoutingRule {
-    /// Its name in explanations, metrics and usage records.
+    /// Rule name in explanations, metrics and usage records.
     #[schemars(regex(pattern = NAME))]
     pub name: String,
-    /// Whose requests the rule applies to. Rules of a virtual key are evaluated
-    /// first, then those of the user, the team, the customer, and global ones.
+    /// Whose requests the rule applies to. Scopes are evaluated in this order: virtual key, user, team,
+    /// customer, global.
     #[serde(default)]
     pub scope: RuleScope,
     /// The name of the virtual key, user, team or customer; not with `global`.

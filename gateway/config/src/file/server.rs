@@ -10,9 +10,9 @@ use super::text::{AddressText, ByteSize, DurationText, SecretText};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Server {
-    /// Address for clients: `IP:port`, or a list of them. `[::]` also serves IPv4, unless the list
-    /// has an IPv4 address with the same port. A reference such as `env.PORT` may hold only a port,
-    /// for all IPv4 addresses. Read at startup only.
+    /// Address for clients: `IP:port`, or a list. `[::]` also serves IPv4, unless the list has an IPv4
+    /// address with the same port. If a reference such as `env.PORT` holds only a port, Tyr listens on
+    /// all IPv4 addresses. Read at startup only.
     pub listen: Listen,
     /// Address for health, metrics and the admin API. Read at startup only.
     pub admin_listen: AddressText,
@@ -43,9 +43,9 @@ pub struct Server {
     /// If true, connections from `trusted_proxies` begin with a header of the
     /// PROXY protocol, version 1 or 2. Read at startup only.
     pub proxy_protocol: bool,
-    /// The only private addresses and networks that `allow_private_addresses` of a provider or MCP
-    /// server allows. `tyr check` warns of other IP addresses, but does not look up names. Default:
-    /// all private ones.
+    /// Restricts `allow_private_addresses` of providers and MCP servers to these addresses and
+    /// networks. `tyr check` warns of other IP addresses, but does not resolve names. Default: all
+    /// private networks.
     pub private_networks: Option<Vec<String>>,
     /// The HTTP proxy for outbound calls. Read at startup only.
     pub outbound_proxy: Option<OutboundProxy>,
@@ -81,21 +81,18 @@ pub struct Server {
     /// Maximum number of concurrent requests. Further ones get 503 (Anthropic: 529).
     #[schemars(range(min = 1, max = 10_000_000))]
     pub max_requests: u32,
-    /// A thread starts to shed load once new requests have waited this long for it during a whole
-    /// second.
+    /// A thread sheds load when new requests have waited this long for it throughout one second.
     pub max_thread_delay: DurationText,
-    /// The memory that the node may use. The bounds of bodies, queues and caches follow from it, and
-    /// above it new requests get 503 (Anthropic: 529). Default: 90 % of the container's limit, or no
-    /// limit.
+    /// The node's memory limit. Above it, new requests get 503 (Anthropic: 529). It also sizes bodies,
+    /// queues and caches. Default: 90 % of the container's limit, or no limit.
     pub max_memory: Option<ByteSize>,
     /// Minimum upload rate of a request body, per second.
     pub body_min_rate: ByteSize,
     /// Maximum nesting depth of a JSON body.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_json_depth: u32,
-    /// Maximum number of values in a JSON body that is translated or gets MCP tools. A larger
-    /// request goes to its next choice or gets 400 if it needs translation, and 413 if it needs MCP
-    /// tools.
+    /// Maximum number of values in a JSON body that is translated or gets MCP tools. A larger request
+    /// that needs translation goes to its next choice or gets 400. One that needs MCP tools gets 413.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub max_json_values: u32,
     /// A client that reads nothing for this long is disconnected.
@@ -186,11 +183,11 @@ super::text::inline_schema!(Listen, {
 pub struct ServerTls {
     /// The certificate chain: `file.PATH` or a path.
     pub cert: AddressText,
-    /// Its private key: `file.PATH` or a path. RSA, P-256, P-384 and Ed25519 work, without a
-    /// passphrase.
+    /// The certificate's private key: `file.PATH` or a path. RSA, P-256, P-384 and Ed25519 work,
+    /// without a passphrase.
     pub key: AddressText,
-    /// CAs of clients: `file.PATH` or a path. With it, a connection
-    /// needs a certificate that one of them has issued. Read at startup only.
+    /// CAs for mutual TLS: `file.PATH` or a path. If set, clients need a certificate from one of them.
+    /// Read at startup only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<AddressText>,
 }

@@ -11,10 +11,10 @@ use super::{AddressText, DurationText, Money, Retiring, SecretText};
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Site {
-    /// Its name in the console, and in the tag `site` of its usage records.
+    /// Site name in the console, and in the tag `site` of its usage records.
     #[schemars(regex(pattern = IDENTIFIER))]
     pub name: String,
-    /// Its token: 16 or more printable characters. Set either this or `sha256`.
+    /// The site's token: 16 or more printable characters. Set either this or `sha256`.
     pub value: Option<SecretText>,
     /// SHA-256 of its token, hexadecimal.
     #[schemars(regex(pattern = SHA256))]
@@ -32,7 +32,7 @@ pub struct Site {
     /// How long the site works after its last contact with the hub; at most `90d`.
     #[serde(default = "one_day")]
     pub offline_for: DurationText,
-    /// US dollars that the site may spend between two contacts; default: none.
+    /// US dollars that the site may spend between two contacts with the hub; default: none.
     pub offline_allowance_usd: Option<Money>,
     /// What the site serves once `offline_for` has passed.
     #[serde(default)]
@@ -48,7 +48,7 @@ fn one_day() -> DurationText {
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
 pub enum OnExpiry {
-    /// The free models of the providers with `site_local`, and of those in its own file.
+    /// Only free models of providers with `site_local` or in the site's own file.
     #[default]
     LocalModels,
     /// Nothing.
@@ -62,10 +62,10 @@ pub enum OnExpiry {
 pub struct Hub {
     /// `IP:port`, such as `0.0.0.0:10103`. Read at startup only.
     pub listen: AddressText,
-    /// Its certificate. Leave it out only if a load balancer terminates TLS. Read at startup only.
+    /// The hub's certificate. Omit it only if a load balancer terminates TLS. Read at startup only.
     pub tls: Option<HubTls>,
-    /// The names of providers that sites define in their own files. Keys, teams, aliases and rules
-    /// may refer to them. To define one at the hub instead, give it `site_local: true`.
+    /// Providers that sites define in their own files, so that keys, teams, aliases and rules can refer
+    /// to them. To define one at the hub instead, use `site_local: true`.
     #[serde(default)]
     #[schemars(inner(regex(pattern = PROVIDER_NAME)))]
     pub local_providers: Vec<String>,
@@ -77,11 +77,11 @@ pub struct Hub {
 pub struct HubTls {
     /// The certificate chain: `file.PATH` or a path.
     pub cert: AddressText,
-    /// Its private key: `file.PATH` or a path.
+    /// The certificate's private key: `file.PATH` or a path.
     pub key: AddressText,
 }
 
-/// How an edge site reaches its cluster. A reload applies only changes of the tokens.
+/// How an edge site reaches its cluster. Only the tokens can change without a restart.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -90,10 +90,10 @@ pub struct SiteLink {
     pub hub: AddressText,
     /// The token that `tyr sites create` or `tyr sites rotate` has printed.
     pub token: SecretText,
-    /// Earlier tokens, only to decrypt what the site stored with them. One start with them is enough.
+    /// Earlier tokens, to decrypt what the site stored with them. Remove them after one start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_tokens: Vec<SecretText>,
-    /// The CAs of the hub's certificate, PEM: `file.PATH`, `env.NAME` or the text itself; default: the
-    /// public ones.
+    /// The CAs of the hub's certificate, PEM: `file.PATH`, `env.NAME` or the text itself; default:
+    /// public CAs.
     pub ca: Option<AddressText>,
 }

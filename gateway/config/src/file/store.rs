@@ -17,9 +17,9 @@ pub struct Store {
     /// SQLite: the database file, relative to the working directory. Default: `tyr.db` in
     /// `server.data_dir`.
     pub path: Option<AddressText>,
-    /// Postgres: `postgres://user:password@host:5432/database`. Of several hosts, as in
-    /// `@a:5432,b:5432/`, Tyr uses the one that accepts writes. Percent-encode `/`, `?` and `%` in
-    /// the password. Set either this or `host`. Other fields take precedence over the URL.
+    /// Postgres: `postgres://user:password@host:5432/database`. With several hosts, as in
+    /// `@a:5432,b:5432/`, Tyr uses the writable one. Percent-encode `/`, `?` and `%` in the password.
+    /// Set either this or `host`. `password`, `schema` and `tls` override the URL.
     pub url: Option<SecretText>,
     /// Postgres: the server's name or address, or the directory of its socket. Commas separate
     /// several servers. Set either this or `url`.
@@ -29,8 +29,7 @@ pub struct Store {
     pub port: Option<u16>,
     /// Postgres: the user; default: `tyr`.
     pub user: Option<AddressText>,
-    /// Postgres: the password. It is read again at each connection and replaces the
-    /// one in `url`.
+    /// Postgres: the password. It is reread for each connection, and overrides the one in `url`.
     pub password: Option<SecretText>,
     /// Postgres: the database; default: `tyr`.
     pub database: Option<AddressText>,
@@ -44,8 +43,8 @@ pub struct Store {
     /// Default: 4.
     #[schemars(range(min = 1, max = 1_000))]
     pub pool: Option<u16>,
-    /// If true, the node migrates an older database schema at startup. If false, it
-    /// refuses to start with one.
+    /// If true, the node migrates an older database schema at startup. If false, it refuses to start
+    /// instead.
     pub migrate: bool,
 }
 
@@ -80,16 +79,15 @@ pub enum StoreType {
 }
 
 /// Encryption of the connection to Postgres.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoreTls {
-    /// The required level of encryption; default: that of `url`, else `verify-full`, and
-    /// `disable` on the same machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The required level of encryption; default: the mode in `url`, else `verify-full`, or `disable`
+    /// on the same machine.
     pub mode: Option<StoreTlsMode>,
-    /// CAs that may sign the server's certificate, PEM: `file.PATH`,
-    /// `env.NAME` or the text itself; default: the public ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// CAs that may sign the server's certificate, PEM: `file.PATH`, `env.NAME` or the text itself;
+    /// default: public CAs.
     pub ca: Option<AddressText>,
 }
 
@@ -118,15 +116,15 @@ pub struct Retention {
     /// How long usage records are kept, at least `1d`. Counters of limits and the daily sums of
     /// reports are not affected. Default: forever.
     pub usage: Option<DurationText>,
-    /// How long the sums of each UTC day are kept, which reports read; at least as long as `usage`.
-    /// They contain the names of end users, and are never archived. Default: forever.
+    /// How long the reports' sums per UTC day are kept; at least as long as `usage`. They contain end
+    /// users' names, and are never archived. Default: forever.
     pub daily_sums: Option<DurationText>,
     /// How long rows of the audit log are kept, at least `1d`. The remaining rows stay verifiable.
     /// Default: forever.
     pub audit: Option<DurationText>,
-    /// A directory that receives the removed rows as JSON Lines, in files such as
-    /// `usage-2026-12-NODE.jsonl`. While it is not writable, rows stay in the store; after a
-    /// failure it can contain a row twice. Default: nothing is kept.
+    /// A directory that receives expired rows as JSON Lines, in files such as
+    /// `usage-2026-12-NODE.jsonl`. While it is not writable, rows stay in the store. After a failure, a
+    /// row can appear twice. Default: no archive.
     pub archive: Option<AddressText>,
     /// How long the content log is kept. It is never archived. Default: `7d`.
     pub content: Option<DurationText>,
@@ -145,7 +143,7 @@ pub struct Encryption {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EncryptionKey {
-    /// Its name, which is stored with each encrypted value.
+    /// The key's id, stored with each encrypted value.
     #[schemars(regex(pattern = ASCII_NAME))]
     pub id: String,
     /// The key: 32 or more characters.

@@ -1,4 +1,4 @@
-//! `telemetry`: what Tyr reports of requests.
+//! `telemetry`: the access log, optional metrics and the export to OpenTelemetry.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,20 @@ use serde::{Deserialize, Serialize};
 use super::text::{AddressText, SecretText};
 
 /// The access log, optional metrics and the export to OpenTelemetry.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Telemetry {
     /// The log with one line for each request.
     pub access_log: AccessLog,
     /// An OpenTelemetry collector that gets traces and metrics.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub otlp: Option<Otlp>,
     /// Prometheus metrics of requests, tokens and cost by team.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub team_metrics: Option<TeamMetrics>,
 }
 
 impl Telemetry {
-    /// Returns how many teams may have their own metrics; `None` if these are disabled.
+    /// Returns how many teams may have their own metrics, or `None` if team metrics are disabled.
     pub(crate) fn max_teams_in_metrics(&self) -> Option<usize> {
         let metrics = self.team_metrics.as_ref()?;
         metrics.enabled.then_some(metrics.max_teams.into())
@@ -33,8 +32,8 @@ impl Telemetry {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TeamMetrics {
-    /// If true, `/metrics` shows the spend of teams, and the names of keys, teams and customers in
-    /// the metrics of budgets and fair shares. It needs no token.
+    /// If true, `/metrics` shows team spend, and names keys, teams and customers in budget and
+    /// fair-share metrics. Anyone can read `/metrics` without a token.
     pub enabled: bool,
     /// The number of teams with their own series. Further teams are counted as `(other)`.
     #[serde(default = "default_max_teams")]
@@ -50,7 +49,7 @@ fn default_max_teams() -> u16 {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Otlp {
-    /// URL of the collector, such as `http://collector:4317`. For HTTP without `/v1/traces`.
+    /// URL of the collector, such as `http://collector:4317`. With HTTP, omit `/v1/traces`.
     pub endpoint: AddressText,
     /// The transport.
     #[serde(default)]
@@ -68,11 +67,11 @@ pub struct Otlp {
     /// redacted.
     #[serde(default)]
     pub content: bool,
-    /// Regular expressions for what is removed from prompts and responses.
+    /// Regular expressions to redact from prompts and responses.
     #[serde(default)]
     pub redact: Vec<String>,
-    /// If true, `headers` and `content` may go to `endpoint` without TLS, because its name is in your own
-    /// network. A private address, a name without dots and names such as `*.svc` do not need it.
+    /// If true, `headers` and `content` may be sent without TLS. Set it only for a collector in your
+    /// own network. Private addresses, names without dots and names such as `*.svc` do not need it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_private_addresses: bool,
 }
@@ -97,7 +96,7 @@ fn all() -> f64 {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AccessLog {
-    /// The share of successful requests that is logged, from 0 to 1. All others are logged.
+    /// The fraction of successful requests to log, from 0 to 1. Failed requests are always logged.
     #[schemars(range(min = 0, max = 1))]
     pub sample: f64,
 }

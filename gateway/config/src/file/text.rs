@@ -267,7 +267,8 @@ impl fmt::Display for LimitPeriod {
 }
 
 /// A point in time as it was written: `2027-01-31T18:00:00Z`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(transparent)]
 pub struct TimestampText(pub String);
 
 impl TimestampText {
@@ -296,7 +297,8 @@ impl fmt::Display for Money {
 
 /// A secret, or a reference to one (`env.NAME`, `file.PATH`). A secret is shown as
 /// `***`, a reference as written.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(transparent)]
 pub struct SecretText(pub String);
 
 impl SecretText {
@@ -322,7 +324,8 @@ impl Serialize for SecretText {
 }
 
 /// An address, URL or path, or a reference to one (`env.NAME`, `file.PATH`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(transparent)]
 pub struct AddressText(pub String);
 
 impl AddressText {
@@ -333,7 +336,8 @@ impl AddressText {
 }
 
 /// The label of a revision, text or number.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(transparent)]
 pub struct RevisionLabel(pub String);
 
 impl RevisionLabel {
@@ -363,16 +367,6 @@ macro_rules! parsed_text {
     };
 }
 
-macro_rules! plain_text {
-    ($type:ident) => {
-        impl<'de> Deserialize<'de> for $type {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer).map($type)
-            }
-        }
-    };
-}
-
 macro_rules! inline_schema {
     ($type:ident, $schema:tt) => {
         impl schemars::JsonSchema for $type {
@@ -396,10 +390,6 @@ pub(super) use inline_schema;
 parsed_text!(DurationText, "a duration");
 parsed_text!(ByteSize, "a size");
 parsed_text!(LimitPeriod, "a period");
-plain_text!(TimestampText);
-plain_text!(SecretText);
-plain_text!(AddressText);
-plain_text!(RevisionLabel);
 
 impl<'de> Deserialize<'de> for Money {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

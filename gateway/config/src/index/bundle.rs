@@ -1,8 +1,12 @@
-//! At a site: which parts of its bundle are in effect.
+//! Tracks which parts of the hub's bundle are in effect at an edge site.
 //!
 //! The state belongs to the `EntityIndex`. So a reload of the file or a new list of local models is
 //! resolved with the same part of the bundle as the running configuration, and cannot fail because of
 //! an entity that the site has rejected. On other nodes the state is empty.
+//!
+//! For example, revision 8 of a bundle has a model that the site finds invalid. `received_revision`
+//! becomes 8, and `applied_revision` stays 7. The model is listed in `deferred` if its last good
+//! version stays in effect, or else in `excluded`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +19,8 @@ use crate::file::{self, ConfigFile, Jwt, TokenIssuer};
 use crate::live::LiveConfig;
 use crate::prices::PriceList;
 
-/// The kinds that only the hub changes. It also sends revocations, to which a site may add its own.
+/// The record kinds that only the hub may change at a site. Revocations are not listed, because a site
+/// may add its own to the hub's.
 pub const HUB_KINDS: [RecordKind; 18] = [
     RecordKind::Entity(EntityKind::Provider),
     RecordKind::Entity(EntityKind::Model),
@@ -37,7 +42,8 @@ pub const HUB_KINDS: [RecordKind; 18] = [
     RecordKind::HubSettings,
 ];
 
-/// What a bundle says besides its entities. Those keep the format of 0.3.0, so that a site can roll back.
+/// The settings in a bundle that are not entities. They are stored as a separate record, so that the
+/// entities keep a format that an older site can read after a rollback.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct HubSettings {
@@ -47,9 +53,10 @@ pub struct HubSettings {
     pub guardrail_providers: BTreeSet<String>,
     /// `hub.local_providers`, which the site's own file should define.
     pub expected_providers: BTreeSet<String>,
-    /// `governance.users.jwt` if the hub reads its keys from a file. `jwks` has the keys themselves.
+    /// `governance.users.jwt`, if the hub reads the JWKS from a file. `jwks` then holds that file's
+    /// content.
     pub jwt: Option<Jwt>,
-    /// `governance.issuers`. `jwks` has a URL, or the content of the hub's file.
+    /// The hub's `governance.issuers`. Each `jwks` is a URL, or the content of the hub's JWKS file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<TokenIssuer>,
     /// The pauses of the site's providers.
@@ -66,7 +73,8 @@ impl EntityKind {
         HUB_KINDS.contains(&self.kind_in_bundle())
     }
 
-    /// A site can also have prompts of its own admin API, so those of the hub are stored apart.
+    /// Returns the record kind under which a site stores the hub's entities of this kind. The hub's
+    /// prompts have their own kinds, because a site can also create prompts through its own admin API.
     pub fn kind_in_bundle(self) -> RecordKind {
         match self {
             Self::Prompt => RecordKind::HubPrompt,
@@ -95,9 +103,11 @@ pub struct BundleState {
     pub deferred: BTreeMap<RecordId, DeferredEntity>,
     /// The kinds and names of entities that only a later version knows.
     pub unknown: BTreeSet<(String, String)>,
-    /// Why no request may be served: a restriction that may apply to any key is not in effect.
+    /// If set, the site refuses all requests for this reason: it cannot apply a restriction of the hub
+    /// that may concern any key.
     pub refusal: Option<String>,
-    /// The records whose last change is not stored. True if the store has an earlier version.
+    /// The records whose last change could not be saved. The value is true if the store has an earlier
+    /// version.
     pub unsaved: BTreeMap<RecordId, bool>,
     pub store_error: Option<String>,
 }
@@ -164,7 +174,7 @@ impl EntityIndex {
         is_for_guardrails || exposes_excluded_model
     }
 
-    /// Returns true if a definition of the site has the name of this entity of the hub, and replaces it.
+    /// Returns true if the site's own definition of the same name replaces this entity of the hub.
     pub fn is_replaced_at_site(&self, own: &ConfigFile, kind: EntityKind, name: &str) -> bool {
         if self.file_entity(kind, name).is_some() {
             return true;
@@ -188,7 +198,7 @@ impl EntityIndex {
 }
 
 impl LiveConfig {
-    /// At a site: returns true for a provider of its own file, and for one with `site_local`.
+    /// Returns true if the provider is defined in this site's own file, or has `site_local`.
     pub fn is_local_provider(&self, provider: ProviderId) -> bool {
         let name = &self.policy.provider(provider).name;
         self.entries
@@ -207,7 +217,7 @@ impl LiveConfig {
         !self.entries.names().is_site && self.policy.is_closed(&self.policy.provider(provider).name)
     }
 
-    /// At a site: returns true if it cannot apply a restriction of its hub that may concern any key.
+    /// Returns true if this site cannot apply a restriction of its hub that may concern any key.
     pub fn lacks_global_restriction(&self) -> bool {
         self.entries.bundle().refusal.is_some()
     }

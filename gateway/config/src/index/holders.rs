@@ -1,8 +1,12 @@
-//! Who holds the value of an admin token or a virtual key.
+//! Records who knows the value of an admin token or a virtual key, so that a lock-out can revoke it.
 //!
-//! The holders are its owner, the caller that received the value, and all holders of that caller's
-//! token. Each record lists them all, so deleting a token does not hide what was created with it.
-//! A holder is an account: `issuer/name` or `issuer/subject` of a person, or the `owner` of a token.
+//! The holders of a credential are its owner, the caller that received the value, and all holders of
+//! that caller's token. Each record lists them all, so deleting a token does not hide what was created
+//! with it. A holder is an account: `issuer/name` or `issuer/subject` of a person, or the `owner` of a
+//! token.
+//!
+//! For example, Ann creates the token `ci`, and `ci` creates the key `build`. Ann is then a holder of
+//! both, and remains a holder of `build` after `ci` is deleted.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,14 +29,14 @@ pub struct Holdings {
 pub struct Lockout {
     /// The account, in lower case.
     pub owner: String,
-    /// When it was locked out, RFC 3339.
+    /// When the account was locked out, RFC 3339.
     pub at: String,
-    /// Who locked it out.
+    /// Who locked the account out.
     pub by: String,
 }
 
 impl LiveConfig {
-    /// Returns the holders of a credential of the API, its owner first.
+    /// Returns the holders of a token or key that the admin API created. The owner comes first.
     pub fn holders(&self, kind: EntityKind, name: &str) -> Vec<String> {
         let record = self
             .entries
@@ -40,7 +44,8 @@ impl LiveConfig {
         record.unwrap_or_default()
     }
 
-    /// Returns the holders of an admin token, its owner first; none if it has no owner.
+    /// Returns the holders of an admin token. The owner comes first. The list is empty if it has no
+    /// owner.
     pub fn token_holders(&self, token: &AdminToken) -> Vec<String> {
         match &token.owner {
             Some(owner) => vec![owner.clone()],
@@ -48,7 +53,8 @@ impl LiveConfig {
         }
     }
 
-    /// Returns the accounts of the person whose key of `tyr login` this is; none for other keys.
+    /// Returns the accounts of the person who got this key from `tyr login`. The list is empty for
+    /// other keys.
     pub fn persons_of_key(&self, name: &str) -> Vec<String> {
         let Some(person) = policy::person_of_key(name) else {
             return Vec::new();
@@ -65,14 +71,15 @@ impl LiveConfig {
             }
         }
         if accounts.is_empty() {
-            // Version 0.2 recorded no holders, and the key's name lacks the issuer.
+            // Keys stored by version 0.2 have no holders, and their names lack the issuer. Assume any
+            // issuer.
             let issuers = self.admin.issuers.iter();
             accounts.extend(issuers.map(|issuer| format!("{}/{person}", issuer.name)));
         }
         accounts
     }
 
-    /// Returns what an account holds. Looks at every key of the API.
+    /// Returns the tokens and keys that an account holds. This scans every stored key.
     pub fn holdings(&self, account: &str) -> Holdings {
         let tokens = self.admin.tokens.iter().filter(|token| {
             let holders = self.token_holders(token);

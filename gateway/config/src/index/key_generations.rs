@@ -3,6 +3,10 @@
 //! Stored objects and MCP connections belong to a name and a generation. The first generation has no
 //! record and is written as the bare name, as in earlier versions. Removing a key begins the next
 //! generation; rotating it does not. A key that returns with its last value is the same key.
+//!
+//! For example, the key `demo` with the value A is generation 0. Once it is removed, a new `demo` with
+//! the value B is generation 1, and cannot see the files that A uploaded. If B is removed too and A
+//! returns, `demo` is generation 0 again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,21 +20,21 @@ use crate::live::LiveConfig;
 /// Events that the store does not have yet, by the name of the key.
 pub type UnsavedKeyEvents = BTreeMap<Arc<str>, Vec<KeyEvent>>;
 
-/// Number of removed keys of one name that can return.
+/// How many removed keys are remembered per name. Only a remembered key gets its generation back.
 const REMOVED_MAX: usize = 8;
 
-/// Identifies the value of a key. The default stands for a value that is not known.
+/// The first 8 bytes of a key's hash. The default stands for an unknown value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Fingerprint(u64);
 
-/// What happens to a name. Repeating an event has no effect, so every node may report it.
+/// The addition or removal of a key. Repeating an event has no effect, so every node may report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum KeyEvent {
     Added(Fingerprint),
     Removed(Fingerprint),
 }
 
-/// The record of one name.
+/// The stored history of the virtual keys that have had one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Generations {
@@ -39,17 +43,18 @@ pub struct Generations {
     pub highest: u64,
     /// Removed keys with their generations, oldest first. Nodes with an older file still serve them.
     removed: VecDeque<(Fingerprint, u64)>,
-    /// The last removed key, until the name is used again. Version 0.3 does not record it.
+    /// The counters of the last removed key, until the name is used again. Older records lack this
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<KeyCounters>,
 }
 
-/// The counters of a key, and whose spend they hold.
+/// The limits of a key, and the team or customer whose usage they have counted.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct KeyCounters {
     pub team: Option<Arc<str>>,
     pub customer: Option<Arc<str>>,
-    /// The ids of its limits.
+    /// The ids of the key's limits, without their reset generation.
     #[serde(default)]
     pub limits: BTreeSet<String>,
 }
@@ -58,7 +63,7 @@ impl KeyCounters {
     pub fn of(key: &VirtualKey) -> Self {
         let limits = key
             .scopes()
-            // The limits of a person outlast each of their keys.
+            // A person's limits are shared by all their keys, so they do not end with one key.
             .filter(|scope| scope.kind != policy::ScopeKind::Person)
             .flat_map(|scope| scope.limits.iter())
             .filter(|limit| limit.id.unit != Unit::Concurrent)
@@ -98,7 +103,7 @@ impl Generations {
         self.of_removed(value).unwrap_or(self.current)
     }
 
-    /// Moves a key that has returned with the value of a removed one to the latest generation.
+    /// Makes a key that reuses a removed key's value count as a new key, in the latest generation.
     pub fn part_from_predecessor(&mut self, value: Fingerprint) {
         self.removed.retain(|(removed, _)| *removed != value);
         self.current = self.highest;
@@ -127,7 +132,8 @@ impl Generations {
 }
 
 impl LiveConfig {
-    /// Returns the owner of a key's objects and connections; `None` if that is the key's name.
+    /// Returns the name and generation that own a key's stored objects and MCP connections. Returns
+    /// `None` for the first generation, whose owner is the bare name.
     pub fn qualified_name(&self, key: &VirtualKey) -> Option<Arc<str>> {
         if !has_history(&self.entries, &key.name) {
             return None;
@@ -135,7 +141,7 @@ impl LiveConfig {
         let unsaved = self.entries.unsaved_key_events(&key.name);
         let generations = Generations::stored(&self.entries, &key.name).after(unsaved);
         let generation = generations.of(Fingerprint::of(&key.hash));
-        // No name contains a control character.
+        // The tab cannot collide with another key's name, because names have no control characters.
         (generation > 0).then(|| format!("{}\t{generation}", key.name).into())
     }
 }

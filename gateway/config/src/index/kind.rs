@@ -17,45 +17,45 @@ use crate::file::{self, ConfigFile};
 use crate::permissions::AdminResource;
 use crate::problem::FieldPath;
 
-/// Between the fields that make a name.
+/// The characters that join two fields into an entity's name, as in `provider/name` and `name@version`.
 const SEPARATORS: [char; 2] = ['/', '@'];
 
 /// The part of the configuration that a change of an entity resolves again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RebuildScope {
-    /// The base as a whole.
+    /// Everything except the virtual keys.
     Base,
-    /// The virtual key of its name.
+    /// The virtual key that has the same name as the record.
     Key,
-    /// The virtual keys of the person of its name.
+    /// All virtual keys of the person who has the same name as the record.
     Person,
-    /// The virtual keys whose limit it names, else the base.
+    /// The virtual keys that have the record's limit, or the base if the limit is not a key's.
     Limit,
-    /// Nothing: a key's hash is refused.
+    /// Nothing is resolved again. The record only marks the hash of a credential as revoked.
     Refusal,
-    /// Nothing: it is read where it is needed.
+    /// Nothing is resolved again, because the code that needs the record reads it from the index.
     Nothing,
 }
 
-/// What follows once a change runs.
+/// Extra work that a node must do after a change takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideEffect {
-    /// Names that are labels of metrics may be new.
+    /// Update the metric labels, because the change may add names that are used as labels.
     Labels,
-    /// Connections may be to a provider that is not there any more.
+    /// Drop unused connections, because the change may remove or move a provider.
     Connections,
 }
 
-/// How one class of entities is kept and applied.
+/// How the records of one kind are named in the store, and what a change to one of them requires.
 #[derive(Debug)]
 pub struct StorageDescriptor {
-    /// The word in the store.
+    /// The name of this kind in the database and between nodes. It never changes.
     pub(crate) store_word: &'static str,
     pub rebuilds: RebuildScope,
     pub effects: &'static [SideEffect],
 }
 
-/// What callers see of a kind.
+/// One row of the table in `entity_kinds.rs`.
 #[derive(Debug)]
 struct KindDescriptor {
     storage: StorageDescriptor,
@@ -64,7 +64,7 @@ struct KindDescriptor {
     /// The fields that make the name, such as `provider/name`.
     name: &'static str,
     resource: AdminResource,
-    /// `None` for kinds that only the API has.
+    /// The kind's section in the configuration file, or `None` for kinds that only the admin API has.
     section: Option<FileSection>,
     form: BodyFormat,
     example: &'static str,
@@ -73,17 +73,17 @@ struct KindDescriptor {
 /// The list of a kind in the configuration file.
 #[derive(Clone, Copy, Debug)]
 struct FileSection {
-    /// Names of the fields that lead to it.
+    /// The field names that lead from the root of the file to the section.
     path: &'static [&'static str],
-    /// True if it is the only entity of its kind, and has no `name` there.
+    /// True if the section is a single entity without a `name`, instead of a list.
     is_single: bool,
-    /// Adds an entity that the API made.
+    /// Parses the body of a stored entity and adds it to the section.
     add: fn(&mut ConfigFile, &str) -> Result<(), serde_json::Error>,
     remove: fn(&mut ConfigFile, usize),
     bodies: fn(&ConfigFile) -> Vec<Value>,
 }
 
-/// How bodies of a kind are read.
+/// The functions that parse and describe the bodies of one kind, which hide its Rust type.
 #[derive(Clone, Copy, Debug)]
 struct BodyFormat {
     validate: fn(&Value) -> Result<(), serde_json::Error>,
@@ -141,18 +141,18 @@ macro_rules! kinds {
         effects: [$($effect:ident),*],
         example: $example:literal,
     })*) => {
-        /// A kind of entity that the admin API makes and the file may hold.
+        /// A kind of entity that the admin API manages. Most kinds can also be defined in the file.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum EntityKind {
             $($(#[$says])* $kind,)*
         }
 
         impl EntityKind {
-            /// All of them.
+            /// Every entity kind, in the order of the table in `entity_kinds.rs`.
             pub const ALL: [EntityKind; DESCRIPTORS.len()] = [$(EntityKind::$kind,)*];
         }
 
-        /// By position in [`EntityKind::ALL`].
+        /// The descriptor of each kind, in the order of [`EntityKind::ALL`].
         static DESCRIPTORS: [KindDescriptor; [$($store,)*].len()] = [$(
             KindDescriptor {
                 storage: StorageDescriptor {
@@ -179,7 +179,8 @@ fn to_json(entity: &impl Serialize) -> Value {
         .expect("the configuration serializes to JSON: all map keys are strings")
 }
 
-/// What callers never see, by position after the kinds.
+/// The internal record kinds, which the admin API does not list. Their order must match
+/// `RecordKind::index`.
 static HIDDEN: [(RecordKind, StorageDescriptor); 20] = [
     hidden(RecordKind::LimitReset, "limit_reset", Limit),
     hidden(RecordKind::Revocation, cluster::REVOCATION_KIND, Refusal),
@@ -230,27 +231,27 @@ impl EntityKind {
         &DESCRIPTORS[self as usize]
     }
 
-    /// The word in the path after `/api/`.
+    /// Returns the kind's segment in admin API paths, such as `virtual-keys`.
     pub fn path(self) -> &'static str {
         self.descriptor().path
     }
 
-    /// Reads `path` back; `None` for what callers do not see.
+    /// Returns the kind that has this segment in admin API paths.
     pub fn from_path(path: &str) -> Option<Self> {
         EntityKind::ALL.into_iter().find(|kind| kind.path() == path)
     }
 
-    /// The word in the store.
+    /// Returns the name of this kind in the database and between nodes, such as `virtual_key`.
     pub fn store_word(self) -> &'static str {
         self.descriptor().storage.store_word
     }
 
-    /// The words in messages to people.
+    /// Returns the name of this kind for messages, such as "virtual key".
     pub fn words(self) -> &'static str {
         self.descriptor().words
     }
 
-    /// The resource in permissions.
+    /// Returns the resource that a caller needs permission on to access entities of this kind.
     pub fn resource(self) -> AdminResource {
         self.descriptor().resource
     }
@@ -260,12 +261,12 @@ impl EntityKind {
         self.descriptor().storage.rebuilds == RebuildScope::Base
     }
 
-    /// A body to begin with.
+    /// Returns an example JSON body, as a template for a new entity.
     pub fn example(self) -> &'static str {
         self.descriptor().example
     }
 
-    /// The field that is the name; `None` if two fields make it.
+    /// Returns the field that holds an entity's name, or `None` if the name is made of two fields.
     pub fn name_field(self) -> Option<&'static str> {
         let name = self.descriptor().name;
         (!name.contains(SEPARATORS)).then_some(name)
@@ -280,8 +281,8 @@ impl EntityKind {
         })
     }
 
-    /// The name of an entity with these fields. An alias of a model has no provider: a first part
-    /// that is missing is left out.
+    /// Builds an entity's name from the values that `field` returns. A missing first part is left out,
+    /// because an alias has no provider.
     pub(crate) fn name_from(self, field: impl Fn(&str) -> Option<String>) -> String {
         if self.is_single() {
             return file::GlobalLimits::NAME.to_owned();
@@ -297,7 +298,8 @@ impl EntityKind {
         }
     }
 
-    /// The fields that make the name of a prompt or deployment, with their values in `name`.
+    /// Splits the name of a prompt or deployment into its two fields: `greeting@3` gives `name` and
+    /// `version`. Returns `None` for other kinds.
     pub fn parts_of(self, name: &str) -> Option<[(&'static str, Value); 2]> {
         let fields = self.descriptor().name.split_once('@')?;
         let (first, last) = name.split_once('@')?;
@@ -307,12 +309,13 @@ impl EntityKind {
         Some([(fields.0, first.into()), (fields.1, last)])
     }
 
-    /// The section of the file; `None` for kinds that only the API has.
+    /// Returns the path of the kind's section in the file, or `None` for kinds that only the admin API
+    /// has.
     pub fn section(self) -> Option<&'static [&'static str]> {
         self.descriptor().section.map(|section| section.path)
     }
 
-    /// Returns true if its section is one entity without a `name`, instead of a list.
+    /// Returns true if the kind's section is one entity without a `name`, instead of a list.
     pub fn is_single(self) -> bool {
         let section = self.descriptor().section;
         section.is_some_and(|section| section.is_single)
@@ -323,7 +326,7 @@ impl EntityKind {
         matches!(self.section(), Some(["governance", ..]))
     }
 
-    /// Adds an entity that the API made to its list.
+    /// Adds a stored entity to the kind's section of `file`. Does nothing if the kind has no section.
     pub(crate) fn add_to(self, file: &mut ConfigFile, body: &str) -> Result<(), serde_json::Error> {
         match self.descriptor().section {
             Some(section) => (section.add)(file, body),
@@ -349,7 +352,7 @@ impl EntityKind {
         }
     }
 
-    /// The bodies of all entities of the file.
+    /// Returns the JSON bodies of all entities of this kind in `file`.
     pub fn bodies(self, file: &ConfigFile) -> Vec<Value> {
         let section = self.descriptor().section;
         section.map_or_else(Vec::new, |section| (section.bodies)(file))
@@ -360,7 +363,7 @@ impl EntityKind {
         (self.descriptor().form.validate)(body)
     }
 
-    /// A stored body with all defaults; `None` when the type does not read it.
+    /// Returns a stored body with all defaults filled in, or `None` if it cannot be parsed.
     pub fn with_defaults(self, body: &str) -> Option<Value> {
         (self.descriptor().form.with_defaults)(body)
     }
@@ -382,7 +385,7 @@ impl fmt::Display for EntityKind {
 pub enum RecordKind {
     /// An entity that callers see.
     Entity(EntityKind),
-    /// How often a limit was reset, named as the limit.
+    /// How many times a limit has been reset. The record is named by the limit's id.
     LimitReset,
     /// A refused virtual key, admin token or session, named by its hash.
     Revocation,
@@ -392,9 +395,9 @@ pub enum RecordKind {
     EndedSessions,
     /// An account that is locked out.
     Lockout,
-    /// The virtual keys that have had a name.
+    /// The history of the virtual keys that have had one name.
     KeyGenerations,
-    /// The OAuth tokens that descend from a refresh token of an MCP server.
+    /// The OAuth tokens that Tyr has obtained with the configured refresh token of an MCP server.
     McpGrant,
     /// At a site: the section `governance` of its hub.
     HubGovernance,
@@ -402,7 +405,8 @@ pub enum RecordKind {
     CachePurge,
     /// The erasure of an end user, which edge sites repeat.
     UserErasure,
-    /// Whether a key of `tyr login` follows its person, and the edits that the next login keeps.
+    /// For a key of `tyr login`: whether its access follows the person's groups, and which edits of an
+    /// operator the next login keeps.
     Login,
     /// At a site: a version of a prompt of its hub.
     HubPrompt,
@@ -414,7 +418,7 @@ pub enum RecordKind {
     BundleRevision,
     /// The guardrails of a virtual key that the lead of its team has chosen.
     LeadChoices,
-    /// The source that an applied entity belongs to.
+    /// Which `tyr apply` source manages an entity.
     Ownership,
     /// An entry in the history of applies.
     Apply,
@@ -425,16 +429,16 @@ pub enum RecordKind {
 }
 
 impl RecordKind {
-    /// How many there are.
+    /// The number of record kinds, including the entity kinds.
     pub(crate) const COUNT: usize = EntityKind::ALL.len() + HIDDEN.len();
 
-    /// All of them.
+    /// Returns every record kind, beginning with the entity kinds.
     pub fn all() -> impl Iterator<Item = RecordKind> {
         let kinds = EntityKind::ALL.into_iter().map(RecordKind::Entity);
         kinds.chain(HIDDEN.iter().map(|(class, _)| *class))
     }
 
-    /// How it is kept and applied.
+    /// Returns the kind's name in the store, and what a change to one of its records requires.
     pub fn storage(self) -> &'static StorageDescriptor {
         match self {
             RecordKind::Entity(kind) => &kind.descriptor().storage,
@@ -442,12 +446,13 @@ impl RecordKind {
         }
     }
 
-    /// The word in the store.
+    /// Returns the name of this kind in the database and between nodes.
     pub fn store_word(self) -> &'static str {
         self.storage().store_word
     }
 
-    /// Reads `store_word` back; `None` for what a newer version made.
+    /// Returns the kind with this name in the store, or `None` for a kind that only a newer version
+    /// knows.
     pub fn from_store_word(word: &str) -> Option<Self> {
         RecordKind::all().find(|class| class.store_word() == word)
     }

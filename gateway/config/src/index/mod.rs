@@ -1,8 +1,9 @@
-//! The index of all entities, of the file and of the API.
+//! The index of all entities, from the configuration file and from the admin API.
 //!
-//! It is immutable. A change of one entity of the API makes a new `EntityIndex`
-//! that shares everything else, in O(log n). Each `LiveConfig` owns one. Bodies
-//! are kept as stored: encrypted and hashed, never in plain text.
+//! Each `LiveConfig` owns one index, which never changes once it is published. The stored entities are
+//! in persistent maps: a write clones the index and changes one entry in O(log n), and the two versions
+//! share all other entries. With 100,000 keys, a write copies about 20 tree nodes. Bodies are kept as
+//! they are stored, so their secrets are encrypted or hashed.
 //!
 //! The submodules read the records that Tyr stores beside the entities. `gateway_entities` writes them.
 
@@ -39,12 +40,12 @@ use crate::resolve::EntityNames;
 
 type Map = RedBlackTreeMapSync<Arc<str>, Arc<StoredEntity>>;
 
-/// An entity of the API.
+/// An entity or internal record as the store has it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredEntity {
-    /// Revision of its last change in the store.
+    /// The store's revision at the last change of this entity.
     pub revision: u64,
-    /// JSON as it is stored.
+    /// The JSON body, with its secrets encrypted or hashed.
     pub body: Box<str>,
 }
 
@@ -56,7 +57,7 @@ impl StoredEntity {
     }
 }
 
-/// Hashes and sealed secrets are not shown.
+/// Omits the body, which contains hashes and encrypted secrets.
 impl fmt::Debug for StoredEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StoredEntity")
@@ -65,12 +66,12 @@ impl fmt::Debug for StoredEntity {
     }
 }
 
-/// An entity of the file.
+/// The location of an entity that the configuration file defines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileEntity {
-    /// `file:line`.
+    /// The location as `file:line`.
     pub place: String,
-    /// Position in its section.
+    /// The entity's position in its section's list, from 0.
     pub index: usize,
 }
 
@@ -80,7 +81,7 @@ struct FileEntities {
     kinds: [BTreeMap<Arc<str>, FileEntity>; EntityKind::ALL.len()],
 }
 
-/// All entities.
+/// All entities of the configuration file and of the store, by kind and name.
 #[derive(Clone, Debug)]
 pub struct EntityIndex {
     file: Arc<FileEntities>,
@@ -131,8 +132,7 @@ impl EntityIndex {
         self.unsaved_key_events = Arc::new(events.clone());
     }
 
-    /// Returns an index with the same entities of the API and those of this
-    /// file.
+    /// Returns a copy of the index in which the entities of `document` replace the previous file's.
     pub(crate) fn with_file(&self, document: &Document) -> Self {
         EntityIndex {
             file: Arc::new(FileEntities::of(document)),
@@ -155,17 +155,17 @@ impl EntityIndex {
         self.api[class.into().index()].remove_mut(name);
     }
 
-    /// An entity of the API.
+    /// Returns the entity or record that the store has under this kind and name.
     pub fn stored(&self, class: impl Into<RecordKind>, name: &str) -> Option<&Arc<StoredEntity>> {
         self.api[class.into().index()].get(name)
     }
 
-    /// Parses a stored record.
+    /// Returns a stored record as `T`, or `None` if it is missing or cannot be parsed.
     pub fn record<T: DeserializeOwned>(&self, class: RecordKind, name: &str) -> Option<T> {
         serde_json::from_str(&self.stored(class, name)?.body).ok()
     }
 
-    /// An entity of the file.
+    /// Returns where the configuration file defines this entity, if it does.
     pub fn file_entity(&self, kind: EntityKind, name: &str) -> Option<&FileEntity> {
         self.file.kinds[kind as usize].get(name)
     }
@@ -186,7 +186,7 @@ impl EntityIndex {
         self.file.kinds[kind as usize].iter()
     }
 
-    /// The pauses of this node's API and, at an edge site, those of its hub.
+    /// Returns the provider pauses of the admin API. At an edge site, this includes the hub's pauses.
     pub fn pauses(&self) -> Vec<crate::file::ProviderPause> {
         let kind = RecordKind::from(EntityKind::ProviderPause);
         let own = self
@@ -201,7 +201,7 @@ impl EntityIndex {
         !self.api[class.into().index()].is_empty()
     }
 
-    /// Names after `after`, `limit` of them at most, of both sources.
+    /// Returns up to `limit` entity names that sort after `after`, from both the file and the store.
     pub fn names_after(
         &self,
         kind: EntityKind,

@@ -15,16 +15,17 @@ use serde_json::{Value, json};
 
 use super::{EntityIndex, EntityKind, RecordKind};
 
-/// Someone as of their latest sign-in. The record keeps the name of the first one, so that a new address
-/// does not start a new budget.
+/// A person as of their latest sign-in. The record stays under the name from their first sign-in, so
+/// that a new e-mail address does not start a new budget.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct PersonRecord {
     pub issuer: String,
     pub subject: String,
-    /// What the issuer calls them now.
+    /// The person's name at their latest sign-in, usually an e-mail address.
     pub name: String,
     pub groups: Vec<String>,
-    /// What the issuer's entry in `admin.oidc` gave them. Only nodes without that entry read it.
+    /// What `admin.oidc` assigned to the person at sign-in. Only nodes that lack their issuer read
+    /// this.
     pub by_issuer: Assignment,
 }
 
@@ -35,7 +36,7 @@ pub struct Assignment {
     pub team: Option<String>,
     pub customer: Option<String>,
     pub access_profile: Option<String>,
-    /// `None` stands for all.
+    /// The providers that the person's keys may use. `None` allows all.
     pub providers: Option<Vec<String>>,
 }
 
@@ -43,18 +44,20 @@ pub struct Assignment {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Member {
     pub person: String,
-    /// `None` if none of their groups has a team or customer any more.
+    /// `None` if none of the person's groups maps to a team or customer. The key is then inactive.
     pub assignment: Option<Assignment>,
 }
 
-/// What Tyr keeps beside a key of `tyr login`.
+/// The record that Tyr stores beside a key of `tyr login`, to renew the key without undoing an
+/// operator's edits.
 #[serde_with::skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct LoginRecord {
     /// False for a key in the form of version 0.5, which has a copy of its team and providers.
     pub follows_person: bool,
-    /// At an edge site, which knows no groups: what the hub has found for the key.
+    /// The person and assignment that the hub found for the key. Set only at edge sites, which do not
+    /// know people's groups.
     pub member: Option<Member>,
     /// The providers that a login has copied into the key; `None` if that is unknown.
     pub offered: Option<BTreeSet<String>>,
@@ -63,7 +66,7 @@ pub struct LoginRecord {
 }
 
 impl PersonRecord {
-    /// Returns their accounts, as lock-outs name them.
+    /// Returns the person's two account names for lock-outs: `issuer/name` and `issuer/subject`.
     pub fn accounts(&self) -> [String; 2] {
         [&self.name, &self.subject].map(|it| format!("{}/{it}", self.issuer))
     }
@@ -111,12 +114,13 @@ impl EntityIndex {
         })
     }
 
-    /// Returns what a person's groups entitle them to; `None` if that is no key.
+    /// Returns what a person's groups entitle them to, or `None` if they get no key.
     pub fn assignment(&self, person: &PersonRecord) -> Option<Assignment> {
         self.names.memberships.assign(person)
     }
 
-    /// Adds what a person is entitled to, unless an operator has set that field on the key.
+    /// Fills a person's assignment into the body of their key, except for fields that an operator has
+    /// set.
     pub fn complete_key(&self, body: &mut Value, assignment: &Assignment) {
         let Some(fields) = body.as_object_mut() else {
             return;
@@ -146,7 +150,8 @@ impl EntityIndex {
             .or_insert_with(|| offered.map(|name| json!({"name": name})).collect());
     }
 
-    /// Returns the body of a stored key as it is in effect, and its person if it has one.
+    /// Returns the body of a person's key with their assignment filled in, and that person. Returns
+    /// `None` for a key without a person.
     pub fn completed_key(&self, name: &str, body: &str) -> Option<(Value, Member)> {
         let member = self.member(name)?;
         let mut body = serde_json::from_str(body).ok()?;

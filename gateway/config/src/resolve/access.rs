@@ -15,7 +15,7 @@ use crate::file::{AllowedProvider, ConfigFile};
 use crate::index::{EntityIndex, EntityKind};
 use crate::problem::FieldPath;
 
-/// A team without its counters.
+/// A validated team, before counters are attached to its limits.
 pub(super) struct TeamPlan {
     pub(super) weight: u32,
     pub(super) customer: Option<Arc<str>>,
@@ -24,7 +24,7 @@ pub(super) struct TeamPlan {
     pub(super) models: ModelRestriction,
 }
 
-/// A customer without its counters.
+/// A validated customer, before counters are attached to its limits.
 pub(super) struct CustomerPlan {
     pub(super) scope: ScopePlan,
     pub(super) tools: Option<ToolList>,
@@ -65,7 +65,7 @@ pub(super) fn teams(
         let at = all.index(index);
         checks.once(&mut seen, "team", &team.name, &at.key("name"));
         if !names.has_team(&team.name) {
-            // Its customer is missing.
+            // The team was left out because its customer is missing.
             continue;
         }
         let limits = LimitFields(&team.rate_limits, &team.budgets);
@@ -81,7 +81,8 @@ pub(super) fn teams(
     plans
 }
 
-/// `api` has the names of the tags of those teams that an edge site does not serve.
+/// Collects the tags of all teams. At an edge site, `api` adds the tag names of teams that the site
+/// does not serve, so that clients cannot set those names either.
 pub(super) fn team_tags(
     checks: &mut Checks<'_>,
     file: &ConfigFile,

@@ -38,8 +38,9 @@ pub(super) fn check_all(checks: &mut Checks<'_>, names: &EntityNames, file: &Con
     }
 }
 
-/// Adds the providers, tools and limits of a key's profile that it does not have itself. The limits of the
-/// profile of its person count for that person, even if an operator has given the key another profile.
+/// Adds the providers, tools and limits of a key's access profile, unless the key has its own. The
+/// limits of a team member's profile count per person, even if an operator has given the key another
+/// profile.
 pub(super) fn inherit(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -50,7 +51,7 @@ pub(super) fn inherit(
     let mut find = |name: &str| {
         let profile = names.access_profiles.get(name);
         if profile.is_none() {
-            // Never tolerated, because the key would escape the limits.
+            // A missing profile is never tolerated, because the key would escape that profile's limits.
             checks.problem(
                 &at.key("access_profile"),
                 unknown(
@@ -119,7 +120,8 @@ impl LiveConfig {
     }
 }
 
-/// Returns the keys whose profile or membership may have changed. It visits the keys only if one has.
+/// Returns the keys whose access profile or team membership may have changed. It scans all keys only if
+/// a profile or the list of providers has changed.
 pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<str>> {
     let now = &live.entries.names().access_profiles;
     let changed = before
@@ -138,7 +140,7 @@ pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<
         affects_people && key.person().is_some()
             || key.access_profile().is_some_and(|it| changed.contains(it))
     });
-    // Building a key costs far more than this comparison, and most changes of a team move nobody.
+    // Compare assignments first: building a key costs far more, and most changes to teams move nobody.
     let people =
         (!affects_people && old != new).then(|| live.entries.all_stored(RecordKind::Person));
     let moved = people.into_iter().flatten().filter(|(name, _)| {

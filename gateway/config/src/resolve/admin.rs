@@ -19,7 +19,8 @@ use crate::sso::Issuer;
 
 const BUILT_IN: [&str; 3] = ["admin", "operator", "viewer"];
 
-/// At most one of both parts has permissions.
+/// The permissions of a role. A role that is limited to teams has only `scoped`; others have only
+/// `rights`.
 #[derive(Clone, Default)]
 struct Role {
     rights: Permissions,

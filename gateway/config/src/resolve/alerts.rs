@@ -11,10 +11,10 @@ use crate::file::{AlertWebhook, ConfigFile};
 use crate::live::AlertChannel;
 use crate::problem::FieldPath;
 
-/// The fewest characters of the secret that signs messages.
+/// Minimum length of the secret that signs alert messages.
 const LEAST_SECRET: usize = 16;
 
-/// The webhooks. Those whose URL was not read are left out.
+/// Resolves the alert webhooks. A webhook is left out if its URL is invalid or an unread reference.
 pub(super) fn alerts(
     checks: &mut Checks<'_>,
     names: &super::EntityNames,
@@ -67,7 +67,7 @@ fn url(checks: &mut Checks<'_>, at: &FieldPath, entry: &AlertWebhook) -> Option<
     } else {
         checks.read(at, &entry.webhook.0)?
     };
-    // Chats put their secret into the query, which URLs of providers cannot have.
+    // Chat services put their secret into the query, which `parse_url` refuses. Check the rest.
     let (base, _) = text.trim().split_once('?').unwrap_or((text.trim(), ""));
     checks.ok_or_report(at, parse_url(base, entry.allow_private_addresses))?;
     let uri = text.trim().parse::<Uri>().map_err(|_| "is not a URL");

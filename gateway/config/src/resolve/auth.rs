@@ -108,7 +108,8 @@ pub(super) fn auth(
         && (provider.profile.is_none() || provider.server().is_none())
     {
         let message = match provider.server() {
-            // Nodes of 0.4.0 accept a server without keys only in this form.
+            // Nodes of 0.5 accept a server without keys only if it has `profile`, so the name alone
+            // must not be enough.
             Some(server) => format!("`keys` is missing; if this server needs none, add `profile: {}`", server.name),
             None => "`keys` is missing; only a provider with `auth`, or a private server with a `profile`, needs none".to_owned(),
         };
@@ -173,7 +174,7 @@ impl AuthSection<'_, '_> {
         let is_plain =
             |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c) || marks.contains(c);
         if !word.chars().all(is_plain) {
-            self.problem(field, "has characters that no cloud uses here");
+            self.problem(field, "has characters that are not valid in this field");
         }
         Some(word)
     }

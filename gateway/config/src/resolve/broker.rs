@@ -94,7 +94,7 @@ pub fn broker(
         )),
         (None, None) => None,
         _ => {
-            checks.problem(&at.key("cert"), "needs `key` too, and the other way round");
+            checks.problem(&at.key("cert"), "set both `cert` and `key`, or neither");
             None
         }
     };

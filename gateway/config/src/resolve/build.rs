@@ -28,7 +28,7 @@ use crate::prices::Pricing;
 use crate::problem::{FieldPath, Problem};
 use crate::users::{JwksCache, TokenVerifier, UserResolver, WorkloadIssuer, WorkloadResolver};
 
-/// The built parts of a base.
+/// The built base: the policy without virtual keys, and the clients and resolvers that belong to it.
 pub(super) struct BuiltBase {
     pub(super) parts: BaseConfig,
     pub(super) upstreams: Arc<[Arc<Upstream>]>,
@@ -61,7 +61,7 @@ pub(super) fn base(
             }
         }
     }
-    let users = user_rule(plan.governance.users.as_ref(), into).unwrap_or_else(|message| {
+    let users = user_resolver(plan.governance.users.as_ref(), into).unwrap_or_else(|message| {
         let at = ["governance", "users", "jwt", "jwks"];
         let at = at.iter().fold(FieldPath::root(), |at, name| at.key(name));
         problems.push(document.problem(&at, message));
@@ -69,7 +69,7 @@ pub(super) fn base(
     });
     let mut issuers = Vec::new();
     for (index, issuer) in plan.governance.issuers.iter().enumerate() {
-        match token_rule(&issuer.token, into) {
+        match token_verifier(&issuer.token, into) {
             Ok(verifier) => issuers.extend(verifier.map(|verifier| WorkloadIssuer {
                 name: Arc::clone(&issuer.name),
                 verifier,
@@ -160,13 +160,18 @@ fn closed_providers(file: &ConfigFile, entries: &EntityIndex) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The node's region; `None` for the default, which means unknown.
+/// Converts `cluster.region`. Returns `None` for its default value, which means that the region is
+/// unknown.
 pub(super) fn region(name: &str) -> Option<Arc<str>> {
     (name != Cluster::default().region).then(|| name.into())
 }
 
-/// Models that are kept across a reload keep their learned ratio of tokens to bytes.
-fn keep_learnt(models: &mut [policy::Model], providers: &[policy::Provider], previous: &Snapshot) {
+/// Carries each model's learned ratio of tokens to bytes over from the previous configuration.
+fn keep_token_ratios(
+    models: &mut [policy::Model],
+    providers: &[policy::Provider],
+    previous: &Snapshot,
+) {
     for model in models {
         let provider = &providers[usize::from(model.provider.0)].name;
         if let Some(earlier) = previous.model_of(provider, &model.name) {
@@ -176,12 +181,15 @@ fn keep_learnt(models: &mut [policy::Model], providers: &[policy::Provider], pre
 }
 
 /// Builds the user resolver. JWKS keys that were fetched from the same URL are kept.
-fn user_rule(plan: Option<&UsersPlan>, into: &ResolveContext<'_>) -> Result<UserResolver, String> {
+fn user_resolver(
+    plan: Option<&UsersPlan>,
+    into: &ResolveContext<'_>,
+) -> Result<UserResolver, String> {
     let Some(plan) = plan else {
         return Ok(UserResolver::default());
     };
     let token = match &plan.token {
-        Some(token) => token_rule(token, into)?,
+        Some(token) => token_verifier(token, into)?,
         None => None,
     };
     Ok(UserResolver::new(
@@ -194,7 +202,7 @@ fn user_rule(plan: Option<&UsersPlan>, into: &ResolveContext<'_>) -> Result<User
     .with_limits(plan.has_limits))
 }
 
-fn token_rule(
+fn token_verifier(
     plan: &TokenPlan,
     into: &ResolveContext<'_>,
 ) -> Result<Option<TokenVerifier>, String> {
@@ -306,7 +314,7 @@ impl PolicyBuilder<'_> {
         });
         let mut models: Vec<policy::Model> = models.collect();
         if let Some(previous) = self.into.previous {
-            keep_learnt(&mut models, providers, &previous.policy);
+            keep_token_ratios(&mut models, providers, &previous.policy);
         }
         (models, delisted)
     }

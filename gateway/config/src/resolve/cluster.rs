@@ -13,17 +13,18 @@ use super::Checks;
 use super::broker::access;
 use super::discovery::discovery;
 use super::server::{LEAST_KEY, named_file};
+use super::url::literal_address;
 use crate::file::{Cluster, ClusterTls, Partition, SecretText, StoreType, StrictFallback};
 use crate::load::Document;
 use crate::problem::FieldPath;
 use crate::reference::References;
 
-/// Allowed intervals between counter exchanges. Shorter ones cost too much traffic,
-/// longer ones let limits be exceeded.
+/// The valid range of `sync_interval`. Shorter intervals cost too much traffic, and longer ones let
+/// limits be exceeded too far.
 const SYNC_INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(10);
 
-/// Allowed waits for a lease. A shorter one would refuse requests in a healthy cluster.
+/// The valid range of `lease_timeout`. A shorter timeout would refuse requests in a healthy cluster.
 const LEASE_TIMEOUTS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(30);
 
@@ -41,7 +42,7 @@ pub struct ClusterSettings {
     pub zone: Option<String>,
     /// The listen address of gossip, UDP and TCP.
     pub gossip: SocketAddr,
-    /// The address that other nodes connect to, if it is not that of `gossip`.
+    /// The IP address that other nodes connect to, if it differs from the listen address of gossip.
     pub advertise: Option<IpAddr>,
     /// The listen address for connections of other nodes.
     pub grpc: SocketAddr,
@@ -59,33 +60,33 @@ pub struct ClusterSettings {
     pub leases: LeaseConfig,
     /// An unreachable node is declared dead after this time.
     pub forget_after: Duration,
-    /// The operator's certificates; `None`: derived from the secret.
+    /// The operator's certificates. If `None`, certificates are derived from the cluster secret.
     pub tls: Option<ClusterTlsFiles>,
     /// Gossip addresses (`host:port`) of other nodes.
     pub peers: Vec<String>,
-    /// Finds further nodes.
+    /// How further nodes are found, if discovery is enabled.
     pub discovery: Option<DiscoveryConfig>,
-    /// Connects the nodes instead of their addresses.
+    /// In broker mode, the brokers through which nodes connect instead of dialling each other.
     pub brokers: Option<BrokerAccess>,
-    /// The first encrypts, all decrypt. Empty only if every address is a loopback
-    /// address. A reload may change them.
+    /// The cluster secrets: the first encrypts, and all decrypt. The list may be empty only if every
+    /// address is a loopback address. A reload may change it.
     pub secrets: Vec<SecretText>,
 }
 
 /// Certificates between nodes as PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterTlsFiles {
-    /// The authority that signs node certificates.
+    /// The CA that signs node certificates.
     pub ca: PathBuf,
     /// This node's certificate.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The private key of this node's certificate.
     pub key: PathBuf,
 }
 
 impl ClusterSettings {
-    /// Returns true if `other` has the same fields, apart from the secrets, which
-    /// are the only ones that change without a restart.
+    /// Returns true if `other` differs at most in the secrets, the only setting that changes without a
+    /// restart.
     pub(super) fn is_fixed_as(&self, other: &Self) -> bool {
         let secrets = other.secrets.clone();
         let mine = ClusterSettings {
@@ -222,7 +223,7 @@ fn peers(checks: &mut Checks<'_>, all: &FieldPath, cluster: &Cluster) -> Vec<Str
     peers
 }
 
-/// Splits `host:port`.
+/// Splits `host:port`. Returns `None` if the host or the port is invalid.
 pub(super) fn split(peer: &str) -> Option<(&str, u16)> {
     let (host, port) = peer.rsplit_once(':')?;
     let port = port.parse().ok().filter(|port| *port > 0)?;
@@ -230,7 +231,7 @@ pub(super) fn split(peer: &str) -> Option<(&str, u16)> {
     (!host.is_empty() && host.chars().all(plain)).then_some((host, port))
 }
 
-/// What is wrong with a name that [`is_plain_name`] refuses.
+/// The error message for a name that [`is_plain_name`] refuses.
 pub(super) const NAME_EXPECTED: &str = "expected 1 to 63 letters, digits, `.`, `_` and `-`";
 
 pub(super) fn is_plain_name(name: &str) -> bool {
@@ -238,7 +239,7 @@ pub(super) fn is_plain_name(name: &str) -> bool {
     (1..=63).contains(&name.len()) && name.chars().all(plain)
 }
 
-/// Checks the names that are part of certificates.
+/// Checks the names of the cluster, region, zone and node, which become part of certificates.
 fn names(checks: &mut Checks<'_>, at: &FieldPath, cluster: &Cluster, node_id: &str) {
     if !is_plain_name(&cluster.name) {
         checks.problem(&at.key("name"), NAME_EXPECTED);
@@ -281,11 +282,9 @@ fn is_loopback_peer(peer: &str) -> bool {
     let Some((host, _)) = split(peer) else {
         return false;
     };
-    let plain = host.trim_start_matches('[').trim_end_matches(']');
-    match plain.parse::<IpAddr>() {
-        Ok(ip) => ip.is_loopback(),
-        Err(_) => host.eq_ignore_ascii_case("localhost"),
-    }
+    literal_address(host).map_or(host.eq_ignore_ascii_case("localhost"), |ip| {
+        ip.is_loopback()
+    })
 }
 
 /// Parses an IP address; `None` if it was not read or is invalid.

@@ -17,7 +17,8 @@ use crate::file::{self, ConfigFile};
 use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
-/// Framing and metering depend on these headers.
+/// Headers that the configuration cannot set, because message framing or usage metering depends on
+/// them.
 pub const RESERVED_HEADERS: [&str; 10] = [
     "accept-encoding",
     "connection",
@@ -99,7 +100,8 @@ pub(super) fn content(
     config
 }
 
-/// A guardrail that is missing stays in the list, so that requests are refused instead of unchecked.
+/// Resolves the content settings of one entity. An unknown guardrail stays in the list, so that
+/// requests are refused instead of passing unchecked.
 pub(super) fn settings(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -226,7 +228,7 @@ pub(super) fn headers(
             }
             Ok(header) => {
                 let secret = checks.credential(&at, &value.0, &SecretContext { kind, name, field });
-                // `credential` checks only the values of files.
+                // `credential` does not check the characters of a decrypted value.
                 if checks.is_of_api(&at) && secret.expose().contains(char::is_control) {
                     checks.problem(
                         &at,

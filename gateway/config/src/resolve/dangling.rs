@@ -6,6 +6,10 @@
 //! customer, and a virtual key without its team or customer.
 //!
 //! An unsafe setting that an earlier release has stored is tolerated and reported in the same way.
+//!
+//! For example, a stored key allows the providers `a` and `b`, and the node restarts with a file that
+//! lacks `b`. The key keeps working for `a`, and the node reports one dangling reference. Later edits
+//! of that key may keep `b`, but an edit that adds the unknown provider `c` is refused.
 
 use std::sync::Arc;
 
@@ -26,11 +30,13 @@ pub struct Dangling {
 /// Which dangling references are not errors.
 #[derive(Clone, Copy, Debug)]
 pub enum Tolerate<'a> {
-    /// Those of the running configuration, so that they do not block other changes.
+    /// Tolerates only the listed references, which the running configuration already has. They must not
+    /// block unrelated changes.
     Known(&'a [Dangling]),
-    /// All, because the entities are stored already.
+    /// Tolerates every dangling reference of an entity that is already stored.
     All,
-    /// Also those of the file, because it is only a part of the configuration.
+    /// Tolerates dangling references in the file too, because the file is only a part of the
+    /// configuration.
     Any,
 }
 
@@ -42,7 +48,8 @@ pub struct DanglingReferences {
 }
 
 impl Dangling {
-    /// Ignores the position in the entity, which other edits shift.
+    /// Returns true if `known` has the same reference from the same entity. The position within the
+    /// entity is ignored, because other edits shift it.
     fn is_among(&self, known: &[Dangling]) -> bool {
         known
             .iter()
@@ -102,7 +109,8 @@ fn log_new(found: &[Dangling], known: &[Dangling]) {
 }
 
 impl Checks<'_> {
-    /// Reports a name that an edge site needs. Most names that it lacks are just outside its scope.
+    /// Reports a missing name that an edge site needs. `missing` would ignore it, because most names
+    /// that a site lacks are just outside its scope.
     pub(super) fn missing_at_site(&mut self, path: &FieldPath, name: &str, message: String) {
         let problem = self.found(path, message);
         self.dangling.push(Dangling {
@@ -111,8 +119,9 @@ impl Checks<'_> {
         });
     }
 
-    /// Reports a setting that is certain to be wrong or unsafe. An entity that was stored with it still
-    /// loads and raises a condition, so the caller must plan it in a way that does no harm.
+    /// Reports a setting that is certainly wrong or unsafe. An entity that is already stored with it
+    /// still loads and raises a condition, so the caller must resolve the setting to something
+    /// harmless.
     pub(super) fn unsafe_setting(&mut self, path: &FieldPath, message: impl Into<String>) {
         let message = message.into();
         let found = Dangling {
@@ -157,7 +166,7 @@ impl Checks<'_> {
         exists
     }
 
-    /// Checks a name that requests can use: a model, its full name or an alias.
+    /// Reports `name` unless it is a model, a `provider/model` name or an alias.
     pub(super) fn check_model(&mut self, names: &EntityNames, path: &FieldPath, name: &str) {
         if !names.has_bare(name) && !names.has_alias(name) && !names.has_qualified(name) {
             let known = names.bare_names().chain(names.alias_names());

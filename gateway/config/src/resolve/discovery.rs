@@ -1,4 +1,4 @@
-//! `cluster.discovery`: how the node finds the others.
+//! `cluster.discovery`: how a node finds the other nodes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::reference::References;
 /// The service account that Kubernetes mounts into each pod.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Where the API is if the pod's variables do not say it.
+/// The address of the Kubernetes API if `KUBERNETES_SERVICE_HOST` is not set.
 const API: &str = "kubernetes.default.svc:443";
 
 const SERVICE: &str = "tyr";
@@ -29,7 +29,7 @@ const SERVICE: &str = "tyr";
 /// The longest name of a service in multicast DNS (RFC 6763, section 7.2).
 const MDNS_NAME_MAX: usize = 15;
 
-/// The fields that only some methods have.
+/// The fields that belong to specific discovery methods, with those methods.
 const FIELDS: [(&str, &[DiscoveryType]); 11] = [
     ("k8s_namespace", &[DiscoveryType::Kubernetes]),
     ("k8s_label_selector", &[DiscoveryType::Kubernetes]),
@@ -62,11 +62,13 @@ pub(super) fn discovery(
     };
     for (field, kinds) in FIELDS {
         if !kinds.contains(&kind) && document.has(&at.key(field)) {
-            let message = format!("has no effect with `type: {}`: remove it", name(kind));
+            let kind = serde_json::json!(kind);
+            let kind = kind.as_str().unwrap_or_default();
+            let message = format!("has no effect with `type: {kind}`: remove it");
             checks.problem(&at.key(field), message);
         }
     }
-    // They become parts of URLs.
+    // These two names become parts of URLs, so they must need no escaping.
     for (field, text) in [
         ("service_name", &discovery.service_name),
         ("k8s_namespace", &discovery.k8s_namespace),
@@ -83,17 +85,6 @@ pub(super) fn discovery(
         timeout: timeout.unwrap_or(Duration::from_secs(10)),
         allowed: allowed(checks, &at.key("allowed_address_space"), discovery),
     })
-}
-
-fn name(kind: DiscoveryType) -> &'static str {
-    match kind {
-        DiscoveryType::Kubernetes => "kubernetes",
-        DiscoveryType::Dns => "dns",
-        DiscoveryType::Consul => "consul",
-        DiscoveryType::Etcd => "etcd",
-        DiscoveryType::Udp => "udp",
-        DiscoveryType::Mdns => "mdns",
-    }
 }
 
 fn method(
@@ -158,7 +149,7 @@ fn mdns(
         .and_then(|it| it.strip_suffix("._tcp"))
     {
         None => checks.problem(&at, "expected a service type such as `_tyr._tcp`"),
-        // No error, because `cluster.peers` may be enough to join.
+        // This is only a warning, because `cluster.peers` may be enough to join.
         Some(name) if name.len() > MDNS_NAME_MAX => {
             let message = format!("finds no nodes: shorten `{name}` to {MDNS_NAME_MAX} characters");
             checks.warning(&at, message);
@@ -225,7 +216,7 @@ fn etcd(
         }
         (None, None) => None,
         _ => {
-            let message = "needs `etcd_password` too, and the other way round";
+            let message = "set both `etcd_username` and `etcd_password`, or neither";
             checks.problem(&at.key("etcd_username"), message);
             None
         }

@@ -1,7 +1,7 @@
 //! Runs the checks of `tyr check` on entities of the API, and returns only their warnings.
 //!
-//! The entities are already in use, so problems are ignored. Unlike the command, a node knows its
-//! own price list and the models of its servers, and judges by them.
+//! The entities are already in use, so errors are ignored. Unlike `tyr check`, a node can check model
+//! names against its own price list and the models that its servers report.
 
 use policy::Timestamp;
 

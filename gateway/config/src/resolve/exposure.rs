@@ -1,8 +1,11 @@
 //! Finds the guardrails that would send a key's prompts to a provider which the key may not use.
 //!
-//! A list of `providers` can keep prompts on the premises, so no guardrail may bypass it. Skipping
-//! the check would weaken the guardrail, so such requests are refused. These checks tell the operator
-//! before that happens.
+//! An operator can use a list of `providers` to keep prompts on the premises, so no guardrail may
+//! bypass that list. Skipping the guardrail would weaken it, so Tyr refuses the request instead. This
+//! module warns the operator before that happens.
+//!
+//! For example, the team `legal` may use only `vllm`, and a global guardrail calls `openai`. Every
+//! request of `legal` would be refused, so the check reports the guardrail and the team.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +15,18 @@ use crate::file::{AllowedProvider, ConfigFile};
 use crate::live::LiveConfig;
 use crate::problem::FieldPath;
 
-/// The most warnings about the keys of a running configuration.
+/// The search through a running configuration's keys stops after this many warnings.
 const WARNINGS_MAX: usize = 100;
 
-/// The text of each warning, and the position of its guardrail.
+/// Maps the text of each warning to the position of its guardrail in `guardrails`.
 pub(crate) type ExposureWarnings = BTreeMap<String, usize>;
 
-/// The guardrails that call a provider, and who uses them. It is empty if there are none.
+/// The guardrails that call a provider, and the entities that could use them. Empty if no guardrail
+/// calls one.
 #[derive(Debug, Default)]
 pub(crate) struct Exposures {
     guardrails: Vec<ProviderGuardrail>,
-    /// By kind and name: teams, customers and access profiles.
+    /// The settings of teams, customers and access profiles, by kind and name.
     levels: BTreeMap<(&'static str, String), Level>,
 }
 
@@ -35,11 +39,12 @@ struct ProviderGuardrail {
     except_providers: Vec<String>,
 }
 
-/// What a key inherits from one entity.
+/// The guardrails and provider restrictions that a key inherits from a team, customer or access
+/// profile.
 #[derive(Debug)]
 struct Level {
     guardrails: Vec<String>,
-    /// `None` if it allows every provider.
+    /// The allowed providers. `None` allows every provider.
     providers: Option<BTreeSet<String>>,
     customer: Option<String>,
 }
@@ -153,7 +158,7 @@ impl Exposures {
 pub fn exposure_warnings(live: &LiveConfig) -> ExposureWarnings {
     let exposures = &live.entries.names().exposures;
     let mut all = ExposureWarnings::new();
-    // There may be a million keys.
+    // Skip the scan if no guardrail calls a provider, because there may be a million keys.
     for key in live.policy.keys().take_while(|_| !exposures.is_empty()) {
         all.extend(exposures.of_key(&KeyAccess {
             name: &key.name,

@@ -21,10 +21,10 @@ use crate::problem::{FieldPath, Finding};
 use crate::reference::{TextSource, text_source};
 use crate::users::JwksCache;
 
-/// The entity name in the templates of users' limits.
+/// The placeholder for the user's name in the limit templates of end users.
 const EACH: &str = "";
 
-/// `governance` without its counters.
+/// The validated section `governance`, before counters are attached to its limits.
 pub(super) struct GovernancePlan {
     pub(super) global: ScopePlan,
     pub(super) models: Vec<ScopePlan>,
@@ -59,11 +59,11 @@ pub(super) struct TokenPlan {
 
 /// The source of the keys that verify tokens.
 pub(super) enum KeysPlan {
-    /// Read from a file.
+    /// The keys were read from a file, or from the text that a hub or an apply sent.
     Known(Arc<JwksCache>),
-    /// Fetched from a URL.
+    /// The keys are fetched from this URL.
     At { uri: Uri, allow_private: bool },
-    /// A reference that was not read.
+    /// The source is a reference that was not read, or is invalid.
     Unread,
 }
 
@@ -157,7 +157,7 @@ fn reserved(
         let Some(teams) = &model.only_teams else {
             continue;
         };
-        // An edge site has only some of the teams.
+        // An edge site has only some of the teams, so an unknown team is no error there.
         for (position, team) in teams
             .iter()
             .enumerate()
@@ -307,7 +307,7 @@ pub(super) fn signing_keys(
     let Some(text) = checks.read(at, &jwks.0) else {
         return KeysPlan::Unread;
     };
-    // A hub and an apply send the content of their file.
+    // A hub and `tyr apply` replace a `file.` reference with the file's content, which begins with `{`.
     if in_file || (checks.is_site || checks.is_of_api(at)) && text.trim_start().starts_with('{') {
         return match JwksCache::from_text(&text) {
             Ok(keys) => KeysPlan::Known(Arc::new(keys)),

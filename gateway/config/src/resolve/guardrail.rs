@@ -17,7 +17,8 @@ use crate::problem::FieldPath;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns `None` after a problem, or if references are not read.
+/// Resolves one guardrail. Returns `None` if it is invalid, or depends on a reference that was not
+/// read.
 pub(super) fn guardrail(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -105,7 +106,7 @@ fn check_restore(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardr
     }
 }
 
-/// Reports the fields that the type needs, or does not have.
+/// Reports required fields that are missing, and fields that do not belong to the guardrail's type.
 fn check_fields(checks: &mut Checks<'_>, at: &FieldPath, written: &file::Guardrail) {
     let (required, optional): (&[&str], &[&str]) = match written.kind {
         GuardrailType::Builtin => (&[], &["detect", "patterns", "allow"]),
@@ -165,7 +166,7 @@ fn detector(
     let allow_at = at.key("allow");
     let at = at.key("patterns");
     for (index, (name, _)) in own.iter().enumerate() {
-        // A placeholder must need no escapes.
+        // The name appears in placeholders, which must be valid in JSON without escaping.
         if !(1..=40).contains(&name.len())
             || !name
                 .bytes()

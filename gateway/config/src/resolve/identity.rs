@@ -1,7 +1,7 @@
 //! `governance.issuers`, and the `identities` of virtual keys.
 //!
-//! Whether two identities match the same token depends on the token, so requests are refused for
-//! that. The checks here warn of the overlaps that are certain.
+//! A token that matches several keys is refused. In general only the token shows whether it does, so
+//! the checks here warn only of the overlaps that are certain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::index::EntityKind;
 use crate::problem::FieldPath;
 use crate::users::claim_pointer;
 
-/// Every accepted token of an issuer has the same values in these claims.
+/// Claims that are equal in every accepted token of an issuer, and so cannot identify a workload.
 const COMMON_CLAIMS: [&str; 2] = ["/iss", "/aud"];
 
 pub(super) struct IssuerPlan {

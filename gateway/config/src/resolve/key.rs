@@ -19,10 +19,11 @@ use crate::file::{ConfigFile, KeyMaterial, TimestampText, VirtualKey};
 use crate::index::{EntityKind, Member};
 use crate::problem::FieldPath;
 
-/// A virtual key without its counters.
+/// A validated virtual key, before counters are attached to its limits.
 pub struct KeyPlan {
     pub(super) name: Arc<str>,
-    /// All zeros if the key has none, which is reported as a problem.
+    /// The hash of the key's value. All zeros if the key has no valid value, which is reported as a
+    /// problem.
     pub(crate) hash: KeyHash,
     pub(super) retiring: Vec<(KeyHash, Timestamp)>,
     pub(super) team: Option<Arc<str>>,
@@ -56,7 +57,6 @@ impl std::fmt::Debug for KeyPlan {
 }
 
 impl KeyPlan {
-    /// The key's name.
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.name
     }
@@ -68,7 +68,7 @@ impl KeyPlan {
     }
 }
 
-/// The keys of a file.
+/// Validates the virtual keys of a file, and reports duplicate names and values.
 pub(super) fn keys(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -175,7 +175,8 @@ pub(crate) fn plan(
             options: plan.options.as_deref(),
             providers: plan.grants.iter().map(|grant| &*grant.provider).collect(),
         });
-        // An error would keep a key from being changed after a guardrail was added.
+        // A stored key gets only a warning. An error would block every edit of it once such a guardrail
+        // exists.
         for message in exposures.into_keys() {
             if checks.is_of_api(at) || checks.is_site {
                 checks.warning(at, message);
@@ -266,7 +267,8 @@ pub(super) fn moment(
     moment
 }
 
-/// A missing owner is never tolerated, because the key would escape its limits.
+/// Checks the key's team or customer. A missing one is never tolerated, because the key would escape
+/// its limits.
 fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key: &VirtualKey) {
     if key.team.is_some() && key.customer.is_some() {
         let message = "a key belongs to a `team` or to a `customer`, not to both";
@@ -286,7 +288,8 @@ fn check_owner(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, key
     }
 }
 
-/// `kind` and `owner` say who has the limits of each provider.
+/// Validates a list of `providers`. `kind` and `owner` name the key or person whose counters the limits
+/// use.
 pub(super) fn grants(
     checks: &mut Checks<'_>,
     names: &EntityNames,

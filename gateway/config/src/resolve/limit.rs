@@ -14,13 +14,14 @@ use super::{Checks, EntityNames};
 use crate::file::{self, Budget, PeriodUnit, RateLimit, Window};
 use crate::problem::{FieldPath, Finding};
 
-/// The queue of limits on tokens and money, whose shortages are often brief.
+/// The default queue of limits on tokens and money. These are often full only until a running request
+/// settles.
 pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
     max: 200,
     timeout: Duration::from_secs(5),
 };
 
-/// A limit without its counter.
+/// A validated limit, before a counter is attached to it.
 pub(super) struct LimitPlan {
     pub(super) id: CounterId,
     pub(super) models: Option<ModelSelector>,
@@ -74,8 +75,8 @@ pub(super) fn scope(
     scope
 }
 
-/// Warns of names in the `models` of an entity's limits that match nothing. They are no error, because
-/// price lists and model servers add models later.
+/// Warns of names in a limit's `models` that match no model. This is not an error, because price lists
+/// and model servers can add models later.
 pub(super) fn check_models(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -121,7 +122,8 @@ fn add(
             .get_or_insert_with(|| models.limit_name().into());
     }
     if let Some(count) = count_name(plan.count) {
-        // In the name, where stored counters and nodes of earlier releases can have it.
+        // `count` is encoded in the limit's name, so that the format of stored counter ids does not
+        // change.
         let name = plan.id.name.as_deref().into_iter().chain([count]);
         plan.id.name = Some(Vec::from_iter(name).join(",").into());
     }
@@ -192,7 +194,7 @@ fn token_count(
     if limit.tokens.is_none() {
         checks.problem(at, "needs `tokens`");
     }
-    // The limit of a bare name, in `governance.models`, spans providers.
+    // A limit in `governance.models` also has the scope `Model`, but covers all providers.
     let has_one_provider = scope.kind == ScopeKind::Provider
         || scope.kind == ScopeKind::Model && !at.to_string().starts_with("governance");
     if count == file::TokenCount::Provider && !has_one_provider {
@@ -207,8 +209,7 @@ fn token_count(
     }
 }
 
-/// What sets the counter of a limit with `count` apart. It is stored, so it must stay the same in
-/// every release.
+/// Returns the suffix that `count` adds to a counter's name. It is stored, so it must never change.
 fn count_name(count: TokenCount) -> Option<&'static str> {
     match count {
         TokenCount::Uncached => None,

@@ -1,4 +1,4 @@
-//! Finds what has a valid form, but does not do what its author meant.
+//! Finds configuration that is well-formed, but probably does not do what its author meant.
 
 use std::fs;
 
@@ -30,7 +30,8 @@ pub(super) fn lint(
     public_token(checks, startup, admin);
 }
 
-/// Checks the texts of a body that the API has received. `section` is where a file would have it.
+/// Warns of placeholders in a body that the admin API has received. `section` is the path that the
+/// entity would have in a file.
 pub fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
     let list = section
         .iter()
@@ -69,7 +70,7 @@ fn is_key(segment: &PathSegment, name: &str) -> bool {
 fn unresolved_reference(at: &FieldPath, text: &str) -> Option<String> {
     let is_reference = match text_source(text) {
         Ok(TextSource::Variable(_)) => true,
-        // `file.read` may be the name of a tool.
+        // A text such as `file.read` may be a tool name, so only texts that look like paths count.
         Ok(TextSource::FilePath(path)) => path.contains(['/', '.']),
         _ => false,
     };
@@ -105,12 +106,12 @@ fn ignored_files(checks: &mut Checks<'_>, document: &Document) {
         line.split_once(':')
             .is_some_and(|(name, _)| sections.contains(&&name))
     };
-    // Such a directory often has other files too, also in YAML.
+    // The directory may hold unrelated YAML files, so report only those with a section of entities.
     for file in document.ignored.iter().filter(|file| is_yaml(file)) {
         let text = fs::read(file).unwrap_or_default();
         if encoding_rs::UTF_8.decode(&text).0.lines().any(is_section) {
             let message = "has entities, but only `*.yaml` files directly in the configuration directory are read: \
-                           make it one, or move it out of the directory";
+                           put it there with that extension, or move it out of the directory";
             checks
                 .problems
                 .push(Problem::of_file(file, message.to_owned()));
@@ -118,7 +119,8 @@ fn ignored_files(checks: &mut Checks<'_>, document: &Document) {
     }
 }
 
-/// The token of the quick start is in the manual.
+/// Refuses the quick start's admin token, which the manual publishes, unless the admin port is on
+/// loopback.
 fn public_token(checks: &mut Checks<'_>, startup: &StartupConfig, admin: &AdminAccess) {
     let public = KeyHash::new(b"tyr-quickstart-admin");
     if !startup.admin_listen.ip().is_loopback() && admin.tokens.iter().any(|it| it.hash == public) {

@@ -22,7 +22,7 @@ use crate::file::{self, AddressText, ConfigFile, McpAuthType, McpTransport};
 use crate::problem::FieldPath;
 use crate::reference::References;
 
-/// Headers that the protocol sets itself.
+/// Headers that the configuration cannot set, because the MCP client sets them itself.
 const RESERVED_HEADERS: [&str; 8] = [
     "accept",
     "content-length",
@@ -34,7 +34,7 @@ const RESERVED_HEADERS: [&str; 8] = [
     "transfer-encoding",
 ];
 
-/// The servers and tool groups.
+/// Resolves the MCP servers and tool groups.
 pub(super) fn mcp(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -65,7 +65,8 @@ pub(super) fn mcp(
     }
 }
 
-/// Names that differ only in letter case or in `_` and `-` give one header for the caller's token.
+/// Warns of servers that would receive the caller's token from the same header. That happens if their
+/// names differ only in letter case, or in `_` and `-`.
 fn warn_of_shared_headers(checks: &mut Checks<'_>, all: &FieldPath, file: &ConfigFile) {
     let mut seen = BTreeMap::new();
     let servers = file.mcp_servers.iter().enumerate();
@@ -142,7 +143,7 @@ fn over_http(
     })
 }
 
-/// The URL, its query, and whether it may have a private address.
+/// Returns the server's URL, its query, and whether it may have a private address.
 fn url(
     checks: &mut Checks<'_>,
     at: &FieldPath,
@@ -152,7 +153,8 @@ fn url(
     let Some(text) = checks.read(at, &server.url.0) else {
         return Some((stand_in, None, false));
     };
-    // Whoever writes the file may name this machine. A name that resolves to it is not enough.
+    // A literal loopback URL in the file is allowed by default. A name that only resolves to loopback
+    // is not.
     let names_loopback = |uri: Uri| uri.host().is_some_and(is_loopback_host);
     let allow_private = server
         .allow_private_addresses
@@ -305,7 +307,7 @@ fn command(
     })
 }
 
-/// The variables without which few programs start.
+/// Returns the environment variables that a `stdio` server inherits, such as `PATH`.
 fn inherited(checks: &Checks<'_>) -> BTreeMap<String, Secret> {
     let References::Resolve(environment) = checks.references else {
         return BTreeMap::new();

@@ -1,4 +1,9 @@
-//! `members` and `leads` of teams, and `teams` and `customers` of `admin.oidc`: which groups belong where.
+//! Maps a person's OpenID Connect groups to a team or customer, and to the teams that they lead.
+//!
+//! The mapping comes from `members` and `leads` of teams, and from `teams` and `customers` of
+//! `admin.oidc`. A person gets at most one team: the alphabetically first that matches. For example,
+//! Ann's groups are in the `members` of `search` and `ads`, and `admin.oidc` maps her to `web`. She
+//! belongs to `ads`. A customer applies only to a person without a team.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,31 +13,33 @@ use crate::file::{ConfigFile, OidcIssuer};
 use crate::index::{Assignment, EntityKind, PersonRecord};
 use crate::problem::FieldPath;
 
-/// Everything that decides the access of people. Their keys are built again when it changes.
+/// Everything that decides which team, customer and providers a person gets. Personal keys are rebuilt
+/// when it changes.
 #[derive(Debug, Default, PartialEq)]
 pub struct Memberships {
-    /// By group.
+    /// The teams whose `members` name each group.
     members: BTreeMap<String, Vec<TeamGroup>>,
-    /// By group.
+    /// The teams whose `leads` name each group.
     leads: BTreeMap<String, Vec<TeamGroup>>,
-    /// By name.
+    /// The mappings of `admin.oidc`, by issuer name.
     issuers: BTreeMap<String, IssuerMapping>,
     teams: BTreeSet<Arc<str>>,
     customers: BTreeSet<Arc<str>>,
-    /// In the order of the configuration.
+    /// The names of all providers, in the order of the configuration.
     pub(crate) providers: Vec<String>,
 }
 
-/// What a group means to one team.
+/// A team that names a group in its `members` or `leads`.
 #[derive(Clone, Debug, PartialEq)]
 struct TeamGroup {
     team: String,
-    /// `None` if there is only one.
+    /// The issuer that the group must come from. `None` accepts any, which is allowed only with one
+    /// issuer.
     issuer: Option<String>,
     access_profile: Option<String>,
 }
 
-/// The fields of an issuer that concern keys.
+/// The fields of an entry of `admin.oidc` that decide the access of personal keys.
 #[derive(Debug, PartialEq)]
 struct IssuerMapping {
     teams: BTreeMap<String, String>,
@@ -41,7 +48,8 @@ struct IssuerMapping {
 }
 
 impl Memberships {
-    /// Returns what a person's groups entitle them to; `None` if that is no key.
+    /// Returns what a person's groups entitle them to, or `None` if they have neither a team nor a
+    /// customer.
     pub(crate) fn assign(&self, person: &PersonRecord) -> Option<Assignment> {
         let by_issuer = self
             .by_issuer(&person.issuer, &person.groups)
@@ -63,7 +71,8 @@ impl Memberships {
         })
     }
 
-    /// Returns what an issuer's own entry gives to these groups; `None` if this node lacks the issuer.
+    /// Returns what the issuer's entry in `admin.oidc` assigns to these groups, or `None` if this node
+    /// has no such entry.
     pub fn by_issuer(&self, issuer: &str, groups: &[String]) -> Option<Assignment> {
         let mapping = self.issuers.get(issuer)?;
         let first = |by_group: &BTreeMap<String, String>| {
@@ -88,7 +97,8 @@ impl Memberships {
             .collect()
     }
 
-    /// Returns true if a group makes someone a member or a lead, or gives them a key otherwise.
+    /// Returns true if the group appears in a team's `members` or `leads`, or in the issuer's `teams`
+    /// or `customers`.
     pub(crate) fn knows(&self, issuer: &str, group: &String) -> bool {
         let groups = std::slice::from_ref(group);
         [&self.members, &self.leads]
@@ -176,7 +186,8 @@ pub(super) fn memberships(
     all
 }
 
-/// Returns false if the entry must match nobody, because it would give more than its author meant.
+/// Checks a team's `members` or `leads`. Returns false if the entry must be ignored, because it would
+/// grant more access than its author meant.
 fn is_usable(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -189,7 +200,7 @@ fn is_usable(
             checks.unsafe_setting(at, "needs `issuer`, because `admin.oidc` has several, and each can have a group of any name");
             return false;
         }
-        // Nodes that serve no sign-ins need no issuer.
+        // A node without any issuer serves no sign-ins, so an unknown issuer is no mistake there.
         Some(name) if !issuers.is_empty() && issuers.iter().all(|it| it.name != *name) => {
             checks.warning(
                 &at.key("issuer"),

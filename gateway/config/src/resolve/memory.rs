@@ -1,21 +1,26 @@
-//! Derives the bounds of bodies, queues and caches from `server.max_memory`, and that from the container.
+//! Derives the size limits of bodies, queues and caches from `server.max_memory`.
+//!
+//! That setting defaults to 90 % of the container's limit. Each consumer gets a fixed fraction of it,
+//! at least 1 MiB and at most its own cap. For example, with 256 MiB, held bodies and the response
+//! cache get 32 MiB each, one body may have 16 MiB, and the content log's queue gets 16 MiB.
 
 use std::path::Path;
 
 use crate::file::{ByteSize, Server};
 
 const MIB: u64 = 1 << 20;
-/// The rest of a container's memory is for the program's code, and the buffers of sockets and files.
+/// The default of `max_memory`, in percent of the container's limit. The rest is left for the program's
+/// code, and for socket and file buffers.
 const CONTAINER_PERCENT: u64 = 90;
-/// What a counter of an end user takes on a node of a cluster, with its cells.
+/// The memory of one end user's counter on a cluster node, including its cells.
 const COUNTER_BYTES: u64 = 1_536;
 /// Version 1 of cgroups reports no limit as a number near 2^63.
 const NO_LIMIT_FROM: u64 = 1 << 60;
 
-/// The memory of a node, and its parts.
+/// The memory that a node may use, from which the sizes of its queues and caches follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
-    /// In bytes; `u64::MAX` without a limit.
+    /// The total in bytes, or `u64::MAX` if there is no limit.
     pub total: u64,
 }
 
@@ -38,11 +43,12 @@ impl MemoryBudget {
 
     /// Returns `max_body` and `max_held_bodies`.
     pub(super) fn bodies(self, server: &Server) -> (u64, u64) {
-        // Parsing and masking make copies that do not count as held, and the allocator returns memory late.
+        // Bodies get only an eighth: parsing and masking make uncounted copies, and the allocator frees
+        // late.
         let derived = self.part(8, 1_024);
         let [body, held] = [&server.max_body, &server.max_held_bodies];
         match [body, held].map(|size| size.as_ref().map(ByteSize::bytes)) {
-            // A translated request holds its body twice.
+            // One body may use half of the total, because a translated request holds its body twice.
             [None, None] => ((derived / 2).min(32 * MIB), derived),
             [Some(body), None] => (body, derived.max(body.saturating_mul(2))),
             [body, Some(held)] => (body.unwrap_or(held.min(32 * MIB)), held),
@@ -54,29 +60,29 @@ impl MemoryBudget {
         size.map_or(self.part(8, 256), ByteSize::bytes)
     }
 
-    /// The counters that all end users may have together.
+    /// Returns how many counters all end users may have together.
     pub(super) fn user_counters(self) -> usize {
         usize::try_from(self.total / 3 / COUNTER_BYTES).unwrap_or(usize::MAX)
     }
 
-    /// The prompts and responses that wait for the content log.
+    /// Returns the size in bytes of the queue of prompts and responses for the content log.
     pub fn content_queue(self) -> u64 {
         self.part(16, 64)
     }
 
-    /// Those that wait for the export of traces.
+    /// Returns the size in bytes of the queue of prompts and responses for the trace export.
     pub fn trace_queue(self) -> u64 {
         self.part(32, 32)
     }
 
-    /// The cached verdicts of guardrail services.
+    /// Returns the size in bytes of the cache for verdicts of guardrail services.
     pub fn verdicts(self) -> u64 {
         self.part(32, 64)
     }
 }
 
-/// Returns the lowest limit of the process's cgroup and its parents. A container often sees its own
-/// group as the root, whatever path `groups` has.
+/// Returns the lowest memory limit of the process's cgroup and its ancestors. The root is included,
+/// because a container often sees its own cgroup there, whatever path `groups` names.
 fn container_limit(groups: &str, mount: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

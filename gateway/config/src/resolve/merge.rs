@@ -51,7 +51,7 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
 pub(super) fn replacement_warnings(document: &Document, api: &EntityIndex) -> Vec<Problem> {
     let warnings = EntityKind::ALL.into_iter().filter_map(|kind| {
   let replaced = replaced_positions(api, kind);
-  let message = format!("has no effect, because `tyr apply` has moved it to the store; remove it ({} in this list)", replaced.len());
+  let message = format!("has no effect, because `tyr apply` has moved it to the store; remove it (this list has {} such entries)", replaced.len());
   Some(document.problem(&kind.item_path(*replaced.first()?), message))
  });
     warnings.collect()
@@ -79,7 +79,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Reports the keys of the file that are in the way of an apply.
+    /// Reports keys of the file that conflict with applied entities: an applied key of the same name,
+    /// or an access profile that has moved to the store without them.
     fn check_file_keys(&mut self, document: &Document) {
         let kind = EntityKind::VirtualKey;
         for (index, key) in document.file.virtual_keys.iter().enumerate() {
@@ -130,7 +131,7 @@ impl Merge<'_> {
             (Some(own), Some(limits)) => Some(own.with_limits_of(limits)),
             (own, of_hub) => own.or(of_hub),
         };
-        // An issuer of the site replaces the hub's with the same name.
+        // A site's own issuer replaces the hub's issuer of the same name.
         let mut issuers = std::mem::take(&mut file.governance.issuers);
         for issuer in self.api.bundle().issuers() {
             if issuers.iter().all(|own| own.name != issuer.name) {
@@ -148,7 +149,7 @@ impl Merge<'_> {
         self.api.file_entity(kind, name).is_some() && !self.api.replaces_file(kind, name)
     }
 
-    /// Adds the entities of a kind to their list, both typed and in the tree.
+    /// Adds the stored entities of a kind to both the typed file and the tree.
     fn add(&mut self, kind: EntityKind, file: &mut ConfigFile) {
         let Self { api, own, .. } = *self;
         let hub_kind =
@@ -183,7 +184,7 @@ fn unreadable(place: &Path, error: &serde_json::Error) -> Problem {
     Problem::of_file(place, message)
 }
 
-/// The item in the tree that represents an entity of the API.
+/// Returns an empty tree item that stands for a stored entity, so that problems can point to it.
 fn placeholder(place: &Path) -> ConfigNode {
     ConfigNode {
         file: Arc::from(place),

@@ -114,10 +114,10 @@ pub struct ResolveContext<'a> {
     pub revision: u64,
     /// The source of `env.` and `file.` references.
     pub environment: &'a Environment,
-    /// The running configuration. Its learned token ratios and its virtual keys of
-    /// the API are carried over.
+    /// The running configuration, if any. Its learned token ratios and stored virtual keys are carried
+    /// over.
     pub previous: Option<&'a LiveConfig>,
-    /// The time, by which models are retired.
+    /// The current time, which decides which models are retired and which prices apply.
     pub now: Timestamp,
 }
 
@@ -138,23 +138,23 @@ pub struct StartupConfig {
     pub admin_tls: Option<TlsFiles>,
     /// Load balancers whose `x-forwarded-for` is trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// True if their connections begin with a PROXY header.
+    /// True if connections from `trusted_proxies` begin with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// The proxies for outbound calls, if the file mentions any.
     pub outbound_proxy: Option<::outbound::ProxyRules>,
     /// How long requests in flight may continue during a shutdown.
     pub drain_grace: Duration,
-    /// The node's name: `cluster.node_id`, else the host's.
+    /// The node's name: `cluster.node_id`, else the host name.
     pub node_id: String,
     /// Directory of the write-ahead log of usage records and of the node's lock.
     pub data_dir: PathBuf,
     /// Unix socket over which a new process takes over the listeners.
     pub upgrade_socket: Option<PathBuf>,
-    /// The database.
+    /// Which database the node uses, and how it connects.
     pub store: StoreSettings,
     /// How long the store keeps usage records and audit rows.
     pub retention: cluster_store::Retention,
-    /// Threads of the data plane; `None`: one per core.
+    /// The number of threads that serve requests. `None` means one per core.
     pub threads: Option<usize>,
     /// Maximum time to receive all headers of a request.
     pub header_timeout: Duration,
@@ -166,11 +166,11 @@ pub struct StartupConfig {
     pub max_connections_per_address: usize,
     /// Maximum total size of the cached responses, in bytes.
     pub cache_size: u64,
-    /// `server.max_memory` at the start, from which the sizes of queues follow.
+    /// `server.max_memory` as of startup, which sizes the queues.
     pub memory: MemoryBudget,
     /// The OpenTelemetry collector.
     pub otlp: Option<OtlpSettings>,
-    /// The same for a source of prices.
+    /// True if the file has the section `catalogue`. In a cluster, changing this needs a restart.
     pub has_catalogue: bool,
     /// The cluster to join; `None` for a single node. Its secrets may change while
     /// the node runs.
@@ -182,7 +182,7 @@ pub struct StartupConfig {
 }
 
 impl StartupConfig {
-    /// At a site: the URL and the CAs of its hub. Unlike the token, they need a restart to change.
+    /// Returns the URL and the CAs of this site's hub. Unlike the token, they need a restart to change.
     pub fn hub_address(&self) -> Option<(&http::Uri, Option<&str>)> {
         self.site
             .as_ref()
@@ -272,9 +272,9 @@ impl StartupConfig {
 pub struct TlsFiles {
     /// The certificate chain.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The authorities that issue the certificates of clients, if those need one.
+    /// The CAs of client certificates. If set, every client must present one.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -287,7 +287,7 @@ pub fn check(
     plan(document, references, &list).map(|(_, warnings)| warnings)
 }
 
-/// The same, and warns of models that their vendors retire soon.
+/// Like [`check`], and also warns of models that their vendors retire within 30 days of `now`.
 pub fn check_at(
     document: &Document,
     references: References<'_>,
@@ -309,7 +309,8 @@ pub fn check_part(
     let list = ListInUse::for_check(&document.file, Some(now));
     let base = base_plan(&mut checks, &document.file, None, &list);
     key::keys(&mut checks, &base.names, &document.file);
-    // A node never tolerates some unknown names, such as that of a key's team.
+    // Drop the errors about unknown names: another part may define them. `Tolerate::Any` does not cover
+    // all of them, such as a key's team.
     checks
         .problems
         .retain(|problem| !matches!(problem.cause, Cause::UnknownName(_)));
@@ -331,7 +332,7 @@ pub fn store_and_keys(
     checks.finish().map(|_| (store, ring))
 }
 
-/// A validated file, without the state that revisions share.
+/// A validated file, before any counter or connection is created for it.
 struct ConfigPlan {
     startup: StartupConfig,
     ring: KeyRing,
@@ -339,7 +340,7 @@ struct ConfigPlan {
     keys: Vec<KeyPlan>,
 }
 
-/// Everything except virtual keys.
+/// The validated base, which is everything except the virtual keys.
 struct BasePlan {
     names: EntityNames,
     bounds: RequestBounds,
@@ -375,9 +376,9 @@ fn plan(
     let mut startup = server::startup(&mut checks, file);
     let ring = store::encryption(&mut checks, file);
     let mut base = base_plan(&mut checks, file, None, in_use);
-    // The file of a site may refer to what its hub will send.
+    // Forget dangling references: a site's file may name entities that its hub will send.
     base.dangling.clear();
-    // These checks began before the keys were read.
+    // `base_plan` ran with an empty key ring, so fill in the real keys.
     base.admin.session_key = ring.session_key().cloned();
     base.content.ring = ring.clone();
     let keys = key::keys(&mut checks, &base.names, file);
@@ -462,12 +463,12 @@ struct Checks<'a> {
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
     tolerate: Tolerate<'a>,
-    /// True at an edge site, which has only a part of the names of its cluster.
+    /// True at an edge site, which receives only some of its cluster's entities.
     is_site: bool,
     dangling: Vec<Dangling>,
 }
 
-/// The validated document or entity, which determines the places in messages.
+/// What is being validated. This decides how a problem's location is written.
 #[derive(Clone, Copy)]
 enum CheckSubject<'a> {
     /// A file, possibly with merged entities of the API.
@@ -490,7 +491,7 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// Returns the problems, or the warnings if there are none.
+    /// Returns the problems as `Err`, or the warnings as `Ok` if there are no problems.
     fn finish(self) -> Result<Vec<Problem>, Vec<Problem>> {
         if self.problems.is_empty() {
             Ok(in_order(self.warnings))
@@ -556,7 +557,8 @@ impl<'a> Checks<'a> {
     fn read(&mut self, path: &FieldPath, text: &str) -> Option<String> {
         match self.references.read(text) {
             Ok(ResolvedText::Text(value)) => {
-                // Secret injectors and Kubernetes leave their own references in variables when they fail.
+                // When a secret injector or Kubernetes fails, it leaves its own placeholder in the
+                // variable.
                 if is_reference(text)
                     && let Some(found) = placeholder::find(&value)
                 {
@@ -586,7 +588,8 @@ impl<'a> Checks<'a> {
         } else {
             "the value".to_owned()
         };
-        // `read` and the lint report the placeholders that any field can have.
+        // Report only placeholders that are specific to secrets. `read` and the lint report the general
+        // ones.
         if let Some(found) = placeholder::find_in_secret(&secret)
             && placeholder::find(&secret).is_none()
         {
@@ -611,7 +614,7 @@ impl<'a> Checks<'a> {
     fn token(&mut self, path: &FieldPath, text: &str) -> KeyHash {
         let secret = self.secret(path, text, server::LEAST_TOKEN);
         let value = secret.expose();
-        // Every reader of the file or of the deployment would know such a value.
+        // A placeholder as a token is an error, because everyone who can read the deployment knows it.
         if let Some(found) =
             placeholder::find_in_secret(value).filter(|_| value != text || !is_reference(text))
         {

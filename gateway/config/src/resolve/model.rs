@@ -17,7 +17,7 @@ use crate::file::{ConfigFile, ModelEntry, Price, Provider};
 use crate::index::EntityKind;
 use crate::problem::{FieldPath, Finding};
 
-/// A model without its counters.
+/// A validated model, before counters are attached to its limits.
 pub(super) struct ModelPlan {
     pub(super) policy: policy::Model,
     pub(super) price: PriceOrigin,
@@ -26,16 +26,16 @@ pub(super) struct ModelPlan {
 
 /// The source of a model's price.
 pub(super) enum PriceOrigin {
-    /// Nothing is charged.
+    /// The model is free.
     Free,
-    /// The configuration. The price list has what that leaves out.
+    /// The configuration states prices. The price list supplies those that it omits.
     Written(Box<policy::PartialPrice>),
-    /// The price list, with the model's name in it if the configuration sets one.
+    /// The price list has the price, under `catalogue_name` if that is set.
     List(Option<String>),
 }
 
 impl PriceOrigin {
-    /// The price of a model that the list lacks.
+    /// Returns the price to use if the price list lacks the model.
     fn without_list(&self) -> policy::Price {
         match self {
             Self::Free => policy::Price::FREE,
@@ -45,7 +45,7 @@ impl PriceOrigin {
     }
 }
 
-/// The models with an entry.
+/// Resolves the entries of `models` that are models, not aliases.
 pub(super) fn models(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -58,7 +58,7 @@ pub(super) fn models(
         let entry = &file.models[*index];
         let at = FieldPath::root().key("models").index(*index);
         let provider = entry.provider.as_deref().unwrap_or_default();
-        // An unknown provider was reported with the names.
+        // An unknown provider has already been reported by `names`.
         let id = names.provider(provider).unwrap_or(ProviderId(0));
         if names.is_full_name_of_entry(&entry.name) {
             let message = format!("'{}' is also the full name of another model", entry.name);
@@ -93,8 +93,8 @@ pub(super) fn models(
     models
 }
 
-/// Returns the name that says which model an entry is. In general `catalogue_name` does not: a new model
-/// may borrow the price of an older one.
+/// Returns the name that identifies the underlying model. `catalogue_name` counts only at Azure and for
+/// Bedrock ARNs, because elsewhere a new model may just borrow the price of an older one.
 fn base_model(entry: &ModelEntry) -> &str {
     let upstream_name = entry.upstream_name.as_ref().unwrap_or(&entry.name);
     let listed = entry.catalogue_name.as_deref();
@@ -180,7 +180,8 @@ pub(super) fn aliases(
         let at = FieldPath::root().key("models").index(index);
         refuse_model_fields(checks, &at, entry);
         checks.once(&mut seen, "alias", &entry.name, &at.key("name"));
-        // An alias of a site hides a model of its hub, which keeps its full name.
+        // At a site, an alias may have the name of a hub's model, which stays reachable as
+        // `provider/model`.
         if names.is_of_entry(&entry.name) && !names.has_bundle {
             let message = format!("'{}' is also the name of a model", entry.name);
             checks.problem(

@@ -11,7 +11,8 @@ use crate::file::ConfigFile;
 use crate::prices::ModelMode;
 use crate::problem::FieldPath;
 
-/// Requests never fail over between embedding models, so such an alias does not do what it says.
+/// Reports an alias that mixes different embedding models. Their vectors cannot be compared, so
+/// requests never fail over between them.
 pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan: &BasePlan) {
     let listed_mode = |model: &Model| {
         let provider = file.providers.get(usize::from(model.provider.0))?;
@@ -53,8 +54,9 @@ pub(super) fn mixed_embeddings(checks: &mut Checks<'_>, file: &ConfigFile, plan:
     }
 }
 
-/// Bare names are looked up first. So an entry called `openai/gpt-5` at a reseller gets the requests that
-/// were meant for the provider `openai`.
+/// Warns of a model whose name captures another provider's requests. Bare names are looked up first, so
+/// an entry named `openai/gpt-5` at a reseller gets the requests that were meant for the provider
+/// `openai`.
 pub(super) fn captured_names(checks: &mut Checks<'_>, file: &ConfigFile, plan: &BasePlan) {
     for (index, entry) in file.models.iter().enumerate() {
         if let Some(owner) = &entry.provider
@@ -76,7 +78,8 @@ pub(super) fn captured_names(checks: &mut Checks<'_>, file: &ConfigFile, plan: &
     }
 }
 
-/// A provider that has only its name to say what it is loses that vendor's APIs at another address.
+/// Warns of a provider that is named after a vendor but has its own address, and therefore does not get
+/// that vendor's default protocol or Responses API.
 pub(super) fn lost_vendor_defaults(checks: &mut Checks<'_>, file: &ConfigFile, plan: &BasePlan) {
     let vendors = &plan.prices.vendors;
     for (index, (provider, resolved)) in file.providers.iter().zip(&plan.providers).enumerate() {

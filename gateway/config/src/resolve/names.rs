@@ -15,16 +15,16 @@ use crate::file::{ConfigFile, ModelEntry};
 use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
-/// The names of one base.
+/// The names of all entities of one base, against which references are checked.
 #[derive(Debug, Default)]
 pub struct EntityNames {
     providers: BTreeMap<Arc<str>, ProviderNames>,
-    /// By provider, including unknown ones.
+    /// The model ids by provider and model name. An unknown provider can appear here too.
     models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,
     aliases: BTreeSet<Arc<str>>,
-    /// The provider with the `upstream_name` or `base_model` of each entry.
+    /// Pairs of a provider and the `upstream_name` or `base_model` of one of its entries.
     upstream_names: Vec<(Arc<str>, Arc<str>)>,
-    /// `hub.local_providers`
+    /// The providers in `hub.local_providers`, which only edge sites define.
     pub(super) local_providers: BTreeSet<String>,
     pub(crate) is_site: bool,
     /// True if these are the names of a site's file together with those of its hub.
@@ -44,9 +44,9 @@ pub struct EntityNames {
     pub(super) entries: Vec<usize>,
     /// The number of models without an entry. Their ids follow those of the entries.
     implicit: u32,
-    /// Those of them that the price list lacks.
+    /// The models without an entry that the price list lacks.
     unlisted: BTreeSet<ModelId>,
-    /// Models that a provider may serve without an entry.
+    /// The patterns in `providers[].models`, by provider.
     patterns: BTreeMap<Arc<str>, ModelPatterns>,
 }
 
@@ -88,7 +88,7 @@ impl EntityNames {
 
     /// Returns true if a provider may serve the model, but the price list lacks it.
     pub(super) fn is_unlisted(&self, provider: &str, model: &str) -> bool {
-        let patterns = self.patterns.get(provider).filter(|it| it.is_judged);
+        let patterns = self.patterns.get(provider).filter(|it| it.is_list_known);
         patterns.is_some_and(|patterns| match self.model(provider, model) {
             Some(id) => self.unlisted.contains(&id),
             None => model != "*" && patterns.cover(model),
@@ -100,7 +100,8 @@ impl EntityNames {
         self.patterns.insert(text(provider), patterns);
     }
 
-    /// Adds a model without an entry and returns its name; `None` if there is one already.
+    /// Adds a model without an entry and returns its name. Returns `None` if the provider already has
+    /// that model.
     pub(super) fn add(&mut self, provider: &str, model: &str, is_listed: bool) -> Option<Arc<str>> {
         if self.model(provider, model).is_some() {
             return None;
@@ -129,7 +130,6 @@ impl EntityNames {
             .flat_map(|(provider, models)| models.keys().map(|model| (&**provider, &**model)))
     }
 
-    /// The id of a model.
     pub(super) fn model(&self, provider: &str, model: &str) -> Option<ModelId> {
         self.models.get(provider)?.get(model).copied()
     }
@@ -187,8 +187,8 @@ impl EntityNames {
             .chain(self.models())
     }
 
-    /// Returns true if an entry has this name, or this full name. An alias or another
-    /// entry must not have it, too.
+    /// Returns true if an entry of `models` has this bare or full name, so that no alias or other entry
+    /// may use it.
     pub(super) fn is_of_entry(&self, name: &str) -> bool {
         let is_entry = |id: &ModelId| (id.0 as usize) < self.entries.len();
         let mut bare = self.models.values().filter_map(|models| models.get(name));

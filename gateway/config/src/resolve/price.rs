@@ -9,13 +9,13 @@ use super::Checks;
 use crate::file::{ConfigFile, LongPromptPrice, Money, PriceTable};
 use crate::problem::{FieldPath, Finding};
 
-/// Prices are kept per million units.
+/// Converts a price per unit into the stored price per million units.
 const MILLION: u64 = 1_000_000;
 
 /// A larger `price_multiplier` is most likely meant as a percentage.
 const MULTIPLIER_MAX: u64 = 10;
 
-/// Other names that providers use for the tiers `priority` and `batch`.
+/// Pairs of a provider's name for a service tier and Tyr's name for it.
 const SYNONYMS: [(&str, &str); 2] = [("fast", "priority"), ("batches", "batch")];
 
 pub(super) fn table(checks: &mut Checks<'_>, at: &FieldPath, table: &PriceTable) -> PartialPrice {

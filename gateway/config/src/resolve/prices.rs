@@ -19,17 +19,17 @@ use crate::prices::{
 use crate::problem::FieldPath;
 use crate::reference::{TextSource, text_source};
 
-/// Minimum time between two fetches.
-const LEAST: Duration = Duration::from_secs(1);
+/// The minimum of `catalogue.every`.
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Where the prices of a base come from.
 pub(super) struct PricePlan {
     pub(super) source: Option<SourcePlan>,
     /// The list that the models were planned with.
     pub(super) list: Arc<PriceList>,
-    /// By `ProviderId`.
+    /// The vendor of each provider, indexed by `ProviderId`.
     pub(super) vendors: Vec<Vendor>,
-    /// By `ProviderId`.
+    /// The `price_multiplier` of each provider, indexed by `ProviderId`.
     pub(super) multipliers: Arc<[Option<PriceMultiplier>]>,
 }
 
@@ -45,7 +45,7 @@ enum PlannedPriceLocation {
         allow_private: bool,
     },
     FilePath(PathBuf),
-    /// A reference that is not read.
+    /// The source is a reference that was not read, or is invalid.
     Unread,
 }
 
@@ -53,11 +53,11 @@ pub(super) fn source(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<Sourc
     let catalogue = file.catalogue.as_ref()?;
     let at = FieldPath::root().key("catalogue");
     let every = catalogue.every.get();
-    if every < LEAST {
+    if every < FETCH_INTERVAL_MIN {
         checks.problem(&at.key("every"), "must be a second or more");
     }
     let at = at.key("source");
-    // As for certificates, `file.PATH` names the file; the price list is read later.
+    // Here `file.PATH` stands for the path and not for the content, because the list is read later.
     let text = match text_source(&catalogue.source.0) {
         Ok(TextSource::FilePath(path)) => {
             let place = PlannedPriceLocation::FilePath(PathBuf::from(path));
@@ -127,9 +127,9 @@ pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pri
     })
 }
 
-/// Copies what the list says to a model: its limits, capabilities and retirement, and as much
-/// of the price as the configuration leaves out. The price of a model that is not in
-/// the list stays unknown. Returns true if the price is that of a delisted entry.
+/// Copies a model's limits, capabilities and retirement date from the price list, and the prices that
+/// the configuration omits. A model that the list lacks is left unchanged. Returns true if its price
+/// comes from a delisted entry.
 pub(super) fn from_list(
     model: &mut policy::Model,
     origin: &PriceOrigin,
@@ -149,14 +149,16 @@ pub(super) fn from_list(
     if let PriceOrigin::Written(own) = origin {
         model.price = own.complete_from(&with_tool_fees(listed.price_at(now), listed));
     }
-    // Another server may have another model of this name.
+    // A third-party server may have a different model of this name, so the list's other facts may not
+    // apply.
     if !vendor.is_direct && !matches!(origin, PriceOrigin::List(_)) {
         return false;
     }
     let mut is_delisted = false;
     if matches!(origin, PriceOrigin::List(_)) {
         let general = listed.price_at(now);
-        // The operator's own `catalogue_name` says which price is meant. Imports write that of Mantle.
+        // An explicit `catalogue_name` overrides the regional price. The Mantle name that `tyr import`
+        // writes does not count as explicit.
         let is_own = |name: &str| name.strip_prefix("bedrock_mantle/") == Some(&*model.base_model);
         let is_chosen =
             !model.is_implicit && wanted.catalogue_name.is_some_and(|name| !is_own(name));
@@ -174,7 +176,7 @@ pub(super) fn from_list(
     }
     model.max_input_tokens = model.max_input_tokens.or(listed.facts.max_input_tokens);
     model.capabilities = listed.facts.capabilities;
-    // At Bedrock, most models of this mode have chat completions, too.
+    // At Bedrock, most models that are listed for the Responses API also serve chat completions.
     model.is_responses_only = vendor.has_listed_apis
         && !listed.vendor.starts_with("bedrock")
         && listed.facts.mode == ModelMode::Responses;
@@ -182,7 +184,7 @@ pub(super) fn from_list(
     is_delisted
 }
 
-/// The list has an entry of its own for a model of Bedrock in a region with other prices.
+/// Returns the price list's entry for a Bedrock model in the provider's region, if prices differ there.
 fn entry_in_aws_region<'a>(
     vendor: &Vendor,
     wanted: &PriceQuery<'_>,
@@ -193,7 +195,8 @@ fn entry_in_aws_region<'a>(
     let of_mantle =
         || entry(&format!("bedrock_mantle/{region}")).or_else(|| entry("bedrock_mantle"));
     let listed = vendor.is_mantle.then(of_mantle).flatten();
-    // Only a name with `global.` gets the global price of a model that has one.
+    // If a model has a global profile, only its `global.` name gets that price. Other names pay the
+    // `us.` price.
     let outside_global = || {
         list.entry(&format!("global.{}", wanted.upstream_name))?;
         list.entry(&format!("us.{}", wanted.upstream_name))

@@ -121,7 +121,7 @@ fn variables(
     for (name, variable) in variables {
         let at = at.key(name);
         if !Template::is_name(name) {
-            let message = "is no name of a variable: use letters, digits, `_`, `-` and `.`, \
+            let message = "is not a valid variable name: use letters, digits, `_`, `-` and `.`, \
                            with a letter or `_` first";
             checks.problem(&at, message);
         }

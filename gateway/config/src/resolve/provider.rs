@@ -39,7 +39,7 @@ pub(super) struct ProviderPlan {
     pub(super) scope: ScopePlan,
 }
 
-/// Whose models a provider has.
+/// What the address and name of a provider reveal about the vendor whose models it serves.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Vendor {
     /// The vendor's name in price lists, if it is known from the address or the name of the provider.
@@ -50,7 +50,7 @@ pub(super) struct Vendor {
     pub(super) has_listed_apis: bool,
     /// True if the address is a reference that was not read.
     pub(super) is_unread: bool,
-    /// The name of the multiplier in price lists, if the address is that of a region.
+    /// The name of the regional price multiplier that applies to this address, if any.
     pub(super) surcharge: Option<&'static str>,
     /// True if the address is one of Bedrock Mantle, which has prices of its own.
     pub(super) is_mantle: bool,
@@ -106,14 +106,15 @@ impl Vendor {
         }
     }
 
-    /// Returns the list that has its prices. `own` is that of the node.
+    /// Returns the price list for this provider: the hub's if it applies, else `own`, which is the
+    /// node's.
     pub(super) fn price_list<'a>(&'a self, own: &'a PriceList) -> &'a PriceList {
         self.hub_list.as_deref().unwrap_or(own)
     }
 
-    /// Returns true if the address, the protocol or the name is that of a vendor's service.
+    /// Returns true if the address, protocol or name shows that this is a vendor's hosted service.
     fn is_hosted(&self, dialect: Dialect) -> bool {
-        // In a name, `openai` may stand for the protocol.
+        // A provider named `openai` may be any server with that protocol, so that name proves nothing.
         let name = self.name.filter(|name| !name.contains("openai"));
         let known = name.and_then(vendor::find);
         self.is_direct
@@ -122,7 +123,7 @@ impl Vendor {
             || known.is_some_and(|known| known.key_variable.is_some())
     }
 
-    /// A lookup of one of its models in a price list.
+    /// Returns a query that finds one of this vendor's models in a price list.
     pub(super) fn query<'a>(
         &self,
         provider: &'a str,
@@ -148,7 +149,7 @@ fn surcharge(url: &str, host: Option<&str>) -> Option<&'static str> {
     match host.and_then(|host| vendor::at(host)?.region(host)) {
         Some("us") => Some("us"),
         Some("gov") => Some("gov"),
-        // Lists have no other regions. All have the same surcharge.
+        // Price lists know no further regions, and all of those have the same surcharge as `eu`.
         Some(_) => Some("eu"),
         None => {
             let (_, location) = url.split_once("/locations/")?;
@@ -175,7 +176,7 @@ pub(super) fn vendors(
         .collect()
 }
 
-/// Where this node is.
+/// The node's region and zone, and the private networks that it may connect to.
 struct NodePlace<'a> {
     region: Option<Arc<str>>,
     zone: Option<&'a str>,
@@ -234,7 +235,8 @@ fn plan(
         secrets.push(auth.placeholder());
     }
     if credentials.is_empty() {
-        // A model server without authentication ignores the value.
+        // A provider needs one credential to be selected. A server without authentication ignores its
+        // value.
         credentials.push(for_all_models(file::ProviderKey::MAIN));
         secrets.push(Secret::new("no-key-is-configured".to_owned()));
     }
@@ -358,7 +360,7 @@ pub(super) fn allow_list(
             }
             continue;
         }
-        // An unknown provider is reported where it is named.
+        // Skip the models of an unknown provider, because the caller reports that provider.
         let known = !names.has_provider(provider) || names.has(provider, model);
         if !known {
             checks.missing(
@@ -375,11 +377,14 @@ pub(super) fn allow_list(
 
 /// Default timeout for the response headers of a stream.
 const STREAM_HEAD: Duration = Duration::from_secs(60);
-/// Default timeout of a response that is not streamed, and so of its headers.
+/// The default timeout of a non-streamed response. Its headers arrive only at the end, so it covers
+/// them too.
 const WHOLE_RESPONSE: Duration = Duration::from_secs(600);
-/// The official SDKs give up after 600 s, so this leaves half of their time for the next choice.
+/// The default header timeout of a non-streamed response if another choice can take over. The official
+/// SDKs give up after 600 s, so this leaves half of their time for that choice.
 const UNARY_HEAD_WITH_FALLBACK: Duration = Duration::from_secs(300);
-/// TCP keepalive counts in whole seconds, and needs several probes.
+/// The valid range of `dead_connection`. TCP keepalive counts in whole seconds, and needs several
+/// probes.
 const DEAD_CONNECTION_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(5)..=Duration::from_secs(3_600);
 
@@ -498,11 +503,11 @@ fn endpoints(
     endpoints.collect()
 }
 
-/// The address of a known provider that has one in each region.
+/// Returns the URL for `auth.region`, if the provider is a known vendor with one address per region.
 fn regional_url(checks: &Checks<'_>, provider: &file::Provider) -> Option<String> {
     let region = provider.auth.as_ref()?.region.as_ref()?;
     let ResolvedText::Text(region) = checks.references.read(&region.0).ok()? else {
-        // Only its form is checked.
+        // The reference is not read, so use a dummy region to check the rest.
         return vendor::regional_url(&provider.name, dialect(provider), "region");
     };
     vendor::regional_url(&provider.name, dialect(provider), &region)
@@ -515,7 +520,7 @@ fn health_check(
 ) -> Option<HealthCheckConfig> {
     let Some(check) = &provider.health_check else {
         let path = provider.server()?.server.as_ref()?.health_path.to_owned();
-        // A server that is busy with a prompt responds late.
+        // The timeout is generous, because a server that is processing a prompt responds late.
         return Some(HealthCheckConfig {
             path,
             every: Duration::from_secs(2),
@@ -602,7 +607,8 @@ fn base_url(
     azure_api(&uri, dialect(provider)).unwrap_or(uri)
 }
 
-/// Returns the API of a resource at Azure whose address has no path, as the portal shows it.
+/// Appends the API path to an Azure resource URL that has none, which is how the Azure portal shows it.
+/// Returns `None` for any other URL.
 fn azure_api(uri: &Uri, dialect: Dialect) -> Option<Uri> {
     let path = match dialect {
         _ if uri.path_and_query()? != "/" || !vendor::is_azure(uri.host()?) => {
@@ -652,7 +658,7 @@ fn responses_api(checks: &Checks<'_>, provider: &file::Provider) -> ResponsesApi
         .map_or(ResponsesApi::Passed, |known| known.responses_api)
 }
 
-/// The protocol of a provider kind.
+/// Returns the provider's protocol: its `kind`, or else the protocol of the known vendor with its name.
 pub(super) fn dialect(provider: &file::Provider) -> Dialect {
     match provider.kind {
         Some(kind) => kind.dialect(),
@@ -661,7 +667,8 @@ pub(super) fn dialect(provider: &file::Provider) -> Dialect {
             let dialect = known.map_or(Dialect::OpenAi, |known| known.dialect());
             let has_address = !provider.base_url.is_empty() || !provider.endpoints.is_empty();
             match dialect {
-                // Its compatible endpoints were configured without a kind before there was this one.
+                // Without `kind`, a custom Bedrock address is taken for one of its OpenAI-compatible
+                // endpoints.
                 Dialect::Bedrock if has_address => Dialect::OpenAi,
                 dialect => dialect,
             }

@@ -11,7 +11,7 @@ use crate::live::LiveConfig;
 use crate::problem::{Finding, Problem};
 
 /// Maximum number of keys that are reported individually.
-const TOLD: usize = 20;
+const REPORTED_KEYS_MAX: usize = 20;
 
 /// The names of the previous base that a new one lacks.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) fn problems(
     let mut keys = keys.flat_map(|previous| keys_losing_a_reference(previous, names, entries));
     let mut problems: Vec<Problem> = keys
         .by_ref()
-        .take(TOLD)
+        .take(REPORTED_KEYS_MAX)
         .map(|(_, problem)| problem)
         .collect();
     let more = keys.count();
@@ -51,21 +51,23 @@ pub(super) fn problems(
     problems
 }
 
-/// Returns the name and the problem of each such key. Visits the keys only if a name was removed.
+/// Returns each stored key that refers to a name which `names` no longer has, with its problem. It
+/// scans the keys only if some name was removed.
 pub fn keys_losing_a_reference<'a>(
     previous: &'a LiveConfig,
     names: &EntityNames,
     entries: &'a EntityIndex,
 ) -> impl Iterator<Item = (Arc<str>, Problem)> + use<'a> {
     let lost = RemovedNames::between(previous.entries.names(), names);
-    let keys = (!lost.is_nothing()).then(|| previous.policy.keys());
+    let keys = (!lost.is_empty()).then(|| previous.policy.keys());
     keys.into_iter().flatten().filter_map(move |key| {
         lost.named_by(&key)?;
-        // The snapshot has an earlier form of such a key, which the new base replaces.
+        // For an unresolved key, the snapshot has an outdated version, which the new base replaces.
         if previous.unresolved.contains_key(&key.name) {
             return None;
         }
-        // What the key has from its access profile is checked there, and what it has from its person follows the change.
+        // Check only the key's own fields. Its access profile is checked separately, and fields that
+        // come from its person adapt to the change.
         let body = &entries.stored(EntityKind::VirtualKey, &key.name)?.body;
         let written: crate::file::VirtualKey = serde_json::from_str(body).ok()?;
         let mut own = policy::VirtualKey::clone(&key);
@@ -120,7 +122,7 @@ impl RemovedNames {
         lost
     }
 
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.teams.is_empty()
             && self.customers.is_empty()
             && self.providers.is_empty()

@@ -52,8 +52,8 @@ pub(super) fn rules(
         }
         match Rule::compile(spec(rule)) {
             Ok(rule) => {
-                // A file is checked without the store, and a site lacks the entities of other sites.
-                // So an unknown name is not certain to be wrong, and must not prevent a start.
+                // An unknown name is only a warning here. It may exist in the store, which a check of
+                // the file does not see.
                 for (kind, name) in rule.named_entities() {
                     if let Some(finding) = unknown_entity(names, *kind, name, is_key)
                         && !checks.is_site
@@ -63,7 +63,7 @@ pub(super) fn rules(
                 }
                 plans.push(rule);
             }
-            // Already reported with a place, above or by the schema.
+            // Invalid targets are reported with their location, above or by the schema.
             Err(RuleError::Targets(_)) => {}
             Err(error) => checks.problem(&at.key("when"), error.to_string()),
         }

@@ -3,6 +3,10 @@
 //! The list changes while a node runs. So the list never decides whether a configuration
 //! is valid: other entities may refer to every name that a provider's patterns cover. What
 //! the list lacks has no price and is not served, as with `price: catalogue`.
+//!
+//! For example, `models: ["gpt-5*"]` adds one model for each matching name in the list that is not
+//! retired. An alias may name `openai/gpt-5.9` before the list has it. That is only a warning, and the
+//! model is served as soon as a fetched list has its price.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,21 +28,21 @@ use crate::problem::FieldPath;
 use crate::reference::References;
 use crate::validate::nearest;
 
-/// The price list by which names are resolved.
+/// The price list and the discovered models that model names are resolved against.
 #[derive(Clone, Debug)]
 pub(super) struct ListInUse {
     pub(super) list: Arc<PriceList>,
     pub(super) discovered: Arc<crate::live::DiscoveredModels>,
-    /// Today, as `2026-12-31`. Patterns leave out what is retired by then.
+    /// Today's date, as `2026-12-31`. Patterns skip models that are retired by this date.
     pub(super) today: Box<str>,
-    /// Models that retire by this day are warned of.
+    /// Models that retire by this date get a warning. `None` disables these warnings.
     pub(super) warn_until: Option<Box<str>>,
-    /// False if the file names another list that may be unread, as in `tyr check`. A check then
-    /// cannot tell what the list lacks.
+    /// False if the file names its own price list, which may not have been fetched, as in `tyr check`.
+    /// Missing models are then not reported.
     pub(super) is_known: bool,
 }
 
-/// Protocols with the vendors that made them.
+/// The vendor of each protocol, as price lists name it.
 const PROTOCOLS: [(Dialect, &str); 4] = [
     (Dialect::OpenAi, "openai"),
     (Dialect::Anthropic, "anthropic"),
@@ -46,7 +50,7 @@ const PROTOCOLS: [(Dialect, &str); 4] = [
     (Dialect::Bedrock, "bedrock_converse"),
 ];
 
-/// How long before its retirement `tyr check` warns of a model.
+/// How long before a model's retirement `tyr check` starts to warn.
 const AHEAD: Duration = Duration::from_secs(30 * 86_400);
 
 /// The names in `models` of a provider, in which `*` stands for any text.
@@ -54,7 +58,7 @@ const AHEAD: Duration = Duration::from_secs(30 * 86_400);
 pub(super) struct ModelPatterns {
     names: Box<[Box<str>]>,
     /// True if the price list is known, so that names without a model can be reported.
-    pub(super) is_judged: bool,
+    pub(super) is_list_known: bool,
 }
 
 /// The models that the list has for one provider, by the names that its API knows.
@@ -71,8 +75,8 @@ impl ListInUse {
         }
     }
 
-    /// The list in the binary, for a check of a file at `now`. Without a time, the result
-    /// is the same on every day.
+    /// Returns the built-in list, for checking a file. Without `now`, retirement dates are ignored, so
+    /// the result is the same on every day.
     pub(super) fn for_check(file: &ConfigFile, now: Option<Timestamp>) -> Self {
         Self {
             list: builtin(),
@@ -83,7 +87,7 @@ impl ListInUse {
         }
     }
 
-    /// The list of a running node, for the same check.
+    /// Returns the price list and discovered models of a running node, for checking its entities.
     pub(super) fn of_node(live: &LiveConfig, now: Timestamp) -> Self {
         Self {
             list: Arc::clone(&live.pricing.list),
@@ -94,8 +98,8 @@ impl ListInUse {
         }
     }
 
-    /// Returns the models of a provider. One with a name of its own is taken for the
-    /// vendor of its protocol, unless it is a server of the operator.
+    /// Returns the listed models of a provider. A provider that matches no vendor gets the models of
+    /// its protocol's vendor, unless it may be a private server.
     fn models_of<'a>(&'a self, provider: &file::Provider, vendor: &'a Vendor) -> Listed<'a> {
         if let Some(models) = self.models_of_cloud(provider, vendor) {
             return models;
@@ -105,7 +109,7 @@ impl ListInUse {
         let vendor = match vendor.name {
             Some(vendor) if list.has_vendor(vendor) => Some(vendor),
             _ if list.has_vendor(name) => Some(name),
-            // Only AWS has Converse, also at a private address.
+            // Only AWS serves Converse, so a private address with that protocol is still Bedrock.
             None if !provider.allow_private_addresses || dialect(provider) == Dialect::Bedrock => {
                 vendor_of_protocol(provider)
             }
@@ -113,7 +117,8 @@ impl ListInUse {
         };
         let mut models = vendor.map_or_else(Listed::new, |vendor| list.models_of(vendor));
         if dialect(provider) == Dialect::Bedrock {
-            // The list has the models of InvokeModel under another vendor, and again for some regions.
+            // Add the embedding models, which the list has under `bedrock`. Names with `/` are regional
+            // duplicates.
             let invoked = list.models_of("bedrock").into_iter();
             models
                 .extend(invoked.filter(|(name, _)| !name.contains('/') && embeds_at_bedrock(name)));
@@ -121,7 +126,8 @@ impl ListInUse {
         models
     }
 
-    /// Returns the models of a cloud that has Claude in Anthropic's protocol and the others in OpenAI's.
+    /// Returns the listed models for Azure, Vertex AI or Bedrock Mantle, which serve Claude in
+    /// Anthropic's protocol and other models in OpenAI's. Returns `None` for other providers.
     fn models_of_cloud<'a>(
         &'a self,
         provider: &file::Provider,
@@ -129,7 +135,8 @@ impl ListInUse {
     ) -> Option<Listed<'a>> {
         let list = vendor.price_list(&self.list);
         let is_anthropic = dialect(provider) == Dialect::Anthropic;
-        // Later lists win. That of Mantle may lack the newest models.
+        // Later vendors override earlier ones. Converse is included because Mantle's entries may lack
+        // new models.
         let lists: &[&str] = match vendor.name? {
             _ if vendor.is_mantle => &["bedrock_converse", MANTLE],
             "vertex_ai" if is_anthropic => {
@@ -147,7 +154,8 @@ impl ListInUse {
         models.extend(lists.iter().flat_map(|name| list.models_of(name)));
         models.retain(|name, _| name.contains("claude") == is_anthropic);
         if vendor.is_mantle {
-            // Profiles and versioned ids, such as `us.anthropic.…-v1:0`, are those of Converse.
+            // Inference profiles and versioned ids, such as `us.anthropic.…-v1:0`, exist only in
+            // Converse.
             models.retain(|name, (_, listed)| {
                 *listed.vendor == *MANTLE
                     || name.starts_with("anthropic.")
@@ -160,7 +168,7 @@ impl ListInUse {
 }
 
 impl LiveConfig {
-    /// Returns the names and patterns that would serve nothing in the provider's `models`.
+    /// Returns the names and patterns among `names` that match no priced model of this provider.
     pub fn names_without_price(&self, provider: &file::Provider, names: &[String]) -> Vec<String> {
         if provider.server().is_some() {
             return Vec::new();
@@ -195,7 +203,8 @@ fn vendor_of_protocol(provider: &file::Provider) -> Option<&'static str> {
     found.map(|(_, vendor)| *vendor)
 }
 
-/// Returns the vendors under which a price list may have models of a provider without references.
+/// Returns the vendors under which a price list may have a provider's models. References in the
+/// provider must already be resolved.
 pub fn price_vendors(provider: &file::Provider) -> Vec<String> {
     let vendor = Vendor::of(References::Skip, provider);
     let is_at_aws = vendor.is_mantle || vendor.aws_region.is_some();
@@ -242,7 +251,7 @@ pub(super) fn served(
         let patterns = provider.models.iter().map(|name| name.as_str().into());
         let patterns = ModelPatterns {
             names: patterns.collect(),
-            is_judged: in_use.is_known && !vendor.is_unread && provider.server().is_none(),
+            is_list_known: in_use.is_known && !vendor.is_unread && provider.server().is_none(),
         };
         names.cover(&provider.name, patterns);
         let is_server = provider.server().is_some();
@@ -293,7 +302,8 @@ pub(super) fn served(
                 .filter(|name| policy::name_matches(pattern, name))
             {
                 add(names, name);
-                // Anthropic's clients have `-` before the date of a release, where Vertex AI has `@`.
+                // Also accept `model-DATE`, which Anthropic's clients send, for Vertex AI's
+                // `model@DATE`.
                 if let Some((model, date)) = name.split_once('@')
                     && date.bytes().all(|it| it.is_ascii_digit())
                 {
@@ -301,7 +311,7 @@ pub(super) fn served(
                 }
             }
         }
-        // What is named is served, whatever the list says about it.
+        // Models that are named explicitly are added even if they are retired or not in the list.
         let named = provider.models.iter().filter(|name| !name.contains('*'));
         let referred = referred.iter().filter_map(|(owner, name)| {
             (*owner == provider.name && names.has(owner, name)).then_some(*name)
@@ -319,7 +329,7 @@ pub(super) fn served(
     served
 }
 
-/// Gives the models of a server that cuts long prompts the length at which it does.
+/// Sets `max_input_tokens` for the models of servers that would silently truncate a longer prompt.
 pub(super) fn limit_prompts(models: &mut [ModelPlan], file: &ConfigFile, in_use: &ListInUse) {
     let truncations: Vec<_> = file
         .providers
@@ -346,7 +356,7 @@ pub(super) fn limit_prompts(models: &mut [ModelPlan], file: &ConfigFile, in_use:
     }
 }
 
-/// The models that other entities send requests to: provider and name.
+/// Returns the provider and model of every target that an alias, rule or prompt names.
 fn referred(file: &ConfigFile) -> Vec<(&str, &str)> {
     let aliases = file
         .models
@@ -383,7 +393,7 @@ fn plan(provider: ProviderId, name: Arc<str>, listed: Option<String>) -> ModelPl
     }
 }
 
-/// Warns of names that serve nothing with the list in use.
+/// Warns of names and patterns in `providers[].models` that match no model of the price list.
 fn warn(checks: &mut Checks<'_>, file: &ConfigFile, vendors: &[Vendor], in_use: &ListInUse) {
     for (index, (provider, vendor)) in file.providers.iter().zip(vendors).enumerate() {
         let has_entry = |name: &String| {

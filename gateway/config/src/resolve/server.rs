@@ -18,7 +18,7 @@ use crate::reference::{References, TextSource, is_reference, text_source};
 
 /// Minimum length of tokens and virtual keys.
 pub(super) const LEAST_TOKEN: usize = 16;
-/// Minimum length of secrets that encrypt.
+/// Minimum length of encryption keys and cluster secrets.
 pub(super) const LEAST_KEY: usize = 32;
 
 pub(super) fn startup(checks: &mut Checks<'_>, file: &ConfigFile) -> StartupConfig {
@@ -185,7 +185,8 @@ fn listen(checks: &mut Checks<'_>, at: &FieldPath, file: &ConfigFile) -> Vec<Soc
     addresses
 }
 
-/// Returns all IPv4 addresses for a reference that holds only a port, as `PORT` of a platform does.
+/// Returns `0.0.0.0:PORT` if `text` is a reference whose value is only a port, as with `env.PORT` on
+/// many platforms.
 fn platform_port(checks: &Checks<'_>, text: &AddressText) -> Option<SocketAddr> {
     let References::Resolve(environment) = checks.references else {
         return None;

@@ -1,7 +1,7 @@
 //! `sites` and `hub` in a cluster, and `site` at an edge site.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use policy::{Enforcement, KeyHash, NanoUsd, OnTight};
 use super::access::check_teams;
 use super::limit::LimitPlan;
 use super::server::{LEAST_TOKEN, address, named_file};
-use super::url::parse_url;
+use super::url::{literal_address, parse_url};
 use super::{Checks, EntityNames, TlsFiles, key};
 use crate::encryption::SiteKeys;
 use crate::file::{ConfigFile, OnExpiry, Site, StoreType};
@@ -118,7 +118,7 @@ fn scope(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, site: &Si
     }
 }
 
-/// Returns the keys of a site's present and former tokens.
+/// Returns the encryption keys that are derived from a site's current and previous tokens.
 pub(super) fn storage_keys(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<SiteKeys> {
     let at = FieldPath::root().key("site");
     let mut keys = SiteKeys::default();
@@ -194,11 +194,8 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
     let text = checks.read(&at, &site.hub.0)?;
     let url = checks.ok_or_report(&at, parse_url(&text, true))?;
     let host = url.host().unwrap_or_default();
-    let is_loopback = is_loopback_host(host)
-        || host
-            .trim_matches(['[', ']'])
-            .parse()
-            .is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_loopback =
+        is_loopback_host(host) || literal_address(host).is_some_and(|ip| ip.is_loopback());
     if url.path() != "/" || url.scheme_str() != Some("https") && !is_loopback {
         checks.problem(
             &at,
@@ -208,7 +205,7 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
     Some(HubAccess { url, token, ca_pem })
 }
 
-/// The budget whose lease is the offline allowance of a site.
+/// Returns the internal strict budget through which a site leases its offline allowance from the hub.
 pub(super) fn allowance() -> LimitPlan {
     LimitPlan {
         models: None,

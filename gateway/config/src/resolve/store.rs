@@ -31,24 +31,21 @@ pub enum StoreSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostgresSettings {
     /// The URL `postgres://…`, which may contain a password, or a reference that is read at each
-    /// connection. Replaces the next four fields.
+    /// connection. It replaces `host`, `port`, `user` and `database`.
     pub url: Option<SecretText>,
     /// The server's name or address.
     pub host: String,
-    /// Its port.
     pub port: u16,
-    /// The user.
     pub user: String,
-    /// The database.
     pub database: String,
-    /// The schema; `None`: the one in the URL, else the server's default.
+    /// The schema of Tyr's tables. `None` uses the schema in the URL, else the server's default.
     pub schema: Option<String>,
     /// The password, or a reference that is read at each connection.
     pub password: Option<SecretText>,
-    /// Encryption; `None`: the mode in the URL, else a default that depends on the host.
+    /// The TLS mode. `None` uses the mode in the URL, else a default that depends on the host.
     pub tls: Option<StoreTlsMode>,
-    /// The CAs of its certificate as PEM, or a reference that is read at each connection; `None`: the
-    /// public ones.
+    /// The CAs of the server's certificate as PEM, or a reference that is read at each connection.
+    /// `None` trusts the public CAs.
     pub ca: Option<String>,
     /// Maximum number of connections.
     pub pool: usize,
@@ -62,7 +59,8 @@ const DEFAULT_POOL: u16 = 4;
 const DEFAULT_PORT: u16 = 5_432;
 const DEFAULT_NAME: &str = "tyr";
 
-/// `is_for_node` is false for commands, because one of them restores a database that is lost.
+/// Resolves `store`. Commands pass false for `is_for_node`, so that a missing database file does not
+/// stop a restore.
 pub(super) fn store(
     checks: &mut Checks<'_>,
     file: &ConfigFile,
@@ -87,7 +85,8 @@ pub(super) fn store(
     }
 }
 
-/// The database lies in `server.data_dir`, so that one volume or backup has all data of a node.
+/// Returns `tyr.db` in `server.data_dir`, so that one volume or backup has all data of a node. Reports
+/// a used directory without that file, because its database is probably still at `FORMER_PATH`.
 fn default_path(checks: &mut Checks<'_>, file: &ConfigFile, is_for_node: bool) -> PathBuf {
     let at = FieldPath::root().key("server").key("data_dir");
     let Some(data_dir) = checks.read(&at, &file.server.data_dir.0).map(PathBuf::from) else {
@@ -98,7 +97,7 @@ fn default_path(checks: &mut Checks<'_>, file: &ConfigFile, is_for_node: bool) -
         data_dir != Path::new("data") && (is_for_node || Path::new(FORMER_PATH).exists());
     if is_moved && !path.exists() && ::cluster::has_had_node(&data_dir) {
         let message = format!(
-            "has been used, but has no `tyr.db`: stop Tyr and move `{FORMER_PATH}*` from its working directory there, \
+            "has been used by a node, but has no `tyr.db`: stop Tyr and move `{FORMER_PATH}*` from its working directory there, \
              or set `store.path`. For a new database, create an empty file"
         );
         checks.problem(&at, message);
@@ -106,13 +105,13 @@ fn default_path(checks: &mut Checks<'_>, file: &ConfigFile, is_for_node: bool) -
     path
 }
 
-/// Minimum retention. Usage records that are written late are recognized as duplicates
-/// by the stored ones, which must therefore still exist.
+/// The minimum retention. A late usage record is recognized as a duplicate only while the first copy is
+/// stored.
 const LEAST_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
 const CONTENT_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// `node` is a part of the names of archived files.
+/// Resolves `retention`. The node name `node` becomes part of the names of archive files.
 pub(super) fn retention(checks: &mut Checks<'_>, file: &ConfigFile, node: &str) -> Retention {
     let at = FieldPath::root().key("retention");
     let archive = file.retention.archive.as_ref();

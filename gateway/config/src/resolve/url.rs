@@ -11,11 +11,11 @@ use ipnet::IpNet;
 use super::Checks;
 use crate::problem::FieldPath;
 
-/// The private networks that providers and MCP servers may be in; `None`: all.
+/// The private networks that providers and MCP servers may be in. `None` allows all of them.
 pub(super) struct PrivateNetworks(pub(super) Option<Arc<[IpNet]>>);
 
 impl PrivateNetworks {
-    /// The rule of a provider or MCP server.
+    /// Returns the rule that decides which addresses a provider or MCP server may resolve to.
     pub(super) fn egress_rule(&self, allow_private_addresses: bool) -> EgressRule {
         match &self.0 {
             Some(listed) if allow_private_addresses => EgressRule::AllowNetworks(listed.clone()),
@@ -23,7 +23,7 @@ impl PrivateNetworks {
         }
     }
 
-    /// Warns if the URL has a private address that is in none of the networks.
+    /// Warns if the URL has a private IP address outside `server.private_networks`.
     pub(super) fn check(&self, checks: &mut Checks<'_>, at: &FieldPath, uri: &Uri) {
         let address = uri.host().and_then(literal_address);
         if let Some(address) = address.filter(|it| !self.egress_rule(true).allows(*it)) {
@@ -50,8 +50,8 @@ impl Checks<'_> {
     }
 }
 
-/// Returns true if a host is evidently not on the internet: by its address, or because no public name
-/// has its form.
+/// Returns true if the URL's host is clearly not on the internet: a private IP address, a name without
+/// dots, or a name in an internal domain such as `.svc`.
 pub(super) fn is_private_host(uri: &Uri) -> bool {
     const DOMAINS: [&str; 6] = [
         ".consul",
@@ -72,7 +72,7 @@ pub(super) fn is_private_host(uri: &Uri) -> bool {
     }
 }
 
-fn literal_address(host: &str) -> Option<IpAddr> {
+pub(super) fn literal_address(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[')
         .trim_end_matches(']')
         .parse()
@@ -112,7 +112,8 @@ pub(super) fn parse_url(text: &str, allow_private: bool) -> Result<Uri, &'static
     }
 }
 
-/// Parses a URL that may have a query. The query is returned apart, so that no log shows it.
+/// Parses a URL that may have a query. The query is returned separately as a secret, so that no log
+/// shows it.
 pub(super) fn parse_url_with_query(
     text: &str,
     allow_private: bool,

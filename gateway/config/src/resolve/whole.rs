@@ -77,7 +77,7 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         .previous
         .map(|live| live.dangling.clone())
         .unwrap_or_default();
-    let judged = check_base(
+    let checked = check_base(
         document,
         plan.base,
         &entries,
@@ -89,8 +89,8 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         Tolerate::Known(dangling.in_base()),
     );
     let mut problems = clashes(document, &plan.keys, into.previous, &entries);
-    let (merged, base) = match judged {
-        Ok(judged) => judged,
+    let (merged, base) = match checked {
+        Ok(checked) => checked,
         Err(more) => {
             problems.extend(more);
             return Err(in_order(problems));
@@ -144,7 +144,8 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
         entity_conflict: None,
     };
     settle_references(&mut live, rest.dangling, into);
-    // The file alone does not show what its guardrails do to the teams of the API, or the reverse.
+    // Add the warnings that need both the file and the stored entities, without repeating those of the
+    // file.
     let mut exposures = exposure::exposure_warnings(&live);
     for warning in &warnings {
         exposures.remove(&warning.message);
@@ -163,13 +164,13 @@ pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolve
 /// A document that is valid together with the entities of the API.
 #[derive(Debug)]
 pub struct DryRun {
-    /// It has the keys of the document, but not those of the API.
+    /// The resolved policy. It has the document's virtual keys, but not the stored ones.
     pub policy: Snapshot,
     pub entries: EntityIndex,
     pub warnings: Vec<Problem>,
 }
 
-/// Makes the checks of [`resolve`] against `live`, but prepares no connection.
+/// Runs the checks of [`resolve`] against `live`, but creates no connections.
 pub fn dry_run(
     document: &Document,
     references: References<'_>,
@@ -283,8 +284,8 @@ pub fn base(
     base_tolerating(known, document, previous, entries, ring, into)
 }
 
-/// The same with other dangling references. With `Tolerate::All`, the caller must resolve the
-/// virtual keys that lose a reference again.
+/// Like [`base`], but `tolerate` decides which dangling references are accepted. With `Tolerate::All`,
+/// the caller must then resolve again the virtual keys that lose a reference.
 pub fn base_tolerating(
     tolerate: Tolerate<'_>,
     document: &Document,
@@ -361,7 +362,7 @@ pub fn plan_stored_key(
 ) -> Result<KeyPlan, Vec<Problem>> {
     let (key, member) = stored_key(name, body, entries)
         .map_err(|error| vec![key_problem(name, "", error.to_string())])?;
-    // The snapshot knows a key by the name in its body, so a deletion would miss this one.
+    // The snapshot indexes a key by the name in its body, so a mismatched key could never be deleted.
     if key.name != name {
         let message = "differs from the name under which the key is stored";
         return Err(vec![key_problem(name, "/name", message)]);
@@ -377,7 +378,8 @@ pub fn plan_stored_key(
     )
 }
 
-/// Parses a key of the API, and adds what it gets from its person.
+/// Parses a stored key. For a personal key, it fills in the team and providers, and also returns the
+/// person.
 pub(super) fn stored_key(
     name: &str,
     body: &str,
@@ -435,8 +437,9 @@ fn check_key(
     checks.finish().map(|_| plan)
 }
 
-/// Validates the base of the file merged with that of the API. `alone` is the base of
-/// the file, which is returned if the API has no entities of the base.
+/// Validates the file's base merged with the stored entities, and returns the merged document with its
+/// plan. If the store has no base entities, it returns no document and `alone`, the plan of the file by
+/// itself.
 fn check_base(
     document: &Document,
     alone: BasePlan,
@@ -458,16 +461,16 @@ fn check_base(
 fn check_merged(
     merged: &Document,
     entries: &EntityIndex,
-    Sources {
-        references,
-        ring,
-        in_use,
-    }: Sources<'_>,
+    sources: Sources<'_>,
     tolerate: Tolerate<'_>,
 ) -> Result<BasePlan, Vec<Problem>> {
-    let mut checks = Checks::new(CheckSubject::Document(merged), references, ring);
+    let mut checks = Checks::new(
+        CheckSubject::Document(merged),
+        sources.references,
+        sources.ring,
+    );
     checks.tolerate = tolerate;
-    let base = base_plan(&mut checks, &merged.file, Some(entries), in_use);
+    let base = base_plan(&mut checks, &merged.file, Some(entries), sources.in_use);
     checks.finish().map(|_| base)
 }
 
@@ -549,7 +552,7 @@ fn removed_keys(previous: Option<&LiveConfig>, entries: &EntityIndex) -> Vec<Arc
         .collect()
 }
 
-/// Takes a key out of the snapshot, unless the file has it.
+/// Removes a virtual key from the snapshot, unless the file defines it.
 pub fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
     if live.policy.seen_key(name).is_some()
         && live
@@ -561,8 +564,8 @@ pub fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
     }
 }
 
-/// Records the dangling references of a new base, and resolves the keys again that lacked something
-/// or whose access profile or membership has changed.
+/// Records the dangling references of a new base. Then resolves again the keys that were unresolved,
+/// had dangling references, or whose access profile or membership has changed.
 fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
     live.dangling.set_base(in_base);
     let waiting = live.unresolved.keys().chain(live.dangling.key_names());

@@ -1,7 +1,14 @@
 //! Signs people in with OpenID Connect: the authorization code flow with PKCE.
 //!
-//! Nothing is kept between its two steps, because another node may do the second one: the browser
-//! brings the [`SignInAttempt`] back. The issuer's documents are read for each sign-in, which is rare.
+//! First, `begin` creates a random `state`, `nonce` and PKCE verifier, and returns the issuer's sign-in
+//! URL.
+//!
+//! The issuer then sends the browser back with a code. `finish` exchanges the code and the verifier for
+//! an ID token, and checks its signature, audience and `nonce`.
+//!
+//! The node stores nothing between the two steps, because another node may handle the second one: the
+//! browser carries the [`SignInAttempt`]. Sign-ins are rare, so the issuer's discovery document and
+//! keys are fetched each time.
 
 pub mod personal_key;
 #[cfg(test)]
@@ -30,29 +37,29 @@ use crate::permissions::{Permissions, ScopedPermissions};
 use crate::resolve::EntityNames;
 use crate::users::{JWKS_TYPES, JwksCache, KeySetError, TokenError, TokenVerifier};
 
-/// Maximum time for one call of the issuer.
+/// The timeout of one request to the issuer.
 const CALL_TIME: Duration = Duration::from_secs(10);
-/// Maximum size of one of its documents.
+/// Maximum size of a response from the issuer, in bytes.
 const DOCUMENT_MAX: usize = 1024 * 1024;
-/// Where an issuer describes itself.
+/// The path of the OpenID Connect discovery document, below the issuer's URL.
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 
-/// An OpenID provider, and what its people may do.
+/// An OpenID Connect issuer, and the permissions of its groups.
 #[derive(Debug, Default)]
 pub struct Issuer {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// Its URL, which is also the `iss` of its tokens.
+    /// The issuer's URL, which is also the `iss` claim of its tokens.
     pub url: String,
-    /// Tyr's id at the issuer.
+    /// Tyr's OAuth client id at the issuer.
     pub client_id: String,
-    /// Tyr's password there; `None` for a public client.
+    /// Tyr's OAuth client secret, or `None` for a public client.
     pub client_secret: Option<Secret>,
     /// Scopes besides `openid`, `profile` and `email`.
     pub scopes: Vec<String>,
     /// The claim that lists a person's groups.
     pub groups_claim: String,
-    /// True if it may have a private address.
+    /// True if the issuer may have a loopback or private address.
     pub allow_private: bool,
     /// The permissions on the admin API, by group.
     pub roles: BTreeMap<String, Permissions>,
@@ -60,38 +67,39 @@ pub struct Issuer {
     pub scoped_roles: BTreeMap<String, ScopedPermissions>,
 }
 
-/// What the browser must bring back from the issuer.
+/// The state of a sign-in in progress, which the browser carries until it returns from the issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignInAttempt {
     /// The name of the issuer.
     pub issuer: String,
-    /// Also in the URL, so that no other site can complete a sign-in.
+    /// The OAuth `state`. The callback URL must repeat it, so that no other site can complete a
+    /// sign-in.
     pub state: String,
-    /// Also in the token, so that it cannot be used for another sign-in.
+    /// The OpenID Connect `nonce`. The ID token must repeat it, so that a token cannot be replayed.
     pub nonce: String,
-    /// Proves that the same browser began.
+    /// PKCE code verifier (RFC 7636).
     pub verifier: String,
-    /// Where the issuer sends the browser.
+    /// The redirect URI, to which the issuer sends the browser back.
     pub redirect: String,
     /// True if the issuer names itself in its response (RFC 9207).
     #[serde(default)]
     pub expects_iss: bool,
-    /// The page to open after that.
+    /// The page to open after the sign-in.
     pub next: String,
 }
 
 /// Someone who has signed in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
-    /// The URL of their issuer. Sessions of earlier versions lack it.
+    /// The URL of the person's issuer. Sessions from earlier versions lack it.
     pub issuer_url: Option<String>,
-    /// Their permanent id at the issuer.
+    /// The `sub` claim, which is the person's permanent id at the issuer.
     pub subject: String,
-    /// For logs and pages: the e-mail address if there is one.
+    /// The name for logs and pages. It is the e-mail address if the token has one.
     pub name: String,
-    /// Their groups. A session has only those that the configuration knows.
+    /// The person's groups. A session keeps only the groups that the configuration names.
     pub groups: Vec<String>,
-    /// True if the issuer has sent a reference in place of their groups.
+    /// True if the token has a reference in place of the groups, as Entra ID sends for too many.
     #[serde(skip)]
     pub has_omitted_groups: bool,
 }
@@ -107,62 +115,56 @@ impl Person {
 /// Why someone could not sign in.
 #[derive(Debug, thiserror::Error)]
 pub enum SsoError {
-    /// A URL of the issuer cannot be used.
     #[error("a URL of the issuer cannot be used: {0}")]
     Url(String),
-    /// The client could not be made.
+    /// The HTTP client for the issuer could not be created.
     #[error(transparent)]
     Client(#[from] UpstreamError),
-    /// No response.
+    /// The request could not be sent, or got no response.
     #[error("cannot reach {url}")]
     Send {
-        /// The URL.
         url: String,
-        /// The cause.
         #[source]
         source: SendError,
     },
     /// The response took too long, or was cut off or too large.
-    #[error("no complete response of {0}")]
+    #[error("no complete response from {0}")]
     Incomplete(String),
-    /// The issuer refused a call.
+    /// The issuer responded with an error status.
     #[error("{url} returned {status}: {code}")]
     Status {
-        /// The URL.
         url: String,
-        /// Its HTTP status.
         status: u16,
-        /// OAuth's code of the error.
+        /// The OAuth `error` code from the response.
         code: String,
     },
-    /// A response that is not what it should be.
-    #[error("unexpected response of {0}")]
+    /// The issuer's response cannot be parsed, or lacks a required field.
+    #[error("unexpected response from {0}")]
     Document(String),
-    /// The description is of another issuer.
+    /// The discovery document names another issuer than the configured one.
     #[error("the issuer calls itself '{0}', which is not the configured `issuer`")]
     OtherIssuer(String),
     /// The issuer has no usable keys.
     #[error(transparent)]
     Keys(#[from] KeySetError),
-    /// The token is refused.
+    /// The ID token failed verification.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A token of another sign-in, or for another client.
+    /// The ID token has the wrong `nonce`, or was issued to another client.
     #[error("the token belongs to another sign-in or client")]
     OtherSignIn,
-    /// None of the groups is in the configuration.
+    /// The configuration names none of the person's groups.
     #[error(
         "'{name}' has no group that `admin.oidc` or a team names; the claim '{claim}' has: {groups}"
     )]
     NoGroup {
-        /// The person.
         name: String,
-        /// The claim that was read.
+        /// The name of the claim that should list the groups.
         claim: String,
-        /// Its content.
+        /// The groups that the claim has, joined with commas.
         groups: String,
     },
-    /// The token only refers to the groups.
+    /// The token has a reference to the person's groups instead of the groups.
     #[error(
         "the issuer left the groups of '{0}' out of the token, as Entra ID does for more than 200: \
          let it send only the groups that are assigned to the application, or use app roles with \
@@ -190,7 +192,7 @@ struct Tokens {
 }
 
 impl Issuer {
-    /// Begins a sign-in. Returns the URL for the browser, and what it must bring back.
+    /// Begins a sign-in. Returns the URL to send the browser to, and the state that `finish` needs.
     pub async fn begin(
         &self,
         redirect: String,
@@ -256,7 +258,7 @@ impl Issuer {
         if claims.get("nonce").and_then(Value::as_str) != Some(&attempt.nonce) || !authorized {
             return Err(SsoError::OtherSignIn);
         }
-        // Some issuers tell groups only there.
+        // Some issuers report groups only at the userinfo endpoint.
         if groups(&claims, &self.groups_claim).is_none()
             && let (Some(at), Some(token)) = (&found.userinfo_endpoint, &tokens.access_token)
         {
@@ -409,12 +411,12 @@ impl Issuer {
     }
 }
 
-/// The value that only the holder of `verifier` can prove to know.
+/// Returns the PKCE `S256` code challenge for `verifier` (RFC 7636).
 pub fn challenge(verifier: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(verifier))
 }
 
-/// A text that cannot be guessed.
+/// Returns 32 random bytes in URL-safe base64.
 pub fn random() -> String {
     URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
@@ -429,7 +431,7 @@ fn get(token: Option<&str>) -> Request<Full<Bytes>> {
     request
 }
 
-/// The groups in a claim, which may be below others: `realm_access.roles`.
+/// Returns the groups in a claim. Dots select nested claims, as in `realm_access.roles`.
 fn groups(claims: &Map<String, Value>, claim: &str) -> Option<Vec<String>> {
     let found = claims.get(claim).or_else(|| {
         let (first, rest) = claim.split_once('.')?;
@@ -446,7 +448,7 @@ fn groups(claims: &Map<String, Value>, claim: &str) -> Option<Vec<String>> {
     }
 }
 
-/// The beginning of a text of the issuer, without line breaks.
+/// Makes a text from the issuer safe to log: at most 200 characters, and no control characters.
 fn shortened(text: &str) -> String {
     let text = text.chars().take(200);
     text.map(|it| if it.is_control() { ' ' } else { it })

@@ -8,18 +8,18 @@ use super::Person;
 use crate::index::{EntityIndex, EntityKind, RecordKind};
 use crate::live::LiveConfig;
 
-/// Maximum number of characters of the person and of the device.
+/// Maximum number of characters that the person and the device each get in a key's name.
 const PERSON_MAX: usize = 70;
 const DEVICE_MAX: usize = 40;
 const HASH_BYTES: usize = 4;
 
-/// Returns the name under which a person is recorded: the one of their first sign-in. It ends with a part
-/// of a hash if another account has the same one.
+/// Returns the name under which a person is recorded, which is fixed at their first sign-in. If another
+/// person already has that name, a short hash is appended.
 pub fn person_name(entries: &EntityIndex, issuer: &str, person: &Person) -> String {
     if let Some((name, _)) = entries.find_person(issuer, &person.subject) {
         return name.to_owned();
     }
-    // A slash would be taken for the beginning of a provider in the ids of their limits.
+    // In the ids of limits, a slash separates the provider, so the name must not have one.
     let name = printable(&person.name, PERSON_MAX).replace('/', "_");
     if !name.is_empty() && entries.stored(RecordKind::Person, &name).is_none() {
         return name;
@@ -55,7 +55,7 @@ pub fn all_of(live: &LiveConfig, issuer: &str, person: &Person) -> Vec<String> {
         .iter()
         .flat_map(|prefix| live.entries.keys_named_after(prefix))
         .map(|name| name.to_string());
-    // The name alone proves nothing: two people can have the same one.
+    // Check the subject too, because two people can have the same name.
     names
         .filter(|name| {
             live.holders(EntityKind::VirtualKey, name)
@@ -70,7 +70,7 @@ pub fn is_of(key: &str, account: &str) -> bool {
     names.is_some_and(|(person, (_, name))| person == printable(name, PERSON_MAX))
 }
 
-/// Returns an account with the person written as in the names of keys.
+/// Shortens and sanitizes the name in `issuer/name` in the same way as in the names of personal keys.
 pub(crate) fn shortened_account(account: &str) -> String {
     match account.split_once('/') {
         Some((issuer, name)) => format!("{issuer}/{}", printable(name, PERSON_MAX)),

@@ -130,7 +130,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         AZURE,
         "auth: {type: azure, client_id: x, tenant_id: ../y, client_secret: z}",
-        ".auth.tenant_id: has characters that no cloud uses here",
+        ".auth.tenant_id: has characters that are not valid in this field",
     ),
     (
         VERTEX,

@@ -127,7 +127,7 @@ const REFUSED: &[[&str; 2]] = &[
     ],
     [
         "discovery: {enabled: true, type: etcd, etcd_endpoints: ['a:1'], etcd_username: a}",
-        "t.yaml:13: cluster.discovery.etcd_username: needs `etcd_password` too, and the other way round",
+        "t.yaml:13: cluster.discovery.etcd_username: set both `etcd_username` and `etcd_password`, or neither",
     ],
     [
         "type: broker",

@@ -56,7 +56,7 @@ fn variables_are_declared_and_fit_their_type() {
     );
     prompt(
         "messages: [{role: user, content: a}], variables: {'a b': {}}",
-        ".variables.a b: is no name of a variable: use letters, digits, `_`, `-` and `.`, with a letter or `_` first",
+        ".variables.a b: is not a valid variable name: use letters, digits, `_`, `-` and `.`, with a letter or `_` first",
     );
     prompt(
         "messages: [{role: user, content: a}], model: gtp",

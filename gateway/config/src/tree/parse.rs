@@ -3,6 +3,10 @@
 //! Aliases and merge keys are expanded, and their values keep the lines in which they are written.
 //! Constructs that YAML would resolve silently are refused with their line: duplicate fields, tags and a
 //! second document.
+//!
+//! The builder keeps a stack of the open lists and mappings, and adds each finished value to the top
+//! one. Every alias is a copy, so ten levels with ten aliases each would expand to 10^10 values.
+//! Parsing therefore stops once the copies exceed 64 MiB.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -19,14 +23,15 @@ use crate::problem::{FieldPath, Problem};
 /// Deepest nesting that is read; the format itself needs less than ten.
 const MAX_DEPTH: usize = 64;
 
-/// The memory for all copies of anchored values. Nested aliases could expand a small file to any size.
+/// Maximum memory for all copies of anchored values. Nested aliases could expand a small file to any
+/// size.
 const MAX_COPIED_MIB: usize = 64;
 
 /// A reload or plan takes this many times the memory of its tree: it also has the typed file, the form
 /// that the admin API shows, and the resolved entities.
 const PEAK_FACTOR: usize = 6;
 
-/// The field whose mappings supply the fields that its own mapping lacks.
+/// YAML's merge key. Its mappings supply the fields that the enclosing mapping lacks.
 const MERGE_KEY: &str = "<<";
 
 /// Reads one file's text. `Err` holds everything that is wrong with it.
@@ -37,7 +42,7 @@ pub(crate) fn parse(
 ) -> Result<ConfigNode, Vec<Problem>> {
     let mut builder = Builder::new(Arc::clone(file));
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    // The parser ends a last line without a line break itself, and counts it.
+    // The parser adds a missing final line break, and can report a line beyond the end of the file.
     let last_line = lines_in(text);
     let line_at = |marker: &Marker| line_of(marker.line().min(last_line));
     let mut parser = Parser::new(StrInput::new(text));
@@ -45,7 +50,7 @@ pub(crate) fn parse(
         match event {
             Ok((Event::StreamEnd, _)) => break,
             Ok((event, span)) => {
-                if !builder.take(event, line_at(&span.start)) {
+                if !builder.handle_event(event, line_at(&span.start)) {
                     break;
                 }
                 let added = std::mem::take(&mut builder.added_bytes);
@@ -71,8 +76,8 @@ fn line_of(line: usize) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX).max(1)
 }
 
-/// A collection that is still open.
-enum Open {
+/// A list or mapping whose end has not been read yet.
+enum OpenCollection {
     List {
         line: u32,
         items: Vec<ConfigNode>,
@@ -80,9 +85,9 @@ enum Open {
     Map {
         line: u32,
         entries: Vec<ConfigField>,
-        /// Lines of the names so far.
+        /// The line of each field name so far, to report duplicates.
         seen: HashMap<String, u32>,
-        /// A name whose value is still to come.
+        /// The name and line of the field whose value is read next.
         pending: Option<(String, u32)>,
     },
 }
@@ -90,7 +95,7 @@ enum Open {
 /// Turns the parser's events into the tree.
 struct Builder {
     file: Arc<Path>,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     /// The parser's number of the anchor of each open collection; 0 if it has none.
     open_anchors: Vec<usize>,
     anchored: HashMap<usize, Value>,
@@ -117,8 +122,8 @@ impl Builder {
         }
     }
 
-    /// Takes one event; `false` when reading on makes no sense.
-    fn take(&mut self, event: Event<'_>, line: u32) -> bool {
+    /// Handles one parser event. Returns false if parsing must stop.
+    fn handle_event(&mut self, event: Event<'_>, line: u32) -> bool {
         match event {
             Event::DocumentStart(_) => return self.start_document(line),
             Event::Alias(anchor) => return self.alias(line, anchor),
@@ -134,22 +139,22 @@ impl Builder {
             Event::SequenceStart(anchor, tag) => {
                 self.refuse_tag(line, tag.as_deref());
                 self.open_anchors.push(anchor);
-                self.open.push(Open::List {
+                self.open.push(OpenCollection::List {
                     line,
                     items: Vec::new(),
                 });
-                return self.depth_holds(line, 0);
+                return self.check_depth(line, 0);
             }
             Event::MappingStart(anchor, tag) => {
                 self.refuse_tag(line, tag.as_deref());
                 self.open_anchors.push(anchor);
-                self.open.push(Open::Map {
+                self.open.push(OpenCollection::Map {
                     line,
                     entries: Vec::new(),
                     seen: HashMap::new(),
                     pending: None,
                 });
-                return self.depth_holds(line, 0);
+                return self.check_depth(line, 0);
             }
             Event::SequenceEnd | Event::MappingEnd => return self.close(),
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
@@ -168,12 +173,12 @@ impl Builder {
         self.documents == 1
     }
 
-    fn depth_holds(&mut self, line: u32, further: usize) -> bool {
-        let holds = self.open.len() + further <= MAX_DEPTH;
-        if !holds {
+    fn check_depth(&mut self, line: u32, further: usize) -> bool {
+        let is_within_limit = self.open.len() + further <= MAX_DEPTH;
+        if !is_within_limit {
             self.report(line, format!("nested deeper than {MAX_DEPTH} levels"));
         }
-        holds
+        is_within_limit
     }
 
     fn alias(&mut self, line: u32, anchor: usize) -> bool {
@@ -182,12 +187,13 @@ impl Builder {
             return false;
         };
         let (bytes, depth) = measure(&value);
-        let holds = self.count_copy(line, bytes) && self.depth_holds(line, depth);
+        let is_within_limit = self.count_copy(line, bytes) && self.check_depth(line, depth);
         self.add(line, value);
-        holds
+        is_within_limit
     }
 
-    /// Keeps a value for its aliases, if it has an anchor.
+    /// Stores a value that has an anchor, for its aliases. Returns false if the copies exceed their
+    /// limit.
     fn remember(&mut self, anchor: usize, line: u32, value: &Value) -> bool {
         if anchor == 0 {
             return true;
@@ -199,13 +205,13 @@ impl Builder {
     fn count_copy(&mut self, line: u32, bytes: usize) -> bool {
         self.copied_bytes += bytes;
         self.added_bytes += bytes;
-        let holds = self.copied_bytes <= MAX_COPIED_MIB << 20;
-        if !holds {
+        let is_within_limit = self.copied_bytes <= MAX_COPIED_MIB << 20;
+        if !is_within_limit {
             let message =
                 format!("the aliases of this file expand to more than {MAX_COPIED_MIB} MiB");
             self.report(line, message);
         }
-        holds
+        is_within_limit
     }
 
     fn refuse_tag(&mut self, line: u32, tag: Option<&Tag>) {
@@ -215,7 +221,7 @@ impl Builder {
     }
 
     fn scalar(&mut self, line: u32, text: &str, value: Value) {
-        if let Some(Open::Map {
+        if let Some(OpenCollection::Map {
             pending: pending @ None,
             seen,
             ..
@@ -236,19 +242,20 @@ impl Builder {
 
     fn close(&mut self) -> bool {
         let (line, value) = match self.open.pop() {
-            Some(Open::List { line, items }) => (line, Value::List(exact(items))),
-            Some(Open::Map { line, entries, .. }) => {
+            Some(OpenCollection::List { line, items }) => (line, Value::List(exact(items))),
+            Some(OpenCollection::Map { line, entries, .. }) => {
                 (line, Value::Map(exact(self.merged(entries))))
             }
             None => return true,
         };
         let anchor = self.open_anchors.pop().unwrap_or(0);
-        let holds = self.remember(anchor, line, &value);
+        let is_within_limit = self.remember(anchor, line, &value);
         self.add(line, value);
-        holds
+        is_within_limit
     }
 
-    /// Replaces the merge key by the fields of its mappings. Own fields win, and then earlier mappings.
+    /// Replaces the merge key by the fields of its mappings. The mapping's own fields win, then earlier
+    /// mappings.
     fn merged(&mut self, mut entries: Vec<ConfigField>) -> Vec<ConfigField> {
         let Some(position) = entries.iter().position(|it| it.key == MERGE_KEY) else {
             return entries;
@@ -270,7 +277,7 @@ impl Builder {
         entries
     }
 
-    /// Puts a finished value where it belongs.
+    /// Adds a finished value to the innermost open list or mapping, or makes it the root.
     fn add(&mut self, line: u32, value: Value) {
         self.added_bytes += size_of::<ConfigField>();
         let node = ConfigNode {
@@ -280,12 +287,12 @@ impl Builder {
         };
         match self.open.last_mut() {
             None => self.root = Some(node),
-            Some(Open::List { items, .. }) => items.push(node),
-            Some(Open::Map {
+            Some(OpenCollection::List { items, .. }) => items.push(node),
+            Some(OpenCollection::Map {
                 entries, pending, ..
             }) => match pending.take() {
                 Some((key, line)) => {
-                    // The first one stays; the second was reported by its name.
+                    // Keep the first of two duplicate fields. `scalar` has already reported the second.
                     if entries.iter().all(|entry| entry.key != key) {
                         entries.push(ConfigField { key, line, node });
                     }
@@ -298,9 +305,9 @@ impl Builder {
         }
     }
 
-    /// Gives the value of a refused name an empty one, so that it is not taken for the next name.
+    /// Sets an empty field name after an invalid one, so that the value is not taken for the next name.
     fn skip_value(&mut self, line: u32) {
-        if let Some(Open::Map { pending, .. }) = self.open.last_mut() {
+        if let Some(OpenCollection::Map { pending, .. }) = self.open.last_mut() {
             *pending = Some((String::new(), line));
         }
     }
@@ -309,12 +316,12 @@ impl Builder {
         let mut path = FieldPath::root();
         for open in &self.open {
             path = match open {
-                Open::List { items, .. } => path.index(items.len()),
-                Open::Map {
+                OpenCollection::List { items, .. } => path.index(items.len()),
+                OpenCollection::Map {
                     pending: Some((name, _)),
                     ..
                 } => path.key(name),
-                Open::Map { .. } => path,
+                OpenCollection::Map { .. } => path,
             };
         }
         self.problems.push(Problem {
@@ -328,19 +335,16 @@ impl Builder {
         let root = self.root.take();
         if self.problems.is_empty() {
             match root {
-                None => self.report(1, "the file is empty"),
-                Some(ConfigNode {
-                    value: Value::Null, ..
-                }) => self.report(1, "the file is empty"),
-                Some(root) => return Ok(root),
+                Some(root) if !matches!(root.value, Value::Null) => return Ok(root),
+                _ => self.report(1, "the file is empty"),
             }
         }
         Err(self.problems)
     }
 }
 
-/// Moves items to an allocation of their size. Most collections have one or two, and a `Vec` begins with
-/// room for four. `shrink_to_fit` would keep the allocation if half of it is used.
+/// Moves items to an allocation of their exact size. Most collections have one or two items, but a
+/// `Vec` starts with room for four, and `shrink_to_fit` may keep an allocation that is half used.
 fn exact<T>(mut items: Vec<T>) -> Vec<T> {
     let mut exact = Vec::with_capacity(items.len());
     exact.append(&mut items);
@@ -365,7 +369,7 @@ fn measure(value: &Value) -> (usize, usize) {
     }
 }
 
-/// What an untagged scalar means by YAML 1.2's core schema.
+/// Types an untagged scalar by YAML 1.2's core schema.
 fn typed(text: &str, style: ScalarStyle) -> Value {
     if style != ScalarStyle::Plain {
         return Value::Text(text.to_owned());
