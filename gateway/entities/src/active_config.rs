@@ -1,7 +1,12 @@
-//! The running configuration, shared by its two writers.
+//! The running configuration, which reloads of the file and writes of the admin API both change.
 //!
-//! `ActiveConfig` owns the only `ArcSwap<LiveConfig>`. One lock serializes
-//! reloads of the file and writes of the API. Requests and reads never take it.
+//! `ActiveConfig` owns the only `ArcSwap<LiveConfig>`. A writer takes the `state` lock, builds a new
+//! configuration from the current one and swaps it in. Requests and reads never take the lock.
+//!
+//! A write can hold the lock while it waits for the store, and a revocation must not wait that long. So
+//! `refuse` swaps in a configuration without the lock, and lists the hash in `refused`. For example, a
+//! write builds revision 8 from revision 7 while a key is revoked. `run` adds the listed hash to
+//! revision 8 before the swap, so the key never works again.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,7 +28,7 @@ use gateway_config::load::Document;
 use gateway_config::reference::{Environment, FileValues};
 use gateway_config::resolve::{ResolveContext, StartupConfig};
 
-/// Shared by `Reloader` and `EntityService`.
+/// The running configuration and its sources, shared by `Reloader` and `EntityService`.
 pub(crate) struct ActiveConfig {
     pub(crate) parts: ReloaderParts,
     pub(crate) live: Arc<ArcSwap<LiveConfig>>,
@@ -36,29 +41,28 @@ pub(crate) struct ActiveConfig {
     pub(crate) news: Arc<Notify>,
     /// `site.token` as of the last reload.
     pub(crate) site_token: ArcSwapOption<cluster::site::BearerToken>,
-    /// Polls in progress, which may have read changes that are not active yet.
+    /// The number of polls in progress. They may have read changes that are not active yet.
     polls: AtomicUsize,
     /// Held during a poll, so that changes are applied in the order of their revisions.
     poll_turn: Mutex<()>,
     state: Mutex<ActiveConfigState>,
-    /// What reloads have changed since the last audit row of a reload.
+    /// The changes of reloads that no audit row has recorded yet.
     unaudited: Mutex<Vec<ConfigChange>>,
-    /// Hashes refused by calls that do not wait for `state`. Every
-    /// configuration that is activated meanwhile refuses them too. Locked only
-    /// for a swap, never while waiting.
+    /// The hashes that were revoked without taking the `state` lock. Every configuration that is
+    /// activated meanwhile refuses them too. This lock is held only during a swap, never during I/O.
     refused: Mutex<Vec<KeyHash>>,
 }
 
 /// What the running configuration was resolved from.
 #[derive(Debug)]
 pub(crate) struct ActiveConfigState {
-    /// The number of the last configuration that worked.
+    /// The revision of the running configuration. It grows with every change on this node.
     pub(crate) revision: u64,
     /// The settings that the node was started with.
     pub(crate) startup: StartupConfig,
     /// The document in use.
     pub(crate) document: Arc<Document>,
-    /// Its keys for secrets at rest.
+    /// The document's keys that encrypt secrets at rest.
     pub(crate) ring: KeyRing,
     /// Recent deletions, so that late updates do not restore the entities.
     pub(crate) tombstones: EntityTombstones,
@@ -69,16 +73,16 @@ pub(crate) struct ActiveConfigState {
     /// Files that references point to, in the document in use and in the last
     /// one that could be parsed.
     pub(crate) referenced: BTreeSet<PathBuf>,
-    /// Fingerprint of what was read last, whether it worked or not.
+    /// The fingerprint of the files at the last reload, even if that reload failed.
     pub(crate) seen: [u8; 32],
-    /// A newer fingerprint. The files are read if the next check finds it
-    /// again.
+    /// The fingerprint of changed files that are not loaded yet. They are loaded if the next check
+    /// finds it again.
     pub(crate) settling: Option<[u8; 32]>,
-    /// The revision at which the files were refused because of stored entities. They are read
-    /// again when these have changed.
+    /// The revision at which a reload failed because of stored entities. It is retried once the
+    /// revision changes.
     pub(crate) refused_at: Option<u64>,
-    /// The bytes that were free when the files were refused for lack of memory. They are read again once
-    /// clearly more is free.
+    /// The free bytes when a reload failed for lack of memory. It is retried once a quarter more is
+    /// free.
     pub(crate) refused_with_free: Option<u64>,
 }
 
@@ -100,8 +104,8 @@ impl ActiveConfig {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, ActiveConfigState> {
-        // A panic while it was held leaves an old fingerprint at worst: `live`
-        // is swapped as a whole.
+        // The lock has no poisoning. A panic leaves at worst an old fingerprint, because `live` is
+        // swapped whole.
         self.state.lock()
     }
 
@@ -127,14 +131,15 @@ impl ActiveConfig {
         else {
             return;
         };
-        // Read before the check, so that it excludes what a later poll reads.
+        // Read the revision first, so that it cannot include changes of a poll that starts after the
+        // check.
         let revision = entity_store.revision();
         if self.polls.load(Ordering::SeqCst) == 0 && self.live.load().entity_conflict.is_none() {
             notifier.applied(revision);
         }
     }
 
-    /// What the next configuration is resolved with.
+    /// Returns the context for resolving the next revision of the configuration.
     pub(crate) fn resolve_with<'a>(
         &'a self,
         state: &ActiveConfigState,
@@ -208,12 +213,11 @@ impl ActiveConfig {
     /// Hashes that were refused by `refuse` and are not in the configuration
     /// yet.
     pub(crate) fn refused(&self) -> Vec<KeyHash> {
-        let refused = self.refused.lock();
-        refused.clone()
+        self.refused.lock().clone()
     }
 
-    /// Forgets hashes that the running configuration refuses by itself. The
-    /// caller must hold the lock.
+    /// Removes hashes from `refused` once the running configuration has them. The caller must hold the
+    /// lock.
     pub(crate) fn clear_refused(&self, hashes: &[KeyHash]) {
         let mut refused = self.refused.lock();
         refused.retain(|hash| !hashes.contains(hash));

@@ -25,17 +25,18 @@ use gateway_config::reference::is_reference;
 use gateway_config::tree::{ConfigField, ConfigNode, Value as Tree};
 use gateway_config::validate::validate_entity;
 
-/// Fewest characters of a value that a caller chose.
-const LEAST_VALUE: usize = 16;
+/// Minimum length of a credential value that the caller supplies.
+const VALUE_LENGTH_MIN: usize = 16;
 
-/// What is to be stored.
+/// A validated entity in the form in which it is stored.
 #[derive(Debug)]
 pub(super) struct EntityDraft {
     pub(super) name: String,
     pub(super) body: Value,
-    /// A value that was made here.
+    /// The credential that was generated because the body had none.
     pub(super) value: Option<Secret>,
-    /// The `owner` of an admin token. It is stored beside the body, which earlier versions must read.
+    /// The `owner` of an admin token. It is stored in a separate record, so that older nodes can read
+    /// the body.
     pub(super) owner: Option<String>,
 }
 
@@ -56,7 +57,7 @@ pub(super) fn validate(
     if kind == EntityKind::Provider {
         complete_provider(&mut fields);
     }
-    // Version 0.3 refuses a key with these fields, even empty ones.
+    // Drop empty lists, because later checks only test whether these fields are present.
     for field in ["identities", "locked"] {
         if kind == EntityKind::VirtualKey && fields.get(field) == Some(&Value::Array(Vec::new())) {
             fields.remove(field);
@@ -69,11 +70,12 @@ pub(super) fn validate(
         _ => None,
     };
     let mut body = Value::Object(fields);
-    // The arguments of a call are compared as they are.
+    // The arguments in an approval are compared exactly, so their numbers must stay numbers.
     if kind != EntityKind::McpApproval {
         money_as_text(&mut body);
     }
-    // Elsewhere, as in the default of a prompt's variable, `2.0` is meant as it is written.
+    // Convert `2.0` to `2` only if parsing fails. In a field such as a variable's default, it must stay
+    // `2.0`.
     if kind.validate(&body).is_err() {
         floats_as_integers(&mut body);
     }
@@ -89,7 +91,7 @@ pub(super) fn validate(
                 .map(|unkept| PointerProblem::new(&unkept.pointer, unkept.to_string())),
         );
     }
-    problems.extend(form(kind, &body));
+    problems.extend(schema_problems(kind, &body));
     references(kind, &body, &mut problems);
     if !problems.is_empty() {
         return Err(EntityWriteError::Invalid(problems));
@@ -118,8 +120,8 @@ fn take_owner(kind: EntityKind, body: &mut Value) -> Result<Option<String>, Enti
     Ok(Some(owner))
 }
 
-/// Adds what a provider has by its name, and removes a new field that says nothing. Nodes
-/// of an earlier version need the former and refuse the latter.
+/// Writes the defaults that follow from a provider's name into its body, and drops `models` and
+/// `site_local` if they have their default values. Older nodes then read the body in the same way.
 fn complete_provider(fields: &mut Map<String, Value>) {
     let name = fields.get("name").and_then(Value::as_str);
     let known = name.and_then(vendor::find);
@@ -191,20 +193,20 @@ pub(super) fn not_sealed(error: &BodyError) -> EntityWriteError {
     }
 }
 
-/// A refusal for one reason.
+/// Returns a validation error with a single problem at `pointer`.
 pub(super) fn invalid(pointer: &str, message: &str) -> EntityWriteError {
     EntityWriteError::Invalid(vec![PointerProblem::new(pointer, message)])
 }
 
-/// Replaces a credential by its hash: of the value that was sent, else the
-/// stored hash, else the hash of a generated value, which is returned.
+/// Replaces a credential's value by its hash. Without a value, it keeps the stored hash, or else
+/// generates a value and returns it.
 fn credential(
     kind: EntityKind,
     fields: &mut Map<String, Value>,
     stored: Option<&Value>,
     problems: &mut Vec<PointerProblem>,
 ) -> Option<Secret> {
-    // Former values are put there by a rotation, and stay.
+    // Only a rotation sets `retiring`, so ignore the caller's list and keep the stored one.
     fields.remove("retiring");
     if let Some(retiring) = stored.and_then(|stored| stored.get("retiring")) {
         fields.insert("retiring".to_owned(), retiring.clone());
@@ -230,12 +232,12 @@ fn credential(
                     _ => value::virtual_key(),
                 };
                 fields.insert("sha256".to_owned(), hash_of(made.expose()).into());
-                // A key for workloads needs only a hash, so nobody learns its value.
+                // A key with `identities` needs only a hash, so its value is not returned.
                 (!fields.contains_key("identities")).then_some(made)
             }
         },
         (Some(Value::String(text)), false) => {
-            match judged_value(text) {
+            match check_value(text) {
                 Err(message) => problems.push(PointerProblem::new("/value", message)),
                 Ok(()) => {
                     let hash = hash_of(text);
@@ -245,7 +247,7 @@ fn credential(
             }
             None
         }
-        // Both fields, or a wrong type, which `form` reports.
+        // The body has both `value` and `sha256`, or a `value` of the wrong type, which `schema_problems` reports.
         (Some(_), has_hash) => {
             if has_hash {
                 let message = "cannot be combined with `value`: give only one of them";
@@ -256,7 +258,7 @@ fn credential(
     }
 }
 
-fn judged_value(text: &str) -> Result<(), String> {
+fn check_value(text: &str) -> Result<(), String> {
     if text == MASK {
         return Err("`***` keeps the stored value, but there is none: give a value".to_owned());
     }
@@ -272,8 +274,8 @@ fn judged_value(text: &str) -> Result<(), String> {
     if !printable || text.trim() != text {
         return Err("must be printable ASCII without a space at either end".to_owned());
     }
-    if text.len() < LEAST_VALUE {
-        return Err(format!("must have {LEAST_VALUE} or more characters"));
+    if text.len() < VALUE_LENGTH_MIN {
+        return Err(format!("must have {VALUE_LENGTH_MIN} or more characters"));
     }
     Ok(())
 }
@@ -302,8 +304,8 @@ fn floats_as_integers(value: &mut Value) {
     }
 }
 
-/// Everything that is wrong by the schema and by the types.
-fn form(kind: EntityKind, body: &Value) -> Vec<PointerProblem> {
+/// Validates a body against the JSON Schema and the Rust type of its kind, and returns all problems.
+fn schema_problems(kind: EntityKind, body: &Value) -> Vec<PointerProblem> {
     let shown = body["name"].as_str().or(body["limit"].as_str());
     let place = api_place(kind.path(), shown.unwrap_or("(new)"));
     let node = node(&Arc::from(place.as_path()), body);
@@ -317,14 +319,15 @@ fn form(kind: EntityKind, body: &Value) -> Vec<PointerProblem> {
     }
 }
 
-/// Reports references where the file might have them.
+/// Refuses `env.` and `file.` references in the fields where a configuration file could have them.
 fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>) {
     for pointer in reference_fields(kind, body) {
         let text = body.pointer(&pointer).and_then(Value::as_str);
         if text.is_some_and(is_reference) {
             problems.push(PointerProblem::new(pointer, NO_REFERENCE));
         } else if text.is_some_and(|text| text != MASK && text.starts_with(MASK)) {
-            // Storing it would destroy a working credential.
+            // This is probably the mask with text typed after it. Storing it would destroy a working
+            // credential.
             problems.push(PointerProblem::new(
                 pointer,
                 "begins with `***`, which only stands for the stored value: give the new one alone",
@@ -373,7 +376,8 @@ fn fields_below<'a>(body: &'a Value, object: &'a str) -> impl Iterator<Item = St
     fields.map(move |name| format!("/{object}/{}", escaped(name)))
 }
 
-/// A body as the tree that a file becomes.
+/// Converts a JSON body to the tree that a YAML file is parsed into, so that both share their
+/// validation.
 pub(super) fn node(place: &Arc<Path>, value: &Value) -> ConfigNode {
     let below = |value: &Value| node(place, value);
     ConfigNode {
@@ -399,13 +403,13 @@ pub(super) fn node(place: &Arc<Path>, value: &Value) -> ConfigNode {
     }
 }
 
-/// Removes a field, and returns its value; null if the body has none.
+/// Removes a field and returns its value, or null if the body lacks the field.
 pub(super) fn remove_field(body: &mut Value, field: &str) -> Value {
     let removed = body.as_object_mut().and_then(|fields| fields.remove(field));
     removed.unwrap_or_default()
 }
 
-/// Gives `target` the field of `from`, or removes it if `from` has none.
+/// Copies a field from `from` to `target`, or removes it from `target` if `from` lacks it.
 pub(super) fn copy_field(target: &mut Value, from: &Value, field: &str) {
     if let Some(fields) = target.as_object_mut() {
         match from.get(field) {

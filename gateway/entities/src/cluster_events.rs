@@ -76,7 +76,7 @@ impl TaskChannel {
             let task = self.task;
             tracing::warn!(
                 task,
-                "an outcome was dropped: the previous one is still being applied"
+                "dropped the result of a leader task: the previous one is still being applied"
             );
         }
     }

@@ -5,6 +5,9 @@
 //! between nodes (addresses, secrets of providers) are left out. The value of a
 //! virtual key is included as its hash. The hashes only reveal differences;
 //! they never cause a merge.
+//!
+//! Each section has its own hash, so a node can name what differs. For example, two nodes whose files
+//! list the same teams in another order agree. If one team's budget differs, they report `teams`.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +23,9 @@ use gateway_config::file::ConfigFile;
 use gateway_config::live::LiveConfig;
 use gateway_config::reference::{Environment, is_reference};
 
-/// Sections that version 0.1.0 compares, even if they are empty. A node of that version has no
-/// others, so an empty one must not make a difference.
+/// Sections that are hashed even if they are empty. Other empty sections are skipped, so that a release
+/// can add one without changing the hash. Nodes of different releases compare it, so this list must not
+/// change.
 const FIRST_SECTIONS: [&str; 6] = [
     "customers",
     "models",
@@ -77,8 +81,8 @@ pub(crate) fn file_hashes(
     }
 }
 
-/// The policy that version 0.5 does not compare. It is no part of the hash of the whole file, and each
-/// name has a dot, which tells a node to compare it only with peers that report it too.
+/// Returns the sections that version 0.5 does not compare. They are left out of the hash of the whole
+/// file. Each name has a dot, which makes a node compare it only with peers that report it too.
 fn settings(file: &ConfigFile) -> [(&'static str, Value); 8] {
     // Addresses and secrets may differ between regions.
     let portable = |mut body: Value| {
@@ -112,7 +116,7 @@ fn settings(file: &ConfigFile) -> [(&'static str, Value); 8] {
     ]
 }
 
-/// The entities of the file by name, without what is not compared.
+/// Returns the file's entities of one kind by name, with their secrets removed or masked.
 fn entities(kind: EntityKind, file: &ConfigFile, live: &LiveConfig) -> BTreeMap<String, Value> {
     let stripped = kind.bodies(file).into_iter().map(|mut body| {
         match kind {
@@ -152,7 +156,7 @@ fn hash(entities: BTreeMap<String, Value>, environment: &Environment) -> [u8; 32
     let mut digest = Sha256::new();
     for (name, mut body) in entities {
         resolve(&mut body, environment);
-        // A JSON map is sorted by its keys.
+        // The text is canonical, because a JSON map is sorted by its keys.
         let text = body.to_string();
         for part in [name.as_bytes(), text.as_bytes()] {
             digest.update((part.len() as u64).to_le_bytes());
@@ -162,7 +166,7 @@ fn hash(entities: BTreeMap<String, Value>, environment: &Environment) -> [u8; 32
     digest.finalize().into()
 }
 
-/// Replaces references by their values. Those that cannot be read stay.
+/// Replaces `env.` and `file.` references by their values. An unreadable reference is left as it is.
 fn resolve(value: &mut Value, environment: &Environment) {
     match value {
         Value::String(text) if is_reference(text) => {

@@ -6,8 +6,8 @@ use super::PointerProblem;
 use gateway_config::encryption::{MASK, key_ids, restore_masked};
 use gateway_config::index::EntityKind;
 
-/// Refuses a write that would send stored credentials to another address, or to one that another
-/// authority vouches for: the caller could read credentials there without knowing them.
+/// Refuses a write that keeps a stored credential but changes the address or the trusted CA. The caller
+/// could otherwise receive, at their own server, a credential that they do not know.
 ///
 /// `body` has its defaults, and still has `***` for the secrets that it keeps.
 pub(super) fn credential_redirect(
@@ -15,13 +15,14 @@ pub(super) fn credential_redirect(
     stored: Option<&Value>,
     body: &Value,
 ) -> Option<PointerProblem> {
-    // A value from a copy of the database would be decrypted for any address.
+    // Refuse ciphertext, because a value copied from the database would be decrypted for any address.
     if !key_ids(kind.store_word(), body).is_empty() {
         let message = "has an encrypted value: give the secret itself, or `***`";
         return Some(PointerProblem::new("", message));
     }
     let moved = changed_destination(kind, stored?, body)?;
-    // Without a stored body, every `***` is reported.
+    // Restoring against an empty body fails for every `***`, which yields the secrets that the write
+    // keeps.
     let kept = restore_masked(kind.store_word(), &mut body.clone(), &Value::Null).err()?;
     Some(PointerProblem::new(
         kept.into_iter().next()?.pointer,
@@ -48,7 +49,8 @@ pub(super) fn keep_renamed_credential(
     if new[at]["value"] != MASK {
         return None;
     }
-    // The name is part of what is encrypted, so the value must be encrypted anew.
+    // The ciphertext is bound to the credential's name, so decrypt it here to be encrypted under the
+    // new name.
     let mut opened = stored.clone();
     ring.open_body(
         EntityKind::Provider.store_word(),
@@ -60,7 +62,7 @@ pub(super) fn keep_renamed_credential(
     Some(())
 }
 
-/// The first changed field that decides who receives the credentials.
+/// Returns the first changed field that decides which server receives the credentials.
 fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<&'static str> {
     let fields: &[&str] = match kind {
         EntityKind::Provider if keeps_addresses(found, body) => &["tls.ca", "proxy", "auth.region"],
@@ -71,7 +73,8 @@ fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<
     };
     let is_changed = |field: &&str| {
         let [before, after] = [found, body].map(|it| field.split('.').fold(it, |it, at| &it[at]));
-        // The URL of a proxy is a secret itself, and so is the query of an MCP server's. Both can be kept.
+        // A proxy URL and the query of an MCP server's URL are masked secrets. `***` there means
+        // unchanged.
         let shown_start = after.as_str().and_then(|text| text.strip_suffix(MASK));
         let is_kept = match (*field, shown_start, before.as_str()) {
             ("proxy", Some(""), _) => true,
@@ -85,8 +88,8 @@ fn changed_destination(kind: EntityKind, found: &Value, body: &Value) -> Option<
     fields.iter().copied().find(is_changed)
 }
 
-/// A provider may lose endpoints, or change their order and weights. Without any address, that of
-/// its region applies.
+/// Returns true if a provider gains no new address. It may lose or reorder endpoints, but not lose all
+/// of them, because its regional default address would then apply.
 fn keeps_addresses(found: &Value, body: &Value) -> bool {
     let has_any = |body| addresses(body).next().is_some();
     let is_known = |address| addresses(found).any(|known| known == address);

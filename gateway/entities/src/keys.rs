@@ -6,14 +6,14 @@ use cluster::Change;
 use policy::{KeyHash, Timestamp};
 use serde_json::{Value, json};
 
-use super::body::hash_of;
+use super::body::{hash_of, parse_hash};
 use super::write::{PendingChange, writable};
 use super::{Actor, EntityService, EntityWriteError, Revoked, WriteOutcome, value};
 use gateway_config::file::TimestampText;
 use gateway_config::index::EntityKind;
 use gateway_config::live::LiveConfig;
 
-/// The finest step of the wall clock as it is read.
+/// The resolution of timestamps.
 const CLOCK_STEP: Duration = Duration::from_millis(1);
 
 impl EntityService {
@@ -48,12 +48,7 @@ impl EntityService {
             actor,
         };
         self.write(&mut state, &live, step)?;
-        let shown = self.show(EntityKind::VirtualKey, name);
-        Ok(WriteOutcome {
-            shown: shown.ok_or(EntityWriteError::NotFound)?,
-            created: false,
-            value: Some(made),
-        })
+        self.outcome(EntityKind::VirtualKey, name, false, Some(made))
     }
 
     /// Refuses a virtual key in memory, on this node and on all reachable
@@ -68,9 +63,8 @@ impl EntityService {
         hashes
     }
 
-    /// Persists the refusal of these hashes of the key `name` on this node, and
-    /// in the store once it is available. For a `revoke` that waits for another
-    /// change. Blocks only on the disk.
+    /// Saves the revocation of these hashes of the key `name` on this node's disk, and in the store
+    /// once that is available. Used while `revoke` waits for another change. Blocks only on the disk.
     pub fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor) {
         let Some(entity_store) = self.running.entity_store.get() else {
             return;
@@ -126,8 +120,8 @@ impl EntityService {
         Ok(Revoked { persisted, hashes })
     }
 
-    /// Refuses these hashes on all reachable nodes, which keep that until the store has it.
-    /// Blocks only on the disk.
+    /// Refuses these hashes on all reachable nodes, which remember the revocation until the store has
+    /// it. Blocks only on the disk.
     pub(super) fn revoke_without_store(&self, hashes: &[KeyHash], change: &Change) {
         self.running.refuse(hashes);
         self.spread(hashes, change);
@@ -157,14 +151,14 @@ impl EntityService {
             EntityKind::AdminToken => Vec::from_iter(live.admin.token(name).map(|it| it.hash)),
             _ => return,
         };
-        // After a rotation, the files have another value than the store.
+        // Also revoke the value from the last apply, which differs from the stored one after a
+        // rotation.
         let applied = ownership.last_applied.unwrap_or_default();
-        let applied = applied["sha256"].as_str().map(hex::FromHex::from_hex);
-        hashes.extend(applied.and_then(Result::ok).map(KeyHash));
+        hashes.extend(applied["sha256"].as_str().and_then(parse_hash));
         self.revoke_without_store(&hashes, &self.audit_row(actor, "revoke", kind.into(), name));
     }
 
-    /// Asks all nodes to refuse these hashes. Repeating it has no effect.
+    /// Asks all nodes to refuse these hashes. The request is idempotent.
     fn spread(&self, hashes: &[KeyHash], change: &Change) {
         if let Some(notifier) = self.running.notifier.get() {
             for hash in hashes {
@@ -178,7 +172,8 @@ impl EntityService {
     }
 }
 
-/// The hashes of a key's present and former values; none if there is no key.
+/// Returns the hashes of a key's current and former values. The list is empty if the key does not
+/// exist.
 pub(super) fn values(live: &LiveConfig, name: &str) -> Vec<KeyHash> {
     let Some(key) = live.policy.key_named(name) else {
         return Vec::new();
@@ -187,7 +182,8 @@ pub(super) fn values(live: &LiveConfig, name: &str) -> Vec<KeyHash> {
     std::iter::once(key.hash).chain(former).collect()
 }
 
-/// Former values that are still accepted, the present one among them.
+/// Returns the `retiring` list after a rotation: the former values that have not expired, and the
+/// current one.
 fn retiring(body: &Value, now: Timestamp, grace: Duration) -> Vec<Value> {
     if grace.is_zero() {
         return Vec::new();

@@ -53,13 +53,14 @@ pub(super) fn check(
             let [old, new] = [live, next].map(|config| limits_of_key(&config.policy, name));
             check_overrides(&old, &new, now)
         }
-        // The lead could create it again without its locks.
+        // Refuse the deletion, because the lead could create the key again without its locks.
         None if before.get("locked").is_some() => Err(KeyRestriction::LockedKey),
         None => Ok(()),
     }
 }
 
-/// A lead who could name identities could capture the workloads of another team, or lock them out.
+/// Refuses a lead's change of `identities`, with which they could capture or lock out another team's
+/// workloads.
 fn check_identities(
     live: &LiveConfig,
     next: &LiveConfig,
@@ -119,7 +120,8 @@ fn inherited(live: &LiveConfig, key: &Value, field: &str) -> Option<Value> {
         .cloned()
 }
 
-/// An override belongs to the id of a limit, which includes its period, time zone, window and name.
+/// Refuses a change that ends or weakens a limit with an override. The override is tied to the limit's
+/// id, so changing the period, time zone, window or name would end it.
 fn check_overrides(
     before: &[Limit],
     after: &[Limit],
@@ -136,8 +138,8 @@ fn check_overrides(
 }
 
 fn is_as_strict(new: &Limit, old: &Limit) -> bool {
-    // Names every field, so that a new one needs a decision here. Those with `_` admit nothing
-    // beyond the amount of the override.
+    // Name every field, so that a new one forces a decision here. The ignored fields cannot let usage
+    // exceed the override's amount.
     let Limit {
         id,
         count,

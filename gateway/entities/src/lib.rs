@@ -85,26 +85,25 @@ use gateway_config::live::LiveConfig;
 /// Where an entity is defined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntitySource {
-    /// The file; read-only here.
+    /// The configuration file defines the entity, so the admin API cannot change it.
     File {
-        /// `file:line`.
+        /// The location as `file:line`.
         place: String,
     },
-    /// The API.
+    /// The admin API created the entity, and the store has it.
     Api,
 }
 
-/// An entity as it is shown: what can be written, and where it comes from.
+/// An entity as the admin API shows it: its writable fields, and where it is defined.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EntityView {
-    /// Its kind.
     pub kind: EntityKind,
-    /// Its name, unique in its kind.
+    /// The entity's name, unique within its kind.
     pub name: String,
-    /// Where it is defined.
+    /// Whether the file or the store defines the entity.
     pub source: EntitySource,
-    /// Revision of its last change in the store. For entities of the file, the
-    /// revision of the running configuration.
+    /// The store revision of the entity's last change. For an entity of the file, it is the revision of
+    /// the running configuration.
     pub revision: u64,
     /// The fields of the YAML with all defaults; secrets and hashes are `***`.
     pub body: Value,
@@ -117,7 +116,7 @@ pub struct Actor {
     pub name: String,
     /// The caller's address.
     pub peer: String,
-    /// The accounts of the person, or the holders of the token, its owner first.
+    /// The person's accounts, or the holders of the admin token with its owner first.
     pub accounts: Vec<String>,
     /// True if the permission for this change is limited to some teams or customers.
     pub is_lead: bool,
@@ -128,7 +127,7 @@ impl Actor {
         self.peer.is_empty()
     }
 
-    /// The node itself, with the cause of the change as its name.
+    /// Returns the actor for a change that the node makes itself. `name` says why, for the audit log.
     pub fn of_node(name: &str) -> Self {
         Actor {
             name: name.to_owned(),
@@ -139,10 +138,10 @@ impl Actor {
     }
 }
 
-/// A write that was done.
+/// The result of a successful write.
 #[derive(Clone, Debug)]
 pub struct WriteOutcome {
-    /// As it is now.
+    /// The entity after the write.
     pub shown: EntityView,
     /// True if the entity did not exist before.
     pub created: bool,
@@ -155,17 +154,17 @@ pub struct WriteOutcome {
 pub struct Revoked {
     /// True if the store has the revocation. If not, it is written there later.
     pub persisted: bool,
-    /// The hashes of its values, in hexadecimal digits.
+    /// The hashes of the key's current and former values, in hexadecimal.
     pub hashes: Vec<String>,
 }
 
-/// One thing that is wrong with a body.
+/// A validation problem in a request body.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct PointerProblem {
     /// JSON pointer into the body (RFC 6901). Empty for the whole body, and for
     /// problems that the change causes elsewhere.
     pub pointer: String,
-    /// What is wrong and what would be right; no secret.
+    /// What is wrong and how to fix it. It never contains a secret.
     pub message: String,
     /// The required field that the object at `pointer` lacks, if that is the problem.
     pub missing: Option<String>,
@@ -201,37 +200,35 @@ pub enum EntityWriteError {
     /// The body, or the configuration that it leads to, is invalid.
     #[error("the entity is invalid")]
     Invalid(Vec<PointerProblem>),
-    /// There is no entity with this name.
     #[error("there is no entity with this name")]
     NotFound,
-    /// There is already an entity with this name.
     #[error("there is already an entity with this name")]
     Exists {
-        /// Where that entity is defined.
+        /// Where the existing entity is defined.
         r#source: EntitySource,
     },
     /// The entity is defined in the file and can only be changed there.
     #[error("the entity is defined at {place}; change it there")]
     FileOwned {
-        /// `file:line`.
+        /// The location as `file:line`.
         place: String,
     },
     /// The entity has changed since the caller read it.
     #[error("the entity has changed since it was read; read it again")]
     Stale {
-        /// The revision that it has; `None` when it is gone.
+        /// The entity's current revision, or `None` if it was deleted.
         found: Option<u64>,
     },
-    /// Others refer to it.
+    /// The entity cannot be deleted, because other entities refer to it.
     #[error("the entity is used by {}; change these first", .by.join(", "))]
     InUse {
-        /// `teams/search` of the API, `file:line` of the file.
+        /// The referring entities: `teams/search` for a stored one, `file:line` for one of the file.
         by: Vec<String>,
     },
     /// A version of a prompt cannot change while it is deployed.
     #[error("this version is used by {}; create {next} instead", .by.join(", "))]
     Deployed {
-        /// `prompt-deployments/greeting@production`.
+        /// The deployments that use the version, such as `prompt-deployments/greeting@production`.
         by: Vec<String>,
         /// The name of the next version.
         next: String,
@@ -239,7 +236,7 @@ pub enum EntityWriteError {
     /// The change would undo a restriction that an administrator has set.
     #[error("{0}: ask an administrator")]
     Restricted(#[from] KeyRestriction),
-    /// It holds a secret, and the node has no key to seal it with.
+    /// The entity has a secret, and the node has no key to encrypt it with.
     #[error("cannot store a secret without a key; configure `encryption.keys`")]
     NoEncryptionKey,
     /// The store is unavailable or failed.
@@ -258,7 +255,8 @@ impl EntityService {
         EntityService { running }
     }
 
-    /// At most `limit` entities of a kind by name, those after `after`.
+    /// Returns up to `limit` entities of a kind whose names sort after `after`, in the order of their
+    /// names.
     pub fn list(&self, kind: EntityKind, after: Option<&str>, limit: usize) -> Vec<EntityView> {
         let live = self.running.live.load_full();
         let names = live.entries.names_after(kind, after, limit);
@@ -266,13 +264,14 @@ impl EntityService {
         shown.collect()
     }
 
-    /// One entity.
+    /// Returns an entity of the running configuration, with its secrets masked.
     pub fn show(&self, kind: EntityKind, name: &str) -> Option<EntityView> {
         shown(&self.running.live.load(), kind, name)
     }
 }
 
-/// An entity of this configuration.
+/// Returns an entity of `live` as the admin API shows it. A stored entity takes precedence over the
+/// file's.
 fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> {
     if let Some(stored) = live.entries.stored(kind, name) {
         let completed = (kind == EntityKind::VirtualKey)
@@ -318,7 +317,7 @@ fn shown(live: &LiveConfig, kind: EntityKind, name: &str) -> Option<EntityView> 
     })
 }
 
-/// A stored body with all defaults and nothing secret.
+/// Returns a stored body with its defaults filled in and its secrets masked.
 fn presentable(kind: EntityKind, stored: &StoredEntity) -> Value {
     let mut body = kind
         .with_defaults(&stored.body)

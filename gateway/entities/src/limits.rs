@@ -8,8 +8,7 @@ use super::write::{PendingChange, with_key};
 use super::{Actor, EntityService, EntityWriteError};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use gateway_config::file::{LimitOverride, TimestampText};
-use gateway_config::index::EntityIndex;
-use gateway_config::index::{EntityKind, RecordKind};
+use gateway_config::index::{EntityIndex, EntityKind, RecordKind};
 use gateway_config::live::LiveConfig;
 use gateway_config::problem::Problem;
 use gateway_config::resolve;
@@ -40,14 +39,14 @@ impl EntityService {
     }
 }
 
-/// Returns the time in seconds since 1970, if that is larger than the current generation. A sequence
-/// number would repeat after a restore of the database, while nodes still know its usage.
+/// Returns the generation for a reset: the Unix time in seconds, or `current + 1` if that is larger. A
+/// plain sequence number would repeat after a database restore, while nodes still know its usage.
 pub(super) fn next_generation(current: u32, now: Timestamp) -> u32 {
     let seconds = u32::try_from(now.millis() / 1_000).unwrap_or(0);
     seconds.max(current.saturating_add(1))
 }
 
-/// The limit of this name, which has no generation in it.
+/// Returns the limit with this id. The id must be in canonical form, and have no generation.
 pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
     let text = id;
     let id: CounterId = text.parse().ok()?;
@@ -67,13 +66,13 @@ pub fn current_limit(policy: &Snapshot, id: &CounterId, now: Timestamp) -> Optio
         .cloned()
 }
 
-/// Returns the virtual key that has the limit with this id, if one has it.
+/// Returns the name of the virtual key that owns the limit with this id, or `None` for other limits.
 pub fn key_of_limit(id: &str) -> Option<String> {
     let counter: CounterId = id.parse().ok()?;
     counter.virtual_key().map(str::to_owned)
 }
 
-/// Returns the person who has the limit with this id, if one has it.
+/// Returns the name of the person who owns the limit with this id, or `None` for other limits.
 pub fn person_of_limit(id: &str) -> Option<String> {
     id.parse::<CounterId>().ok()?.person().map(str::to_owned)
 }
@@ -130,7 +129,7 @@ pub(super) fn validate_override(
     Ok(draft)
 }
 
-/// The end of the last of so many periods, the present one being the first.
+/// Returns when `periods` periods of the limit end, counting the current one as the first.
 fn end(limit: &Limit, now: Timestamp, periods: u32) -> Result<Timestamp, EntityWriteError> {
     let Some(period) = &limit.id.period else {
         return Err(invalid(

@@ -1,8 +1,11 @@
-//! Resolves many virtual keys at once: those of the store at startup, and large imports.
+//! Resolves many virtual keys at once: those in the store at startup, and large imports.
 //!
-//! The usual way copies the configuration for each key. Here several threads resolve the keys, which
-//! are then inserted in place. Most keys differ from others only in their name and value, so each
-//! kind is resolved once. What is not an ordinary new key is left to the usual way.
+//! Resolving keys one by one copies the configuration for each key. Here, several threads resolve
+//! chunks of keys, which are then inserted in place. Most keys differ only in their name and value, so
+//! each thread resolves a set of common fields once and reuses the result as a template.
+//!
+//! For example, 100,000 keys with 5 different settings make 10 chunks. On 4 threads, that takes at most
+//! 200 full resolutions. Keys with overrides, former values or problems are left to the caller.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZero;
@@ -17,35 +20,35 @@ use super::EntityKind;
 use super::body::parse_hash;
 use super::limits::key_of_limit;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
-use gateway_config::index::EntityIndex;
-use gateway_config::index::RecordKind;
+use gateway_config::index::{EntityIndex, RecordKind};
 use gateway_config::live::LiveConfig;
 use gateway_config::resolve;
 
-/// Fewer keys are not worth the threads.
-const FEWEST: usize = 200;
-/// Keys that are resolved before they are inserted, which limits the memory.
+/// With fewer keys than this, starting threads costs more than it saves.
+const KEYS_MIN: usize = 200;
+/// How many keys are resolved before they are inserted. This bounds the memory in use.
 const CHUNK: usize = 10_000;
 const THREADS_MAX: usize = 16;
 
-/// A valid key that only the API has.
+/// A valid stored key that the file does not define.
 struct ResolvedKey {
     hash: KeyHash,
-    /// A key with the same rights and limits.
-    like: Arc<VirtualKey>,
+    /// A resolved key with the same settings, which serves as the template.
+    template: Arc<VirtualKey>,
 }
 
-/// What is resolved of the keys so far, by the text of their common fields.
-type KeyKinds = HashMap<String, Arc<VirtualKey>>;
+/// The template keys that a thread has resolved, by the text of their fields other than name and hash.
+type KeyTemplates = HashMap<String, Arc<VirtualKey>>;
 
-/// Adds the keys with these names to `next`. Returns the names of those that need the usual way.
+/// Adds the keys with these names to `next`. Returns the names of the keys that must be resolved one by
+/// one.
 pub(super) fn add_many_keys(
     running: &ActiveConfig,
     state: &ActiveConfigState,
     next: &mut LiveConfig,
     mut names: BTreeSet<Arc<str>>,
 ) -> BTreeSet<Arc<str>> {
-    if names.len() < FEWEST {
+    if names.len() < KEYS_MIN {
         return names;
     }
     let mut left = BTreeSet::new();
@@ -55,7 +58,7 @@ pub(super) fn add_many_keys(
     let names: Vec<Arc<str>> = names.into_iter().collect();
     let before = &next.clone();
     thread::scope(|scope| {
-        // The next keys are resolved while these are inserted.
+        // Another thread resolves the next chunk while this one inserts the current chunk.
         let (sender, resolved) = sync_channel(1);
         let mut chunks = names.chunks(CHUNK);
         scope.spawn(move || {
@@ -63,9 +66,9 @@ pub(super) fn add_many_keys(
         });
         for (name, key) in names.iter().zip(resolved.into_iter().flatten()) {
             match key.filter(|key| is_unique(next, name, key.hash)) {
-                Some(ResolvedKey { hash, like }) => {
+                Some(ResolvedKey { hash, template }) => {
                     let (revision, name) = (state.revision + 1, Arc::clone(name));
-                    next.policy.put_similar_key(revision, name, hash, &like);
+                    next.policy.put_similar_key(revision, name, hash, &template);
                 }
                 None => {
                     left.insert(Arc::clone(name));
@@ -76,7 +79,7 @@ pub(super) fn add_many_keys(
     left
 }
 
-/// Returns the keys with a reset or an override of a limit, which no other key has.
+/// Returns the keys that have a reset or an override of a limit, and so cannot share a template.
 fn adjusted_keys(entries: &EntityIndex) -> BTreeSet<String> {
     let resets = entries.all_stored(RecordKind::LimitReset);
     let overrides = entries.all_stored(EntityKind::LimitOverride);
@@ -94,9 +97,9 @@ fn resolve_all(
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let part = names.len().div_ceil(threads.min(THREADS_MAX));
     let resolve = |part: &[Arc<str>]| -> Vec<_> {
-        let mut kinds = KeyKinds::new();
+        let mut templates = KeyTemplates::new();
         part.iter()
-            .map(|name| resolve_one(live, into, &mut kinds, name))
+            .map(|name| resolve_one(live, into, &mut templates, name))
             .collect()
     };
     thread::scope(|scope| {
@@ -111,11 +114,11 @@ fn resolve_all(
     })
 }
 
-/// Returns a valid key that only the API has.
+/// Resolves a stored key from a template. Returns `None` if the key must be resolved individually.
 fn resolve_one(
     live: &LiveConfig,
     into: &resolve::ResolveContext<'_>,
-    kinds: &mut KeyKinds,
+    templates: &mut KeyTemplates,
     name: &str,
 ) -> Option<ResolvedKey> {
     let entries = &live.entries;
@@ -125,26 +128,26 @@ fn resolve_one(
     }
     let stored = entries.stored(EntityKind::VirtualKey, name)?;
     let (hash, common) = split(&stored.body, name)?;
-    // The access of a person's key is not in its body.
+    // A personal key gets its team and providers from its person, so its body does not determine it.
     if entries.stored(RecordKind::Login, name).is_some() {
         return None;
     }
-    if let Some(like) = kinds.get(&common) {
-        let like = Arc::clone(like);
-        return Some(ResolvedKey { hash, like });
+    if let Some(template) = templates.get(&common) {
+        let template = Arc::clone(template);
+        return Some(ResolvedKey { hash, template });
     }
     let plan =
         resolve::plan_stored_key(name, &stored.body, entries, resolve::Tolerate::NONE).ok()?;
     if !plan.dangling.is_empty() {
         return None;
     }
-    let like = Arc::new(resolve::build_key(plan, into, entries));
-    kinds.insert(common, Arc::clone(&like));
-    Some(ResolvedKey { hash, like })
+    let template = Arc::new(resolve::build_key(plan, into, entries));
+    templates.insert(common, Arc::clone(&template));
+    Some(ResolvedKey { hash, template })
 }
 
 /// Splits the body of the key `name` into its hash and the text of the fields that other keys may
-/// share. Returns `None` for a body that is written in an unusual way, or has earlier values.
+/// share. Returns `None` for a body in an unexpected form, or with former values.
 fn split(body: &str, name: &str) -> Option<(KeyHash, String)> {
     let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_str(body).ok()?;
     let mut text = |field| serde_json::from_str::<&str>(fields.remove(field)?.get()).ok();

@@ -7,7 +7,8 @@ use serde_json::Value;
 use crate::body::invalid;
 use crate::{EntityKind, EntityService, EntityWriteError};
 
-/// The fields that version 0.5 does not know. An empty pointer stands for a kind, which it would ignore.
+/// The fields that version 0.5 does not know, as JSON pointers. An empty pointer stands for a whole
+/// entity kind, which that version would ignore.
 pub(crate) const NEW_FIELDS: [(EntityKind, &str); 10] = [
     (EntityKind::Alert, ""),
     (EntityKind::EndUsers, ""),

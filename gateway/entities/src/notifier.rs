@@ -27,7 +27,6 @@ pub trait ClusterNotifier: Send + Sync + Debug {
     /// Returns the names of the live nodes that run version 0.5.
     fn nodes_of_last_release(&self) -> Vec<String>;
 
-    /// Replaces the cluster secrets after a reload. The first one seals
-    /// messages.
+    /// Replaces the cluster secrets after a reload. The first one encrypts messages.
     fn set_secrets(&self, secrets: &[SecretText]);
 }

@@ -1,6 +1,6 @@
-//! Checks a pause when it is written.
+//! Validates a provider pause when it is written.
 //!
-//! A stored pause is never checked again, so that it cannot keep anybody from removing its provider.
+//! A stored pause is never validated again, so that it cannot block the removal of its provider.
 
 use gateway_config::file::ProviderPause;
 use gateway_config::live::LiveConfig;
@@ -11,7 +11,8 @@ use serde_json::Value;
 use crate::EntityWriteError;
 use crate::body::invalid;
 
-/// Refuses a pause that would have no effect, because its author would rely on it.
+/// Refuses a pause that has already ended or names an unknown provider or model. Its author would
+/// otherwise rely on a pause that has no effect.
 pub(super) fn check(
     live: &LiveConfig,
     body: &Value,

@@ -1,11 +1,12 @@
-//! What would happen if a node loaded another configuration file.
+//! Previews another configuration file for `tyr plan`, without activating it.
 //!
-//! The file passes the checks of a reload, with counters and clients of its own. Nothing connects to an
+//! The file passes the checks of a reload, with separate counters and clients. Nothing connects to an
 //! address in it.
 //!
-//! It may come from a pull request that nobody has reviewed yet, and the message of a check can quote the
-//! value of a reference. So the checks first run without references, and only these messages are shown.
-//! Of a problem that appears only with the values, the preview reports just the place.
+//! The file may come from an unreviewed pull request, and an error message can quote the value of a
+//! reference. So the checks first run without references, and only those messages are shown. For
+//! example, `base_url: env.DB_PASSWORD` fails only once it is resolved. The preview then names the
+//! field and the reference, but not the value.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,10 +28,10 @@ use gateway_config::resolve::{self, DryRun, ResolveContext, Tolerate};
 use gateway_config::schema::takes_references;
 use gateway_config::{Document, MemoryGrant, Problem, References, Resolved};
 
-/// The most that the references of a proposed file may make the node read.
+/// Maximum total size of the values that a proposed file's references may make the node read.
 const REFERENCED_BYTES_MAX: usize = 64 << 20;
 
-/// The memory of one key of the file in a sandbox.
+/// The estimated memory of one virtual key of the file in a sandbox.
 const SANDBOX_KEY_BYTES: usize = 2_048;
 
 /// A valid file, compared with the one in use.
@@ -48,7 +49,7 @@ pub struct Preview {
 
 /// The policy of a configuration, with counters of its own that start at zero.
 pub struct PolicySandbox {
-    /// The whole configuration, only to be read: its limits may count the node's real requests.
+    /// The whole configuration, for reading only: its counters may be the node's real ones.
     pub config: Arc<LiveConfig>,
     running: Arc<ActiveConfig>,
     counters: Arc<CounterTable>,
@@ -83,7 +84,8 @@ impl Reloader {
                 &resolved.ring,
             )
             .map_err(|problems| self.without_values(&document, problems))?;
-        // The proposed file may be the repair for a certificate that has disappeared.
+        // Fall back to skipping references: the proposed file may be the fix for a file that has
+        // disappeared.
         let current = self
             .sandbox(
                 &in_use,
@@ -178,7 +180,8 @@ impl Reloader {
 }
 
 impl EntityService {
-    /// Prepares the replay of a planned apply. `memory` has that of its request. Blocks.
+    /// Prepares the sandboxes for replaying usage against a planned apply. `memory` is the grant of the
+    /// apply request, and grows. Blocks.
     pub fn preview(
         &self,
         planned: PlannedApply,
@@ -224,8 +227,8 @@ impl PolicySandbox {
         &self.resolved.policy
     }
 
-    /// Returns the key that accepts the clients of the running key `name`. They go on sending the same
-    /// value, so a renamed key serves them, and a key with a new value does not.
+    /// Returns the sandbox's key for the value that clients of the running key `name` send. A renamed
+    /// key therefore still serves them, and a key with a new value does not.
     pub fn authenticate(&mut self, name: &str, now: Timestamp) -> Option<Arc<VirtualKey>> {
         let namesake = self.key(name);
         let key = self
@@ -243,7 +246,8 @@ impl PolicySandbox {
         self.counters.ids(CounterId::is_long)
     }
 
-    /// Returns a key. Those of the API are built at their first use, because there may be millions.
+    /// Returns the sandbox's key with this name. Stored keys are built on first use, because there may
+    /// be millions.
     fn key(&mut self, name: &str) -> Option<Arc<VirtualKey>> {
         let DryRun {
             policy, entries, ..
@@ -295,7 +299,7 @@ fn context<'a>(running: &'a ActiveConfig, counters: &'a Arc<CounterTable>) -> Re
     }
 }
 
-/// Returns each reference with its place, as a problem without a message.
+/// Returns each reference in the document with its location, as a problem without a message.
 fn references(document: &Document) -> Vec<(Problem, String)> {
     let mut found = Vec::new();
     document.tree.for_each_text(&mut |path, text| {

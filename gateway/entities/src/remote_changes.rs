@@ -20,23 +20,24 @@ use super::{
     Actor, ClusterNotifier, EntityService, EntityStore, EntityTombstones, EntityWriteError, limits,
 };
 use crate::active_config::ActiveConfigState;
-use gateway_config::index::{EntityIndex, StoredEntity};
-use gateway_config::index::{EntityKind, RebuildScope, RecordKind, SideEffect};
+use gateway_config::index::{
+    EntityIndex, EntityKind, RebuildScope, RecordKind, SideEffect, StoredEntity,
+};
 use gateway_config::live::LiveConfig;
 use gateway_config::problem::Problem;
 use gateway_config::resolve::{self, Tolerate};
 
-/// What a batch of entities touches.
+/// The parts of the configuration that a batch of changed entities affects.
 #[derive(Clone, Default)]
 pub(super) struct AffectedConfig {
     pub(super) base: bool,
     pub(super) keys: BTreeSet<Arc<str>>,
-    /// All their keys are affected.
+    /// The people whose personal keys must all be resolved again.
     people: BTreeSet<String>,
     revoked: Vec<(KeyHash, bool)>,
     pub(super) effects: Vec<SideEffect>,
-    /// Number of entities in the batch that were new.
-    many: usize,
+    /// The number of changes in the batch that this node did not have yet.
+    new_changes: usize,
 }
 
 impl EntityService {
@@ -73,21 +74,23 @@ impl EntityService {
         Ok(())
     }
 
-    /// Notified when `poll` should run immediately.
+    /// Returns the signal that fires when `poll` should run immediately.
     pub fn news(&self) -> Arc<Notify> {
         Arc::clone(&self.running.news)
     }
 
-    /// Applies changes of other processes since the last call. Those that
-    /// cannot be read now are read by the next call. Returns true if none is left.
+    /// Applies the changes that other processes have stored since the last call. Changes that cannot be
+    /// read now are left for the next call. Returns true if none is left.
     pub fn poll(&self) -> bool {
         self.keep_refusing();
         let Some(entity_store) = self.running.entity_store.get() else {
             return true;
         };
-        let is_all = self.running.polling(|| self.take_all(&**entity_store));
+        let is_all = self
+            .running
+            .polling(|| self.apply_all_changes(&**entity_store));
         if !is_all && entity_store.revision() == 0 {
-            // The store was never read.
+            // The store has never been read, so there is no applied revision to report.
             return false;
         }
         // Take the lock, so that a write of this node counts only once it is
@@ -103,7 +106,7 @@ impl EntityService {
 
     /// Applies all new changes. Returns false if the store failed before the
     /// end.
-    fn take_all(&self, entity_store: &dyn EntityStore) -> bool {
+    fn apply_all_changes(&self, entity_store: &dyn EntityStore) -> bool {
         loop {
             // Do not hold the lock here: the store may block.
             match entity_store.poll() {
@@ -153,8 +156,8 @@ impl EntityService {
         let mut entries = live.entries.clone();
         let mut applied_keys = applied_keys(&entities);
         let mut affected = update_index(&mut state.tombstones, &mut entries, entities);
-        let (many, effects) = (affected.many, affected.effects.clone());
-        if many == 0 {
+        let (new_changes, effects) = (affected.new_changes, affected.effects.clone());
+        if new_changes == 0 {
             return;
         }
         match self.resolve_entities(&state, &live, entries.clone(), affected.clone()) {
@@ -176,10 +179,10 @@ impl EntityService {
                 self.running.swap_written(&mut state, next, &[]);
             }
         }
-        tracing::info!(entities = many, "applied changes of other processes");
+        tracing::info!(entities = new_changes, "applied changes of other processes");
     }
 
-    /// Keeps an audit row of what was done to the node itself.
+    /// Writes an audit row for an action on the node itself, such as a reload.
     pub fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError> {
         let changes = match action {
             "reload" => std::mem::take(&mut *self.running.unaudited()),
@@ -197,13 +200,13 @@ impl EntityService {
             after,
         };
         self.record(&change).map_err(|error| {
-            // The row of the next reload has them.
+            // Put the changes back, so that the audit row of the next reload includes them.
             self.running.unaudited().splice(..0, changes);
             EntityWriteError::Store(error.to_string())
         })
     }
 
-    /// Keeps an audit row of an access to the content log.
+    /// Writes an audit row for an access to the content log.
     pub fn note_content(
         &self,
         action: &str,
@@ -218,10 +221,7 @@ impl EntityService {
             .map_err(|error| EntityWriteError::Store(error.to_string()))
     }
 
-    /// Keeps an audit row of something that changed no entity. May block.
-    ///
-    /// # Errors
-    /// The store did not accept it.
+    /// Writes an audit row for an action that changed no entity. May block.
     pub fn record(&self, change: &Change) -> Result<(), StoreError> {
         match self.running.entity_store.get() {
             Some(entity_store) => entity_store.record(change),
@@ -240,31 +240,21 @@ impl EntityService {
         entries: EntityIndex,
         mut affected: AffectedConfig,
     ) -> Result<LiveConfig, Vec<Problem>> {
+        if !affected.base {
+            return Ok(self.keys_only(state, live, entries, affected));
+        }
         let into = self.running.resolve_with(state, Some(live));
-        let mut next = if affected.base {
-            let next = resolve::base_tolerating(
-                Tolerate::All,
-                &state.document,
-                live,
-                &entries,
-                &state.ring,
-                &into,
-            )?;
-            let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
-            affected.keys.extend(losing.map(|(name, _)| name));
-            next
-        } else {
-            LiveConfig {
-                entries,
-                ..live.clone()
-            }
-        };
+        let (document, ring) = (&state.document, &state.ring);
+        let mut next =
+            resolve::base_tolerating(Tolerate::All, document, live, &entries, ring, &into)?;
+        let losing = resolve::keys_losing_a_reference(live, next.entries.names(), &entries);
+        affected.keys.extend(losing.map(|(name, _)| name));
         self.take_keys(state, &mut next, affected);
         Ok(next)
     }
 
-    /// The same, but keeps the running base. Other changes wait until the
-    /// configuration accepts them.
+    /// Like `resolve_entities`, but applies only keys and revocations, and keeps the running base.
+    /// Other changes wait until the configuration accepts them.
     pub(super) fn keys_only(
         &self,
         state: &ActiveConfigState,
@@ -293,7 +283,8 @@ impl EntityService {
                 .iter()
                 .flat_map(|person| next.entries.keys_named_after(person)),
         );
-        // A value may move from one of these keys to another, as when an apply renames a key.
+        // Remove all affected keys first, because a value may move between them, as when an apply
+        // renames a key.
         if affected.keys.len() > 1 {
             for name in &affected.keys {
                 resolve::withdraw_stored_key(next, name, revision);
@@ -318,7 +309,7 @@ impl EntityService {
         }
     }
 
-    /// A key that was written or deleted elsewhere, or whose limit was changed.
+    /// Resolves a key that another process has written or deleted, or whose limit it has adjusted.
     fn plan_stored_key(
         &self,
         state: &ActiveConfigState,
@@ -338,7 +329,7 @@ impl EntityService {
     }
 }
 
-/// Virtual keys that the file has too.
+/// Returns a problem for each virtual key that both the file and the store define.
 fn in_both(entries: &EntityIndex) -> Vec<Problem> {
     let kind = EntityKind::VirtualKey;
     entries
@@ -413,8 +404,8 @@ pub(super) fn update_index(
 
 impl AffectedConfig {
     /// Adds the parts that a change of this entity affects.
-    pub(super) fn note(&mut self, class: RecordKind, name: &Arc<str>, there: bool) {
-        self.many += 1;
+    pub(super) fn note(&mut self, class: RecordKind, name: &Arc<str>, exists: bool) {
+        self.new_changes += 1;
         let storage = class.storage();
         self.effects.extend(storage.effects);
         match storage.rebuilds {
@@ -434,14 +425,14 @@ impl AffectedConfig {
             RebuildScope::Nothing => {}
             RebuildScope::Refusal => {
                 if let Some(hash) = parse_hash(name) {
-                    self.revoked.push((hash, there));
+                    self.revoked.push((hash, exists));
                 }
             }
         }
     }
 }
 
-/// Adds a key that cannot be resolved as an inactive one, which is refused.
+/// Replaces a key that cannot be resolved with an inactive one, so that its requests are refused.
 fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &[Problem]) {
     let why = problems
         .first()
@@ -449,7 +440,8 @@ fn refuse_key(live: &mut LiveConfig, name: &Arc<str>, revision: u64, problems: &
         .unwrap_or_default();
     tracing::error!(key = %name, problem = why, "a virtual key cannot be used on this node");
     let stored = live.entries.stored(EntityKind::VirtualKey, name);
-    // The body may have a field of a later version. Its previous version must not stay in use then.
+    // Read only the hash, because the body may have a field of a later release. The key's previous
+    // version must not stay in use.
     let hash = stored.and_then(|stored| parse_hash(stored.value()["sha256"].as_str()?));
     live.dangling.set_key(name, &[]);
     live.unresolved.insert_mut(Arc::clone(name), why.into());

@@ -9,11 +9,12 @@ use serde_json::Value;
 use crate::body::copy_field;
 use gateway_config::index::{EntityKind, RecordKind};
 
-/// If one of these fields changed with the value, the name was given to somebody else.
+/// The fields that show who holds a credential. If one changed together with the value, the name was
+/// given to someone else.
 pub(super) const HOLDER_FIELDS: [&str; 5] = ["team", "customer", "role", "ceiling", "owner"];
 
-/// Returns the write that keeps a change; `None` if the restore undoes it. `earlier` is the body in
-/// the backup. With `undelete`, deleted credentials return.
+/// Returns the write that reapplies the change `later` after a restore, or `None` if the restore undoes
+/// it. `earlier` is the body in the backup. With `undelete`, deleted credentials return.
 pub fn kept_after_restore(
     earlier: Option<&str>,
     later: &Entity,

@@ -17,16 +17,16 @@ use gateway_config::encryption::successor_token;
 use gateway_config::file::{Retiring, Site, TimestampText};
 
 const DEFAULT_GRACE_MIN: Duration = Duration::from_secs(7 * 86_400);
-/// Each former token makes a new one longer.
+/// Maximum number of former tokens per site. Each one makes the new token longer.
 const FORMER_TOKENS_MAX: usize = 4;
 
 /// A step in the rotation of a site's token.
 #[derive(Clone, Copy, Debug)]
 pub enum SiteRotation {
-    /// Makes a new token. A grace period of zero ends all former ones. The default one lasts until a
-    /// site that has just gone offline must be back.
+    /// Creates a new token. A grace period of zero invalidates all former tokens. The default is the
+    /// site's `offline_for`, and at least 7 days.
     Begin { grace: Option<Duration> },
-    /// Ends and forgets the former tokens.
+    /// Invalidates and forgets the former tokens.
     Finish,
 }
 
@@ -60,13 +60,7 @@ impl EntityService {
             actor,
         };
         self.write(&mut state, &live, change)?;
-        Ok(WriteOutcome {
-            shown: self
-                .show(EntityKind::Site, name)
-                .ok_or(EntityWriteError::NotFound)?,
-            created: false,
-            value,
-        })
+        self.outcome(EntityKind::Site, name, false, value)
     }
 }
 

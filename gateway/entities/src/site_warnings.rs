@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{EntityKind, shown};
 use gateway_config::live::LiveConfig;
 
-/// A warning counts the sites beyond these.
+/// Maximum number of sites that a warning names. Further sites are only counted.
 const NAMED_MAX: usize = 10;
 
 /// A change of the configuration at a hub.
@@ -18,12 +18,13 @@ const NAMED_MAX: usize = 10;
 pub struct SiteChange<'a> {
     pub before: &'a LiveConfig,
     pub after: &'a LiveConfig,
-    /// The only entity that it changes. Without it, all are compared.
+    /// The only entity that changed. If `None`, all entities are compared.
     pub entity: Option<(EntityKind, &'a str)>,
 }
 
 impl<'a> SiteChange<'a> {
-    /// A change of any entities. Its warnings take seconds if there are millions.
+    /// Describes a change that may affect any entity. With millions of entities, its warnings take
+    /// seconds.
     pub fn between(before: &'a LiveConfig, after: &'a LiveConfig) -> Self {
         Self {
             before,
@@ -36,7 +37,7 @@ impl<'a> SiteChange<'a> {
     pub fn warnings(&self, sites: &[SiteOverview], shows_names: bool) -> Vec<String> {
         let scopes = self.before.sites.0.values();
         let scopes = BTreeMap::from_iter(scopes.map(|scope| (&scope.terms.name, scope)));
-        // Its latest installation speaks for a site, because a replaced one stays in the list.
+        // Use only a site's latest installation, because replaced ones stay in the list.
         let offline = Vec::from_iter(sites.iter().filter_map(|site| {
             let status = &site.installations.first()?.status;
             scopes.get(&status.name).filter(|_| !status.is_connected)
@@ -81,7 +82,7 @@ impl<'a> SiteChange<'a> {
     }
 }
 
-/// Null if there is no such entity.
+/// Returns an entity's body, or null if the entity does not exist.
 fn body_of(live: &LiveConfig, kind: EntityKind, name: &str) -> Value {
     match live.entries.stored(kind, name) {
         Some(stored) => stored.value(),

@@ -3,6 +3,11 @@
 //! A reload with problems returns all of them and keeps the document in use, whose
 //! secret files still rotate. The new file is validated together with the entities
 //! of the API. Reloads run one at a time and never block a request.
+//!
+//! A change is loaded only once two checks in a row find the same fingerprint, so that a half-written
+//! file is not loaded. For example, if a file is written between checks 1 and 2, check 2 notes the new
+//! fingerprint and check 3 reloads. A refused file is retried when it changes, or when the stored
+//! entities or the lack of memory that blocked it have changed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -37,31 +42,31 @@ pub enum ConfigEvent<'a> {
     Refused,
 }
 
-/// Called for each `ConfigEvent`.
+/// The callback that receives each `ConfigEvent`.
 pub type ConfigEventHandler = Box<dyn Fn(ConfigEvent<'_>) + Send + Sync>;
 
-/// What a `Reloader` needs.
+/// The paths and shared state that all revisions of the configuration use.
 pub struct ReloaderParts {
     /// The file, or the directory of `*.yaml`.
     pub path: PathBuf,
     /// Where references are read from.
     pub environment: Environment,
-    /// The counts of limits, shared by all revisions.
+    /// The counters of limits, shared by all revisions.
     pub counters: Arc<CounterTable>,
     /// The connections to providers, shared by all revisions.
     pub clients: Arc<ClientPool>,
-    /// For dropping counters whose window has ended.
+    /// The source of the current time, for expiry, audit rows and dropping idle counters.
     pub clock: Arc<dyn Clock>,
-    /// Called before a configuration runs, and when one was refused.
+    /// Called before a new configuration takes effect, and when a file is refused.
     pub on_reload: ConfigEventHandler,
 }
 
-/// The first configuration, running.
+/// The node's first configuration, and the services that change it.
 #[derive(Debug)]
 pub struct InitialConfig {
     /// The running configuration. A request loads it once.
     pub live: Arc<ArcSwap<LiveConfig>>,
-    /// What is read at the start only.
+    /// The settings that are read at startup only.
     pub startup: StartupConfig,
     /// Problems that do not prevent the start.
     pub warnings: Vec<Problem>,
@@ -69,14 +74,15 @@ pub struct InitialConfig {
     pub ring: KeyRing,
     /// Writes `live` when the file changes.
     pub reloader: Reloader,
-    /// Writes `live` when the API changes something; empty until it is opened.
+    /// Writes `live` when the admin API changes an entity. It has no stored entities until `open` is
+    /// called.
     pub entity_service: Arc<EntityService>,
 }
 
-/// A reload that worked.
+/// The result of a successful reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reloaded {
-    /// The number of the configuration that runs now.
+    /// The revision of the running configuration.
     pub revision: u64,
     /// Problems that do not prevent the reload, and changes that need a
     /// restart.
@@ -86,12 +92,12 @@ pub struct Reloaded {
 /// The result of checking the files for changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileCheck {
-    /// Nothing is new.
+    /// The files have not changed since the last reload.
     Unchanged,
     /// The files have changed. They are read if the next check finds them
     /// unchanged, so that a half-written file is not loaded.
     Settling,
-    /// The new configuration runs.
+    /// The changed files were loaded, and are in effect.
     Reloaded(Reloaded),
     /// The new files have problems; the previous configuration stays in effect.
     Refused(Vec<Problem>),
@@ -180,7 +186,8 @@ impl Reloader {
         self.update_models(|live| live.pricing.list = list)
     }
 
-    /// Like [`Reloader::use_prices`], for what has become due in the list in use.
+    /// Resolves the models again with the current price list, to apply price changes and retirements
+    /// that are due.
     pub(crate) fn reapply_prices(&self) -> Result<Option<u64>, Vec<Problem>> {
         self.update_models(|_| {})
     }
@@ -217,7 +224,7 @@ impl Reloader {
                 self.running.swap_written(&mut state, next, &effects);
                 Ok(Some(revision))
             }
-            // Keep the list for the next revision.
+            // No model in use has changed. Keep the new list for the next revision anyway.
             Ok(next) => {
                 with_list.pricing.delisted = next.pricing.delisted;
                 self.running.swap_written(&mut state, with_list, &[]);
@@ -295,7 +302,8 @@ impl Reloader {
         }
     }
 
-    /// Resolves a document with these values of its files, and notes them if it is valid.
+    /// Resolves a document with `values` as the contents of its referenced files, and remembers them if
+    /// it is valid.
     fn resolve_with_files(
         &self,
         state: &mut ActiveConfigState,
@@ -314,11 +322,11 @@ impl Reloader {
     }
 
     /// Applies changed secret files to the document in use, after a refused reload. A file that is
-    /// missing or invalid keeps its last value, and does not hold up the others.
+    /// missing or invalid keeps its last value, and does not block the other files.
     fn rotate_secrets(&self, state: &mut ActiveConfigState) {
         let mut changed = file_values(state.file_values.keys());
         changed.retain(|path, value| state.file_values.get(path) != Some(&*value));
-        // Together first, because a certificate is valid only with its key.
+        // Try all changed files together first, because a certificate is valid only with its key.
         if changed.is_empty() || self.rotate(state, &changed) || changed.len() == 1 {
             return;
         }
@@ -327,7 +335,8 @@ impl Reloader {
         }
     }
 
-    /// Returns true if the new values are valid, and in use now.
+    /// Activates the document in use with the `changed` secret files. Returns false if they are
+    /// invalid.
     fn rotate(&self, state: &mut ActiveConfigState, changed: &FileValues) -> bool {
         let mut values = state.file_values.clone();
         values.extend(changed.clone());
@@ -376,7 +385,8 @@ impl Reloader {
         state.document = document;
         state.ring = resolved.ring;
         state.ring.save_site_keys(&state.startup.data_dir);
-        // The token of another hub must not go to this one.
+        // If the hub's address has changed, the new token is for another hub and must not be sent to
+        // this one.
         if state.startup.hub_address() == resolved.startup.hub_address()
             && let Some(access) = &resolved.startup.site
         {
@@ -405,7 +415,7 @@ impl Reloader {
 }
 
 impl ReloaderParts {
-    /// What configuration number `revision` is resolved with.
+    /// Returns the context for resolving the configuration with this revision number.
     pub(crate) fn resolve_with<'a>(
         &'a self,
         revision: u64,
@@ -421,10 +431,9 @@ impl ReloaderParts {
         }
     }
 
-    /// Reads the document and updates the set of files that it refers to. The
-    /// set is kept even if a later step fails, because the fix may be in one of
-    /// them. The fingerprint is taken before the files are read, so that the
-    /// next check finds a change in between.
+    /// Reads the document, and updates the set of files that it refers to. The set is kept even if a
+    /// later step fails, because the fix may be in one of those files. The fingerprint is taken before
+    /// the files are read, so that the next check notices a change during the read.
     fn load(
         &self,
         referenced: &mut BTreeSet<PathBuf>,
@@ -439,7 +448,8 @@ impl ReloaderParts {
             if now != *referenced {
                 *referenced = now;
                 seen = fingerprint_files(&self.path, referenced);
-                // The second document takes the memory of the first.
+                // Free the first document before reading again, so that only one counts against the
+                // memory grant.
                 drop(document);
                 memory.release();
                 document = load_within(&self.path, memory);
@@ -449,7 +459,8 @@ impl ReloaderParts {
     }
 }
 
-/// Returns true if a price list led to the same models in both.
+/// Returns true if both configurations have the same models, with the same prices, limits and
+/// capabilities.
 fn have_same_models(one: &LiveConfig, other: &LiveConfig) -> bool {
     let is_same = |(one, other): (&Model, &Model)| {
         let names = |model: &Model| (model.provider, Arc::clone(&model.name));
@@ -464,9 +475,10 @@ fn have_same_models(one: &LiveConfig, other: &LiveConfig) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(is_same)
 }
 
-/// Fingerprint of the configuration's files and those referred to.
+/// Returns a fingerprint of the configuration files and of the files that they refer to.
 fn fingerprint_files(path: &Path, referenced: &BTreeSet<PathBuf>) -> [u8; 32] {
-    // A directory that cannot be read counts as its own name.
+    // If the directory cannot be listed, hash its path and the error, so that its recovery counts as a
+    // change.
     let files = sources(path).unwrap_or_else(|_| vec![path.to_path_buf()]);
     let all = files.iter().chain(referenced);
     fingerprint(all.map(PathBuf::as_path))

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::Change;
+use gateway_net::upstream::Secret;
 use policy::KeyHash;
 use serde_json::Value;
 
@@ -17,8 +18,7 @@ use super::records::RecordWrite;
 use super::{Actor, EntityService, EntityWriteError, PointerProblem, WriteOutcome, shown};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use gateway_config::file::{RoutingRule, RuleScope};
-use gateway_config::index::{EntityIndex, StoredEntity};
-use gateway_config::index::{EntityKind, RecordKind};
+use gateway_config::index::{EntityIndex, EntityKind, RecordKind, StoredEntity};
 use gateway_config::live::LiveConfig;
 use gateway_config::problem::Problem;
 use gateway_config::resolve::{self, Tolerate, key_problem};
@@ -29,15 +29,15 @@ pub(super) struct PendingChange<'a> {
     pub(super) name: &'a str,
     /// The owner that the caller gives an admin token.
     pub(super) owner: Option<&'a str>,
-    /// What is stored; `None` deletes.
+    /// The JSON body to store. `None` deletes the entity.
     pub(super) body: Option<String>,
-    /// The action in the audit trail.
+    /// The action that the audit log records, such as `create`.
     pub(super) action: &'static str,
     pub(super) actor: &'a Actor,
 }
 
 impl EntityService {
-    /// Makes an entity; the body names it.
+    /// Creates the entity that the body names. Fails if it already exists.
     pub fn create(
         &self,
         kind: EntityKind,
@@ -45,13 +45,14 @@ impl EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         let mut state = self.running.lock();
-        // The file may just have given up the name of a key.
+        // Store pending key removals first, because a reload may just have removed a file key with this
+        // name.
         self.store_key_events(&mut state);
         let live = self.running.live.load_full();
         let draft = self.draft(&state, &live, kind, body, None)?;
-        if let Some(there) = shown(&live, kind, &draft.name) {
+        if let Some(existing) = shown(&live, kind, &draft.name) {
             return Err(EntityWriteError::Exists {
-                source: there.source,
+                source: existing.source,
             });
         }
         self.put(&mut state, &live, kind, draft, actor)
@@ -68,11 +69,12 @@ impl EntityService {
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError> {
         let mut state = self.running.lock();
-        // A removal that is stored later would end an override that this call writes.
+        // Store pending key removals first. Stored later, they would end an override that this call
+        // writes.
         self.store_key_events(&mut state);
         let live = self.running.live.load_full();
-        let there = writable(&live, kind, name);
-        let stored = match (&there, if_match) {
+        let existing = writable(&live, kind, name);
+        let stored = match (&existing, if_match) {
             (Ok(stored), Some(wanted)) if stored.revision != wanted => {
                 return Err(EntityWriteError::Stale {
                     found: Some(stored.revision),
@@ -127,7 +129,7 @@ impl EntityService {
         }
         let mut entries = live.entries.clone();
         entries.remove(kind, name);
-        let next = next(&self.running, &state, &live, entries, kind.into(), name);
+        let next = resolve_change(&self.running, &state, &live, entries, kind.into(), name);
         let next = next.map_err(|problems| EntityWriteError::InUse {
             by: problems
                 .iter()
@@ -195,13 +197,22 @@ impl EntityService {
             actor,
         };
         self.write(state, live, step)?;
-        let shown = self
-            .show(kind, &draft.name)
-            .ok_or(EntityWriteError::NotFound)?;
+        self.outcome(kind, &draft.name, created, draft.value)
+    }
+
+    /// Returns the result of a write that has just been activated. `value` is a generated credential.
+    pub(super) fn outcome(
+        &self,
+        kind: EntityKind,
+        name: &str,
+        created: bool,
+        value: Option<Secret>,
+    ) -> Result<WriteOutcome, EntityWriteError> {
+        let shown = self.show(kind, name).ok_or(EntityWriteError::NotFound)?;
         Ok(WriteOutcome {
             shown,
             created,
-            value: draft.value,
+            value,
         })
     }
 
@@ -216,7 +227,7 @@ impl EntityService {
         self.write_with_record(state, live, step, None)
     }
 
-    /// The same with a record that is stored in the same transaction.
+    /// Like `write`, and also stores `record` in the same transaction.
     pub(super) fn write_with_record(
         &self,
         state: &mut ActiveConfigState,
@@ -225,16 +236,17 @@ impl EntityService {
         record: Option<RecordWrite>,
     ) -> Result<u64, EntityWriteError> {
         let text = step.body.as_deref().unwrap_or_default();
-        let mut entries = with(live, step.class, step.name, text);
+        let mut entries = index_with(live, step.class, step.name, text);
         if let Some(record) = &record {
             record.apply(&mut entries, 0);
         }
-        let next = next(&self.running, state, live, entries, step.class, step.name)
+        let next = resolve_change(&self.running, state, live, entries, step.class, step.name)
             .map_err(|problems| refused(step.class, step.name, problems))?;
         self.commit(state, live, next, step, record)
     }
 
-    /// Checks what only the resolved configuration shows, and returns the records of a change.
+    /// Refuses changes of the hub's entities at a site, and forbidden edits by leads. Returns the
+    /// internal records that must be written with the change.
     pub(super) fn checked_records(
         &self,
         state: &ActiveConfigState,
@@ -268,11 +280,12 @@ impl EntityService {
         let mut records = self.checked_records(state, live, &next, &step)?;
         records.extend(super::apply::ownership_after_edit(live, &step));
         records.extend(record);
-        // The audit row shows the owner, which is in a record.
+        // Apply the records before building the audit row, because it shows a token's owner, which is
+        // in a record.
         let next = self.with_records(state, next, step.name, &records)?;
         let change = Change {
-            before: told(live, step.class, step.name),
-            after: told(&next, step.class, step.name),
+            before: audit_body(live, step.class, step.name),
+            after: audit_body(&next, step.class, step.name),
             ..self.audit_row(step.actor, step.action, step.class, step.name)
         };
         let mut writes = vec![RecordWrite {
@@ -285,8 +298,8 @@ impl EntityService {
     }
 }
 
-/// An entity as the audit trail keeps it.
-fn told(live: &LiveConfig, class: RecordKind, name: &str) -> Option<String> {
+/// Returns the body of an entity or record for the audit log. An entity's secrets are masked.
+fn audit_body(live: &LiveConfig, class: RecordKind, name: &str) -> Option<String> {
     match class {
         RecordKind::Entity(kind) => shown(live, kind, name).map(|shown| shown.body.to_string()),
         _ => live
@@ -296,7 +309,7 @@ fn told(live: &LiveConfig, class: RecordKind, name: &str) -> Option<String> {
     }
 }
 
-/// What the API may change under this name.
+/// Returns the stored entity with this name. Fails if it does not exist, or only the file defines it.
 pub(super) fn writable<'a>(
     live: &'a LiveConfig,
     kind: EntityKind,
@@ -313,7 +326,8 @@ pub(super) fn writable<'a>(
     }
 }
 
-/// Refuses a deletion that would bring back the entity of the file.
+/// Refuses to delete a stored entity that replaces one of the file, because the file's would take
+/// effect again.
 pub(super) fn check_deletion(
     live: &LiveConfig,
     kind: EntityKind,
@@ -331,8 +345,8 @@ pub(super) fn check_deletion(
     }
 }
 
-/// The entities with this one; its revision is not known yet.
-fn with(live: &LiveConfig, class: RecordKind, name: &str, body: &str) -> EntityIndex {
+/// Returns a copy of the index with this entity added. Its revision is 0 until it is stored.
+fn index_with(live: &LiveConfig, class: RecordKind, name: &str, body: &str) -> EntityIndex {
     let mut entries = live.entries.clone();
     let stored = StoredEntity {
         revision: 0,
@@ -344,7 +358,7 @@ fn with(live: &LiveConfig, class: RecordKind, name: &str, body: &str) -> EntityI
 
 /// Resolves the configuration with `entries`, which differ from those of `live`
 /// in this one entity.
-pub(super) fn next(
+pub(super) fn resolve_change(
     running: &ActiveConfig,
     state: &ActiveConfigState,
     live: &LiveConfig,
@@ -397,7 +411,7 @@ pub(super) fn with_key(
     with_key_tolerating(known, running, state, live, entries, name)
 }
 
-/// The same with other dangling references.
+/// Like `with_key`, but `tolerate` decides which dangling references are accepted.
 pub(super) fn with_key_tolerating(
     tolerate: Tolerate<'_>,
     running: &ActiveConfig,
@@ -413,7 +427,8 @@ pub(super) fn with_key_tolerating(
     Ok(next)
 }
 
-/// Updates the snapshot of `next` with what its index has under the name of a key.
+/// Updates the key `name` in the snapshot of `next` from its index, or removes it if the index lacks
+/// it.
 pub(super) fn resolve_key(
     next: &mut LiveConfig,
     name: &str,
@@ -437,7 +452,7 @@ pub(super) fn resolve_key(
     Ok(())
 }
 
-/// Another key that one of these hashes leads to.
+/// Returns the name of another key that one of these hashes already authenticates.
 pub(super) fn duplicate_key(
     live: &LiveConfig,
     name: &str,
@@ -449,7 +464,7 @@ pub(super) fn duplicate_key(
     })
 }
 
-/// Rules of the API that look at the requests of this key.
+/// Returns the stored routing rules whose subject is this key, as `routing-rules/NAME`.
 fn rules_of_key(live: &LiveConfig, name: &str) -> Vec<String> {
     let rules = live.entries.all_stored(EntityKind::RoutingRule);
     let of_key = rules.filter(|(_, stored)| {
@@ -462,22 +477,23 @@ fn rules_of_key(live: &LiveConfig, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Problems of this entity by their pointers; others in full.
+/// Converts problems to a write error. Problems of this entity get JSON pointers, and problems of other
+/// entities keep their location in the message.
 pub(super) fn refused(class: RecordKind, name: &str, problems: Vec<Problem>) -> EntityWriteError {
     let own = match class {
         RecordKind::Entity(kind) => format!("{}/{name}", kind.path()),
         _ => String::new(),
     };
-    let told = problems.into_iter().map(|problem| {
+    let converted = problems.into_iter().map(|problem| {
         if problem.entity() == Some(&own) {
             return PointerProblem::from(problem);
         }
         PointerProblem::new("", problem.to_string())
     });
-    EntityWriteError::Invalid(told.collect())
+    EntityWriteError::Invalid(converted.collect())
 }
 
-/// The entity or the line of the file that has the problem.
+/// Returns where a problem is: `kind/name` for a stored entity, or `file:line`.
 fn place(problem: &Problem) -> String {
     match problem.entity() {
         Some(entity) => entity.to_owned(),

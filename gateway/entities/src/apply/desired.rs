@@ -1,7 +1,8 @@
-//! Compares the entities of a request with the stored ones, and returns the steps between them.
+//! Compares the entities of an apply request with the stored ones, and returns the steps that turn the
+//! stored ones into the requested ones.
 //!
-//! Each body passes the permissions and the validation of a single write. An entity that stays as it
-//! is needs only the permission to read it.
+//! Each body passes the permission checks and the validation of a single write. An unchanged entity
+//! needs only the permission to read it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ use crate::{EntityKind, EntityWriteError, PointerProblem, shown};
 use gateway_config::MemoryUse;
 use gateway_config::problem::Problem;
 
-/// Bounds the transaction, and the responses that describe it.
+/// Maximum number of entities in a source. This bounds the transaction, and the responses that describe
+/// it.
 const ENTITIES_MAX: usize = 25_000;
 const SOURCE_NAME_MAX: usize = 64;
 
@@ -134,7 +136,8 @@ impl Planner<'_> {
         mut body: Value,
     ) -> Result<Compared, Refusal> {
         let found = shown(self.live, kind, name);
-        // A token keeps its ceiling, also for a caller whose permissions only let it plan.
+        // A token without `ceiling` keeps its stored one. Copy it first, so that a read-only caller
+        // sees no change.
         if let Some(ceiling) = found.as_ref().and_then(|found| found.body.get("ceiling"))
             && body.get("ceiling").is_none()
         {
@@ -177,7 +180,8 @@ fn check_request(request: &ApplyRequest) -> Result<(), ApplyError> {
     Ok(())
 }
 
-/// Refuses a new entity that has a secret which was ended in a removed one, as after a rename.
+/// Refuses a new entity that reuses a secret which was rotated or deactivated in a removed entity.
+/// Otherwise, renaming an entity in the files would make that secret valid again.
 fn revived_secrets(planner: &Planner<'_>, steps: &[Step]) -> Vec<Problem> {
     let mut ended = BTreeMap::new();
     for step in steps.iter().filter(|step| step.after.is_none()) {
@@ -209,7 +213,7 @@ fn revived_secrets(planner: &Planner<'_>, steps: &[Step]) -> Vec<Problem> {
     problems.flatten().collect()
 }
 
-/// Gives the problems of the request's own entities a pointer.
+/// Converts problems for the response. A problem of an entity in the request gets a JSON pointer to it.
 pub(super) fn in_request(
     problems: Vec<Problem>,
     positions: &BTreeMap<String, usize>,

@@ -1,7 +1,8 @@
 //! Compares one entity of a source with the stored one.
 //!
-//! The body means what it would mean in a node's file. It differs only where a single write has ended
-//! a credential (`outside_edits`), and where the file gives no value for one.
+//! The body means what it would mean in a node's file, with two exceptions. A credential that a single
+//! write has rotated or deactivated stays that way (`outside_edits`), and a credential without a value
+//! in the file keeps its stored value.
 
 use serde_json::Value;
 
@@ -17,12 +18,13 @@ use gateway_config::encryption::{MASK, masked_body, restore_masked};
 use gateway_config::index::Ownership;
 use gateway_config::reference::{References, is_reference};
 
-/// Stands for a new reference that a plan has not read. It is valid as an address and as a secret.
+/// The stand-in for a new reference that a plan does not read. It is valid as an address and as a
+/// secret.
 const UNREAD_VALUE: &str = "https://unread-reference.invalid";
 
-/// The result for one entity.
+/// The result of comparing one entity of a source with the store.
 pub(super) struct Compared {
-    /// `None` if it stays as it is.
+    /// The change to make, or `None` if the entity is unchanged.
     pub(super) step: Option<Step>,
     pub(super) kept: Option<String>,
     pub(super) warning: Option<String>,
@@ -32,21 +34,21 @@ pub(super) struct Compared {
 #[derive(Clone, Copy, PartialEq)]
 enum ValueInFile {
     Given,
-    /// It is `***`.
+    /// The file has `***`, which keeps the stored value.
     Kept,
     Absent,
-    /// It is absent, and the key goes on with its `identities` alone.
+    /// The file has dropped the value, so the key works only through its `identities` from now on.
     Ended,
 }
 
-/// The body to store, after the edits from outside the source.
+/// The body to store: the file's body, with the edits from outside the source that must survive.
 struct Merged {
     body: Value,
-    /// The fields that have kept such an edit.
+    /// The fields in which an edit from outside the source was kept.
     kept: Vec<String>,
-    /// The body of the file, if it differs.
+    /// The body as the file has it, if that differs from `body`.
     of_file: Option<Value>,
-    /// True if the ownership must change, even if the body does not.
+    /// True if the ownership record must be rewritten even though the body may be unchanged.
     is_settled: bool,
 }
 
@@ -166,7 +168,7 @@ impl Planner<'_> {
         if ownership.edited_by.is_none() {
             return Some(stored.clone());
         }
-        // Its encryption key may be gone by now.
+        // Decryption can fail, because the encryption key may have been removed since that apply.
         self.decrypt(kind, name, ownership.last_applied?).ok()
     }
 
@@ -183,7 +185,8 @@ impl Planner<'_> {
         sealed.map(|()| body).map_err(|error| not_sealed(&error))
     }
 
-    /// Gives the body the hash that it needs for the checks of a single write.
+    /// Classifies the credential value in a file's body, and adjusts the body so that validation treats
+    /// it correctly.
     fn settle_value(
         &self,
         body: &mut Value,
@@ -194,7 +197,8 @@ impl Planner<'_> {
         match (written, before) {
             (Some(text), _) if text == MASK => ValueInFile::Kept,
             (Some(_), _) => {
-                // A value that is in use need not meet the rules for new ones.
+                // Drop a value that matches the stored hash, because it need not meet the rules for new
+                // values.
                 if let (Some(value), Some(before)) = (body["value"].as_str(), before)
                     && before["sha256"] == hash_of(value)
                 {
@@ -202,7 +206,8 @@ impl Planner<'_> {
                 }
                 ValueInFile::Given
             }
-            // With a new hash, the identities of a revoked key would work again.
+            // Replace the hash with a random one, unless the key is revoked: a new hash would revive
+            // its identities.
             (None, Some(before))
                 if earlier.supplies_value == Some(true)
                     && body["identities"].get(0).is_some()
@@ -231,7 +236,8 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns where the source takes an entity from; `None` if it is new or already its own.
+    /// Describes the current owner from which the source takes over an entity. Returns `None` if the
+    /// entity is new or already belongs to the source, and fails without `adopt`.
     fn origin(
         &self,
         request: &ApplyRequest,
@@ -305,7 +311,7 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the former values that the entity gets from its file. A single write cannot set them.
+/// Returns the `retiring` list that the entity gets from its file. Only an apply can set that field.
 fn take_retiring(
     kind: EntityKind,
     body: &mut Value,
@@ -314,7 +320,8 @@ fn take_retiring(
     earlier: &Ownership,
 ) -> Result<Option<Value>, EntityWriteError> {
     let Some(written) = body.get("retiring") else {
-        // An export has neither the value nor the former ones.
+        // An exported file has neither the value nor `retiring`, so keep the stored list if this may be
+        // one.
         let may_be_export = value == ValueInFile::Kept
             || value == ValueInFile::Absent && earlier.supplies_value != Some(false);
         return Ok(before
@@ -366,7 +373,8 @@ fn merge(
     }
     let has_grace = edits.keep_grace_periods(&mut merged.body);
     merged.is_settled = edits.is_deactivation_in(&of_file);
-    // Whoever writes the file does not know the kept secret, and must not choose its server.
+    // The file's author does not know the kept secret, and must not be able to send it to another
+    // server.
     let has_other_secret =
         masked_body(kind.store_word(), &of_file) != of_file && !merged.kept.is_empty();
     if has_other_secret
@@ -392,7 +400,8 @@ fn kept_line(fields: &[String], editor: Option<&str>) -> Option<String> {
     })
 }
 
-/// Warns of a value that goes on working, although it would not in a node's file.
+/// Warns if the file omits a value but the stored one keeps working, which it would not in a node's
+/// file.
 fn value_warning(
     value: ValueInFile,
     before: Option<&Value>,
@@ -409,7 +418,8 @@ fn value_warning(
     })
 }
 
-/// Gives each reference the value that it had in `applied`.
+/// Replaces each reference in `body` with the value that the field has in `applied`, without reading
+/// it.
 fn assume_references(kind: EntityKind, body: &mut Value, applied: Option<&Value>) {
     if body["value"].as_str().is_some_and(is_reference) {
         remove_field(body, "value");

@@ -58,8 +58,8 @@ impl SourceFiles {
         }
     }
 
-    /// Validates the entities without a node. Names that they lack are assumed to exist there. `Ok`
-    /// contains the warnings.
+    /// Validates the entities without a node. Names that the files do not define are assumed to exist
+    /// on the node. `Ok` contains the warnings.
     pub fn check(
         &self,
         references: References<'_>,
@@ -80,7 +80,8 @@ impl SourceFiles {
             .sites
             .iter_mut()
             .map(|it| (&it.name, &mut it.value, &mut it.sha256));
-        // The node keeps or generates these values.
+        // Give credentials without a value a dummy hash, because the node would keep or generate the
+        // value.
         for (position, (name, value, hash)) in keys.chain(tokens).chain(sites).enumerate() {
             value.take_if(|value| value.0 == MASK);
             if value.is_none() && hash.is_none() {
@@ -95,7 +96,8 @@ impl SourceFiles {
         !self.items.is_empty() && self.settings().is_empty()
     }
 
-    /// Returns true if one of the files states its `version`, as that of a node must.
+    /// Returns true if one of the files has the field `version`, which a node's configuration must
+    /// have.
     pub fn has_version(path: &Path) -> bool {
         gateway_config::load::has_version(path)
     }
@@ -106,7 +108,7 @@ impl SourceFiles {
         ignored.map(PathBuf::as_path).filter(|file| is_yaml(file))
     }
 
-    /// Returns the sections that have no entities.
+    /// Returns the sections of the files that hold node settings instead of entities.
     fn settings(&self) -> Vec<String> {
         let tree = &self.document.tree;
         let mut paths = Vec::new();
@@ -131,7 +133,7 @@ impl SourceFiles {
         paths.into_iter().map(|path| path.join(".")).collect()
     }
 
-    /// Names the sections and files that are not applied.
+    /// Returns warnings about the sections and files that `tyr apply` ignores.
     pub fn warnings(&self) -> Vec<String> {
         let settings = self.settings();
         let ignored = self.document.ignored.iter();

@@ -20,8 +20,7 @@ use crate::records::{RecordWrite, records_about};
 use crate::{Actor, EntityKind, EntityService, EntityWriteError};
 use gateway_config::difference;
 use gateway_config::encryption::has_sealed_fields;
-use gateway_config::index::Ownership;
-use gateway_config::index::RecordKind;
+use gateway_config::index::{Ownership, RecordKind};
 use gateway_config::live::LiveConfig;
 
 const SLOTS: usize = 100;

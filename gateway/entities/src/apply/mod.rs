@@ -7,6 +7,10 @@
 //!
 //! A plan does the same with counters and connections of its own, and stores nothing. Its `state` is a
 //! hash of the revisions that it has read, so an apply can refuse a plan that has become stale.
+//!
+//! For example, the source `prod` has the teams `a` and `b`, and its files now have `a` unchanged and a
+//! new `c`. The plan has two steps: create `c` and remove `b`. If either fails its checks, nothing is
+//! stored.
 
 mod desired;
 mod entity_step;
@@ -43,7 +47,7 @@ use gateway_config::resolve::ResolveContext;
 /// The memory for planning and storing the change of one entity, measured with keys that have two limits.
 pub const CHANGE_BYTES: usize = 26 << 10;
 
-/// Attempts to store a transaction while other nodes store theirs.
+/// How often an apply is tried if concurrent writes of other nodes make it stale.
 const ATTEMPTS: usize = 4;
 
 /// All entities that a source should have.
@@ -53,13 +57,14 @@ pub struct ApplyRequest {
     /// The name of the source. Its entities that are not listed are removed.
     pub source: String,
     pub entities: Vec<DesiredEntity>,
-    /// Takes over entities of other sources and of the nodes' files, and overwrites what `kept` would list.
+    /// Takes over entities of other sources and of node files, and overwrites the edits listed in
+    /// `kept`.
     #[serde(default)]
     pub adopt: bool,
     /// Lets an empty list remove all entities of the source.
     #[serde(default)]
     pub allow_empty: bool,
-    /// Only for plans: assumes that each `env.` or `file.` reference has the stored value.
+    /// For plans only: assumes that each `env.` or `file.` reference resolves to the stored value.
     #[serde(default)]
     pub skip_references: bool,
 }
@@ -68,9 +73,9 @@ pub struct ApplyRequest {
 #[derive(Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DesiredEntity {
-    /// As in the paths of the API, such as `virtual-keys`.
+    /// The entity kind as in API paths, such as `virtual-keys`.
     pub kind: String,
-    /// As in a single write.
+    /// The entity's fields, as in a single write.
     pub body: Value,
 }
 
@@ -93,7 +98,7 @@ pub struct ApplyPlan {
     pub unchanged: usize,
     /// What a rollback does not undo, and why.
     pub left: Vec<String>,
-    /// The secrets and deactivations from outside the source that stay, although the files differ.
+    /// Secrets and deactivations that were set outside the source, and stay although the files differ.
     #[serde(default)]
     pub kept: Vec<String>,
     /// The budgets that appear, change or disappear, with their spend.
@@ -105,16 +110,16 @@ pub struct ApplyPlan {
 /// The change of one entity. Secrets are masked.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct EntityChange {
-    /// As in the paths of the API, such as `virtual-keys`.
+    /// The entity kind as in API paths, such as `virtual-keys`.
     pub kind: String,
     pub name: String,
     pub action: ChangeAction,
     pub fields: Vec<ConfigChange>,
-    /// Where the entity comes from, or who has edited it since the last apply.
+    /// The entity's previous owner, or who has edited it since the last apply.
     pub note: Option<String>,
 }
 
-/// What happens to an entity. With `adopt`, it changes its source, and perhaps its fields.
+/// What happens to an entity. `adopt` moves it to this source, and may also change its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeAction {
@@ -135,21 +140,22 @@ pub struct PlannedApply {
 /// A completed apply or rollback.
 #[derive(Clone, Default, Deserialize, Serialize, JsonSchema)]
 pub struct ApplyOutcome {
-    /// Null if there was nothing to change.
+    /// The history entry; null if nothing changed.
     pub record: Option<ApplyRecord>,
-    /// A revision of the store that has the change.
+    /// A store revision that includes the change.
     pub revision: u64,
-    /// The generated credentials by `kind/name`. Only this response has them.
+    /// The generated credentials by `kind/name`. They are shown only once.
     pub values: BTreeMap<String, String>,
     /// What a rollback did not undo, and why.
     pub left: Vec<String>,
-    /// The secrets and deactivations from outside the source that have stayed.
+    /// Secrets and deactivations that were set outside the source, and were kept.
     #[serde(default)]
     pub kept: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-/// Why nothing was changed. Pointers lead into the [`ApplyRequest`].
+/// Why an apply or rollback changed nothing. The JSON pointers of problems refer to the
+/// [`ApplyRequest`].
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     #[error("the change is invalid: {}", first_message(.0))]
@@ -203,7 +209,7 @@ pub trait ApplyAuthority {
     ) -> Result<Actor, String>;
 }
 
-/// The node itself, which may undo every apply.
+/// The permissions of the node itself, which may roll back any apply.
 #[derive(Debug)]
 pub struct NodeAuthority(pub Actor);
 
@@ -231,7 +237,7 @@ impl ApplyAuthority for NodeAuthority {
     }
 }
 
-/// What a proposal is prepared with, under the lock of all changes.
+/// The context in which an apply or rollback is prepared, while the configuration lock is held.
 struct Planner<'a> {
     service: &'a EntityService,
     state: &'a ActiveConfigState,
@@ -279,8 +285,9 @@ impl EntityService {
         Ok(set.planned(&live, &transaction.next))
     }
 
-    /// Stores and activates a proposal, unless its plan has another state than `expected_state`.
-    /// `watch` returns the watch of a new apply, or the final watch of the apply that is undone.
+    /// Stores and activates a proposal. Fails as stale if its plan's `state` differs from
+    /// `expected_state`. `watch` returns the watch to store: that of a new apply, or the final one of
+    /// the apply that is undone.
     pub fn apply(
         &self,
         proposal: Proposal<'_>,
@@ -294,7 +301,8 @@ impl EntityService {
         for _ in 0..ATTEMPTS {
             self.poll();
             match self.try_apply(proposal, authority, expected_state, &watch) {
-                // The other write may concern another source, which leaves the plan valid.
+                // Retry: the concurrent write may concern another source, in which case the plan is
+                // still valid.
                 Err(ApplyError::Write(EntityWriteError::Stale { .. })) => {}
                 result => return result,
             }
@@ -371,14 +379,14 @@ impl EntityService {
     }
 }
 
-/// The body has secrets in plain text.
+/// Omits the body, which has secrets in plain text.
 impl std::fmt::Debug for DesiredEntity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DesiredEntity").finish_non_exhaustive()
     }
 }
 
-/// The generated credentials are not shown.
+/// Omits the generated credentials.
 impl std::fmt::Debug for ApplyOutcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.record.fmt(f)

@@ -3,8 +3,7 @@
 use crate::EntityKind;
 use crate::records::RecordWrite;
 use crate::write::PendingChange;
-use gateway_config::index::RecordKind;
-use gateway_config::index::{Ownership, label};
+use gateway_config::index::{Ownership, RecordKind, label};
 use gateway_config::live::LiveConfig;
 
 /// Returns the write that gives an entity this ownership; `None` if it has it already.

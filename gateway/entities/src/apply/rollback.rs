@@ -1,9 +1,12 @@
 //! Returns the steps that undo an apply.
 //!
-//! A rollback is a three-way merge: a field gets its earlier value only if it still has the one that
-//! the apply gave it. It never restores a revoked or replaced credential.
-//! Whatever it cannot undo is left and named, so that one such entity does not keep the rest of a
-//! harmful change in place.
+//! A rollback is a three-way merge: a field gets its earlier value only if it still has the value that
+//! the apply gave it. It never restores a revoked or replaced credential. Whatever it cannot undo is
+//! skipped and reported, so that one entity does not keep the rest of a harmful change in place.
+//!
+//! For example, an apply changes a team's `weight` from 1 to 2 and its budget from $100 to $10. Someone
+//! then sets the weight to 3. The rollback restores the budget of $100, keeps the weight of 3 and
+//! reports that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +27,11 @@ use gateway_config::encryption::{SECRET_FIELDS, masked_body, secret_values};
 use gateway_config::index::RecordKind;
 use gateway_config::problem::{EntityRef, Problem};
 
-/// An entity that is left may need another one, as a key needs its team, and the team its customer.
+/// Maximum rounds of dropping failing steps. Keeping one entity can require keeping another, as a key
+/// needs its team, and the team its customer.
 const ROUNDS_MAX: usize = 16;
 
-/// The fields in which one secret can take the place of another.
+/// Groups of top-level fields within which one secret can replace another, such as `keys` and `auth`.
 const SECRET_GROUPS: [&[&str]; 6] = [
     &["sha256"],
     &["keys", "auth"],
@@ -37,7 +41,7 @@ const SECRET_GROUPS: [&[&str]; 6] = [
     &["tls"],
 ];
 
-/// Why a whole entity stays as it is.
+/// The reason why a rollback leaves a whole entity unchanged.
 type Obstacle = &'static str;
 
 impl Planner<'_> {
@@ -64,7 +68,7 @@ impl Planner<'_> {
             if is_automatic && is_lasting_end(past, &past_steps) {
                 let entity = label(*kind, &past.name);
                 set.kept
-                    .push(format!("{entity}: its end was announced, and stays"));
+                    .push(format!("{entity}: stays removed or deactivated: an automatic rollback never restores a credential"));
                 set.unchanged += 1;
                 continue;
             }
@@ -100,7 +104,8 @@ impl Planner<'_> {
         let mut target = match self.target(kind, past, current.as_ref(), left) {
             Ok(target) if target.is_some() || current.is_some() => target,
             result => {
-                // The caller learns of the entity and ends its apply, which also needs the permission.
+                // Check the permission even without a step: the response names the entity, and the
+                // apply counts as undone.
                 self.author(
                     kind,
                     past,
@@ -117,7 +122,8 @@ impl Planner<'_> {
         let ownership = self.live.entries.ownership(kind, &past.name);
         let mut step = Step::new(kind, &past.name, actor, current, target);
         step.ownership = past.ownership.clone();
-        // The rollback keeps the edits since the apply, so the next apply must know them too.
+        // The rollback keeps edits that were made since the apply, so the ownership must still record
+        // them.
         if let (Some(earlier), Some(current)) = (&mut step.ownership, &ownership)
             && current.edited_by.is_some()
         {
@@ -173,14 +179,16 @@ impl Planner<'_> {
             copy_field(target, &restricted, "ceiling");
             copy_field(target, &restricted, "expires_at");
         }
-        // A watch acts for the author of the apply, so it must respect the locks that bind a lead.
+        // An automatic rollback acts for the apply's author, so it must respect the locks that bind a
+        // lead.
         actor.is_lead |= past.is_lead && actor.is_node();
-        // Whoever restores a credential does not learn its value, and so does not hold it.
+        // The author of a rollback does not learn a restored credential's value, so they do not become
+        // a holder.
         actor.accounts.clear();
         Ok(actor)
     }
 
-    /// Returns the body that the entity gets; `None` removes it.
+    /// Returns the body that the rollback gives the entity, or `None` if it removes the entity.
     fn target(
         &self,
         kind: EntityKind,
@@ -197,7 +205,7 @@ impl Planner<'_> {
                 Ok(Some(before.clone()))
             }
             _ if self.live.source_of(kind, &past.name) != past.source => {
-                Err("has another source by now")
+                Err("now belongs to another source")
             }
             (None, Some(after), Some(current))
                 if changed_fields(kind, after, current).is_empty() =>
@@ -230,7 +238,7 @@ impl Planner<'_> {
         } else if self.live.is_locked_out(&holders) {
             Err("is not restored, because a holder of its value is locked out")
         } else if self.live.entries.file_entity(kind, &past.name).is_some() {
-            Err("is not restored, because the node's file has it by now")
+            Err("is not restored, because the node's file now has it")
         } else {
             Ok(())
         }
@@ -298,7 +306,7 @@ fn merge(
     {
         return Err("has a new value, whose holder must not get the earlier team or role");
     }
-    // A secret that only one side has must stay with the server of that side.
+    // Never combine a secret that only one version has with the server address of the other version.
     let secrets = |body: &Value| secret_values(kind.store_word(), body, &SECRET_FIELDS);
     let masked = masked_body(kind.store_word(), &target);
     for (side, other) in [(current, before), (before, current)] {

@@ -1,7 +1,7 @@
 //! The steps of an apply or a rollback, one for each entity that changes.
 //!
-//! Steps hold decrypted bodies. Each encryption gives another text, so only these show whether a
-//! secret has changed.
+//! Steps hold decrypted bodies. Encrypting the same secret twice gives different ciphertexts, so only
+//! plain text shows whether a secret has changed.
 
 pub(super) use gateway_config::index::label;
 use std::sync::Arc;
@@ -35,9 +35,9 @@ pub(super) struct Step {
     pub(super) ownership: Option<Ownership>,
     /// The `owner` of an admin token.
     pub(super) token_owner: Option<String>,
-    /// A generated credential.
+    /// The credential that was generated for the entity, if any.
     pub(super) value: Option<Secret>,
-    /// The records that return with a removed entity.
+    /// The internal records that a rollback restores together with a removed entity.
     pub(super) restored_records: Vec<RecordWrite>,
 }
 
@@ -96,7 +96,8 @@ impl ChangeSet {
             .grow_to((self.steps.len() * super::CHANGE_BYTES) as u64)
     }
 
-    /// Makes the plan stale once this entity changes.
+    /// Adds the entity's revision to the plan's `state`, so that a change of the entity makes the plan
+    /// stale.
     pub(super) fn depend_on(&mut self, live: &LiveConfig, kind: EntityKind, name: &str) {
         let revision = live
             .entries
@@ -132,7 +133,7 @@ impl ChangeSet {
     }
 }
 
-/// Returns the first lines, and the number of the others.
+/// Returns the first `LINES_MAX` lines, followed by a count of the remaining ones.
 pub(super) fn abridged(lines: &[String]) -> Vec<String> {
     let rest = (lines.len() > LINES_MAX).then(|| format!("and {} more", lines.len() - LINES_MAX));
     lines.iter().take(LINES_MAX).cloned().chain(rest).collect()

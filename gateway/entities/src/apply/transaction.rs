@@ -191,7 +191,7 @@ impl Planner<'_> {
             if self.has_revoked_value(body) {
                 found.push(Problem::of_file(
                     &place,
-                    "its value is revoked, and stays so".to_owned(),
+                    "its value is revoked, and this apply does not restore it".to_owned(),
                 ));
             }
         }

@@ -1,8 +1,9 @@
-//! At the hub: everything that sites may receive, prepared once for all of them.
+//! Prepares everything that edge sites may receive from the hub, once for all sites.
 //!
 //! Entities of the file and of the API get the same form here, with their secrets in plain text. The
-//! catalog is read again when the base changes. Keys change far more often and may number a million,
-//! so they are followed one by one.
+//! catalog is rebuilt when the base changes. Keys change far more often and may number a million, so
+//! only the changed ones are converted again: an unchanged key has the same `Arc` in the old and the
+//! new index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,16 +17,14 @@ use crate::EntityKind;
 use crate::active_config::ActiveConfigState;
 use crate::body::{reference_fields, remove_field};
 use gateway_config::file::{self, ConfigFile};
-use gateway_config::index::HubPrices;
-use gateway_config::index::HubSettings;
-use gateway_config::index::{LoginRecord, RecordKind};
+use gateway_config::index::{HubPrices, HubSettings, LoginRecord, RecordKind};
 use gateway_config::live::LiveConfig;
 use gateway_config::reference::{Environment, TextSource, text_source};
 use gateway_config::resolve::price_vendors;
 use gateway_config::tree::{ConfigNode, Value as Tree};
 
 pub(super) struct Catalog {
-    /// The configuration that it was last updated from.
+    /// The configuration from which the catalog was last updated.
     pub(super) live: Arc<LiveConfig>,
     pub(super) base: Vec<BaseEntity>,
     pub(super) governance: Arc<BundleEntity>,
@@ -40,16 +39,18 @@ pub(super) struct Catalog {
 pub(super) struct BaseEntity {
     pub(super) kind: EntityKind,
     pub(super) name: Arc<str>,
-    /// As the hub has it.
+    /// The entity's body at the hub, including the fields that sites do not receive.
     pub(super) body: Value,
     pub(super) for_sites: Arc<BundleEntity>,
 }
 
 pub(super) struct CatalogKey {
     pub(super) entity: Arc<BundleEntity>,
-    /// True if an administrator has locked its guardrails, and so approved those that a lead chose.
+    /// True if an administrator has locked the key's `guardrails`, which approves any that a lead
+    /// chose.
     pub(super) has_locked_guardrails: bool,
-    /// The access profile of its person, and the record that makes a site count its limits per person.
+    /// For a personal key: the person's access profile, and the record that makes a site count limits
+    /// per person.
     pub(super) person: Option<(Arc<str>, Arc<BundleEntity>)>,
 }
 
@@ -67,7 +68,8 @@ impl Catalog {
         live: &Arc<LiveConfig>,
         environment: &Environment,
     ) -> Self {
-        // A secret file that has vanished since the last reload must not remove an entity from sites.
+        // Use the secret values of the last reload, so that a deleted secret file does not remove an
+        // entity from sites.
         let environment = environment.with_files(state.file_values.clone());
         let file = &state.document.file;
         let (governance, settings) = governance_and_settings(file, live, &environment);
@@ -163,7 +165,7 @@ impl Catalog {
                 bundle_entity(RecordKind::Login, name, &json!(record).to_string()),
             ))
         });
-        // Nobody edits keys at a site.
+        // Sites do not need `locked`, because nobody can edit keys there.
         let locked = remove_field(&mut body, "locked");
         let key = CatalogKey {
             person,
@@ -175,7 +177,7 @@ impl Catalog {
         keys.insert(name.into(), key);
     }
 
-    /// Takes over the keys of the API that differ between `before` and `live`.
+    /// Updates the catalog with the stored keys that differ between `before` and `live`.
     pub(super) fn update_keys(&mut self, before: Option<&LiveConfig>, live: &Arc<LiveConfig>) {
         self.live = Arc::clone(live);
         if self.keys.is_empty() {
@@ -201,7 +203,7 @@ impl Catalog {
             }
         }
         outdated.extend(old_keys.map(|(name, _)| name));
-        // The keys of a person change with their groups.
+        // A person's keys must also be converted again when the person's groups change.
         let has_changed = |name: &str, stored| {
             before.is_some_and(|it| {
                 it.entries
@@ -365,7 +367,7 @@ fn governance_and_settings(
     {
         let is_file = matches!(text_source(&jwt.jwks.0), Ok(TextSource::FilePath(_)))
             || jwt.jwks.0.trim_start().starts_with('{');
-        // The running configuration has read the same value.
+        // This read is not expected to fail, because the running configuration has read the same value.
         jwt.jwks.0 = environment.secret(&jwt.jwks.0).unwrap_or_default();
         if is_file {
             settings.jwt = Some(jwt);

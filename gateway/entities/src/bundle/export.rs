@@ -8,6 +8,9 @@
 //! A bundle has one part that all sites share, one for each of its teams, and one for its combination
 //! of teams and providers. Each part is built once, however many sites have it. The prices are a part of
 //! their own: they are large and rarely change, and the earlier revisions that the hub keeps share them.
+//!
+//! For example, 500 sites serve the same two teams and providers, so they share one bundle of five
+//! parts. A new key in one team changes only that team's part.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -25,11 +28,10 @@ use crate::active_config::ActiveConfig;
 use crate::body::remove_field;
 use crate::{EntityKind, EntityService};
 use gateway_config::content::side_call_filter;
-use gateway_config::index::RecordKind;
-use gateway_config::index::purge_name;
+use gateway_config::index::{RecordKind, purge_name};
 use gateway_config::live::LiveConfig;
 
-/// Gives the hub the running configuration.
+/// The hub's source of bundles, which it builds from the running configuration.
 pub struct SiteExporter {
     running: Arc<ActiveConfig>,
     last: Mutex<LastExport>,
@@ -42,13 +44,14 @@ struct LastExport {
     parts: PartPool,
 }
 
-/// The parts in use by their digests, so that a part which has not changed takes no more memory.
+/// The bundle parts in use, by digest. A rebuilt part with the same content reuses the existing
+/// allocation.
 #[derive(Default)]
 struct PartPool(HashMap<[u8; 32], Weak<BundlePart>>);
 
 type Selection = Vec<Arc<BundleEntity>>;
 
-/// The overrides and resets of limits, except those of end users.
+/// The overrides and resets of all limits that do not belong to end users.
 #[derive(Default)]
 struct LimitAdjustments {
     by_key: HashMap<String, Vec<Arc<BundleEntity>>>,
@@ -59,7 +62,7 @@ struct LimitAdjustments {
 struct TeamExport {
     part: Arc<BundlePart>,
     references: BTreeSet<(EntityKind, Arc<str>)>,
-    /// The guardrails that may bring credentials of their providers along.
+    /// The guardrails for which a site may receive the credentials of the provider that they call.
     approved_guardrails: BTreeSet<Arc<str>>,
 }
 
@@ -72,7 +75,8 @@ impl SiteExporter {
     }
 
     fn updated_catalog(&self, catalog: Option<Catalog>, live: &Arc<LiveConfig>) -> Catalog {
-        // With the same base, a revocation must not wait for the lock, which a write may hold.
+        // If the base is unchanged, avoid the lock: a write may hold it, and a revocation must not
+        // wait.
         if let Some(mut catalog) = catalog
             && Arc::ptr_eq(&catalog.live.sites, &live.sites)
             && Arc::ptr_eq(&catalog.live.pricing.list, &live.pricing.list)
@@ -173,7 +177,8 @@ fn stored_record(live: &LiveConfig, kind: RecordKind, name: &str) -> Option<Arc<
     ))
 }
 
-/// Also returns the adjustments that are not for all sites.
+/// Selects the records that all sites receive. Also returns the limit adjustments that only some sites
+/// receive.
 fn select_for_all_sites(catalog: &Catalog) -> (Selection, LimitAdjustments) {
     let live = &*catalog.live;
     let mut shared = Selection::default();
@@ -264,7 +269,8 @@ fn select_for_team(
             {
                 approved_guardrails.insert(Arc::clone(&guardrail));
             } else if provider.is_none() {
-                // The secret is in the guardrail itself. The site refuses the key, and reports why.
+                // Withhold the guardrail, because it contains the secret. The site then refuses the key
+                // and reports why.
                 continue;
             }
             references.insert((EntityKind::Guardrail, guardrail));
@@ -328,7 +334,7 @@ fn is_in_scope(entity: &BaseEntity, site: &SiteScope, live: &LiveConfig) -> bool
     } = entity;
     let policy = &live.policy;
     let text = |field: &str| body[field].as_str();
-    // A provider that the hub lacks is one of the site's own file.
+    // A provider that the hub lacks is defined in the site's own file, so it counts as usable.
     let is_usable = |choice: &Value| {
         let parts = choice.as_str().and_then(|choice| choice.split_once('/'));
         parts.is_some_and(|(provider, _)| {
@@ -359,7 +365,7 @@ fn is_in_scope(entity: &BaseEntity, site: &SiteScope, live: &LiveConfig) -> bool
     }
 }
 
-/// Removes the names of other teams from a prompt that they share with the site's.
+/// Returns an entity for a site, with the teams that the site does not serve removed from its `teams`.
 fn without_other_teams(entity: &BaseEntity, site: &SiteScope) -> Arc<BundleEntity> {
     let teams = entity.body["teams"].as_array().into_iter().flatten();
     let (own, others): (Vec<_>, Vec<_>) = teams.partition(|team| site.has_team(team.as_str()));
@@ -406,14 +412,15 @@ fn provider_for_guardrails(
         remove_field(&mut body, field);
     }
     if let Some(Value::Array(keys)) = body.get_mut("keys") {
-        // Both lists have the order of the configuration.
+        // `keys` and the resolved credentials are in the same order, so they can be matched by
+        // position.
         let mut credentials = resolved.credentials.iter();
         keys.retain(|_| {
             credentials
                 .next()
                 .is_some_and(|credential| filters.iter().any(|is_used| is_used(credential)))
         });
-        // The site does not have the models that they name.
+        // Drop each key's `models`, because the site does not receive those models.
         for key in keys {
             remove_field(key, "models");
         }
@@ -425,7 +432,7 @@ fn provider_for_guardrails(
     ))
 }
 
-/// The catalog has credentials.
+/// Omits the catalog, which has credentials in plain text.
 impl fmt::Debug for SiteExporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SiteExporter").finish_non_exhaustive()

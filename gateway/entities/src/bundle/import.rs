@@ -28,9 +28,9 @@ use crate::body::parse_hash;
 use crate::remote_changes::{AffectedConfig, update_index};
 use crate::{Actor, EntityKind, EntityService};
 use gateway_config::encryption::{KeyRing, key_ids};
-use gateway_config::index::HUB_KINDS;
-use gateway_config::index::{DeferredEntity, RecordId};
-use gateway_config::index::{EntityIndex, RecordKind, SideEffect, StoredEntity};
+use gateway_config::index::{
+    DeferredEntity, EntityIndex, HUB_KINDS, RecordId, RecordKind, SideEffect, StoredEntity,
+};
 use gateway_config::live::LiveConfig;
 use gateway_config::problem::Problem;
 

@@ -17,6 +17,6 @@ mod validation;
 
 pub use export::SiteExporter;
 
-/// The names of the records of the kind `HubSettings`.
+/// The names of the two `HubSettings` records of a bundle: general settings and prices.
 const GENERAL_SETTINGS: &str = "general";
 const PRICE_SETTINGS: &str = "prices";

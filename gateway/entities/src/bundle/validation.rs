@@ -15,11 +15,9 @@ use super::{GENERAL_SETTINGS, PRICE_SETTINGS};
 use crate::active_config::ActiveConfigState;
 use crate::remote_changes::AffectedConfig;
 use crate::{EntityKind, EntityService};
-use gateway_config::index::HUB_KINDS;
-use gateway_config::index::HubPrices;
-use gateway_config::index::RebuildScope;
-use gateway_config::index::RecordId;
-use gateway_config::index::{EntityIndex, RecordKind};
+use gateway_config::index::{
+    EntityIndex, HUB_KINDS, HubPrices, RebuildScope, RecordId, RecordKind,
+};
 use gateway_config::live::LiveConfig;
 use gateway_config::problem::Problem;
 use gateway_config::resolve::{self, ResolveContext, Tolerate};

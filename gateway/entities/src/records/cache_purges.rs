@@ -4,8 +4,7 @@ use serde_json::json;
 
 use super::RecordWrite;
 use crate::{Actor, EntityService, EntityWriteError};
-use gateway_config::index::RecordKind;
-use gateway_config::index::purge_name;
+use gateway_config::index::{RecordKind, purge_name};
 
 impl EntityService {
     /// Returns the revision of the change.

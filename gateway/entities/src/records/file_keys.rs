@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::key_generations;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::{Actor, EntityService};
-use gateway_config::index::{EntityKind, RecordKind};
-use gateway_config::index::{Fingerprint, KeyCounters, KeyEvent, UnsavedKeyEvents};
+use gateway_config::index::{
+    EntityKind, Fingerprint, KeyCounters, KeyEvent, RecordKind, UnsavedKeyEvents,
+};
 use gateway_config::live::LiveConfig;
 
 const FILE: &str = "file-keys.json";

@@ -4,8 +4,7 @@ use super::RecordWrite;
 use crate::EntityWriteError;
 use crate::body::invalid;
 use crate::write::PendingChange;
-use gateway_config::index::{EntityKind, RecordKind};
-use gateway_config::index::{has_account, holders_record};
+use gateway_config::index::{EntityKind, RecordKind, has_account, holders_record};
 use gateway_config::live::LiveConfig;
 use gateway_config::sso::personal_key;
 

@@ -5,13 +5,14 @@ use policy::{KeyHash, Timestamp};
 use super::RecordWrite;
 use super::key_limits::{end_overrides, resets_for};
 use crate::active_config::{ActiveConfig, ActiveConfigState};
-use gateway_config::index::EntityIndex;
-use gateway_config::index::{EntityKind, RecordKind};
-use gateway_config::index::{Fingerprint, Generations, KeyCounters, KeyEvent, has_history};
+use gateway_config::index::{
+    EntityIndex, EntityKind, Fingerprint, Generations, KeyCounters, KeyEvent, RecordKind,
+    has_history,
+};
 use gateway_config::live::LiveConfig;
 
 impl ActiveConfig {
-    /// Returns the event of a key of the API between two configurations.
+    /// Returns whether the stored key `name` was added or removed between `live` and `next`.
     pub(super) fn key_event(
         &self,
         state: &ActiveConfigState,
@@ -38,7 +39,7 @@ impl ActiveConfig {
         }
     }
 
-    /// Returns `None` for the first key of a name.
+    /// Returns the event to record for a new key, or `None` if no key has had this name before.
     pub(super) fn event_of_new_key(
         &self,
         state: &ActiveConfigState,
@@ -49,7 +50,7 @@ impl ActiveConfig {
         if has_history(entries, name) {
             return Some(KeyEvent::Added(value));
         }
-        // Earlier versions leave only a tombstone when they delete a key.
+        // A key that an older version deleted has no history record, only a tombstone.
         let kind = EntityKind::VirtualKey;
         let was_deleted = state.tombstones.is_after(kind.into(), name, 0)
             || self
@@ -60,8 +61,9 @@ impl ActiveConfig {
     }
 }
 
-/// Returns the writes for the events of a name that have led to `config`. `removed` is the key that
-/// had the name before them. The MCP approvals and overrides of a key are removed with it.
+/// Returns the record writes that follow from `events` for the key `name`, which have led to `config`.
+/// `removed` describes the key that had the name before. A removed key's MCP approvals and overrides
+/// are deleted.
 pub(super) fn after(
     config: &LiveConfig,
     name: &str,
@@ -82,13 +84,14 @@ pub(super) fn after(
         writes.extend(end_overrides(entries, name, u64::MAX));
         next.predecessor = removed;
     } else if let Some(record) = entries.stored(RecordKind::KeyGenerations, name) {
-        // Version 0.3 leaves the overrides when it records a removal.
+        // A removal that version 0.3 recorded has left its overrides in the store, so end them now.
         writes.extend(end_overrides(entries, name, record.revision));
     }
     if let Some(successor) = config.policy.seen_key(name)
         && let Some(predecessor) = next.predecessor.take()
     {
-        // Without a value, a key that returns cannot be told from another one with its name.
+        // Keys without a value share one hash per name. With another owner, treat the key as new and
+        // not as returning.
         let has_other_owner =
             (&predecessor.team, &predecessor.customer) != (&successor.team, &successor.customer);
         if has_other_owner && successor.hash == KeyHash::without_value(name) {

@@ -8,9 +8,7 @@ use serde_json::json;
 
 use super::RecordWrite;
 use crate::limits::next_generation;
-use gateway_config::index::EntityIndex;
-use gateway_config::index::KeyCounters;
-use gateway_config::index::{EntityKind, RecordKind};
+use gateway_config::index::{EntityIndex, EntityKind, KeyCounters, RecordKind};
 use gateway_config::resolve::adjusted_limit;
 
 /// Returns the resets for the next key of this name; none if it has the same owner.

@@ -8,8 +8,7 @@ use policy::KeyHash;
 use super::{RecordWrite, sessions};
 use crate::keys::values;
 use crate::{Actor, EntityService, EntityWriteError};
-use gateway_config::index::{EntityKind, RecordKind};
-use gateway_config::index::{Holdings, Lockout};
+use gateway_config::index::{EntityKind, Holdings, Lockout, RecordKind};
 
 impl EntityService {
     /// Revokes all credentials that an account holds, and returns them. Blocks only on the disk.

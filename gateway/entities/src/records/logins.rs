@@ -26,8 +26,8 @@ pub struct KeyRequest {
     pub expires_at: Timestamp,
 }
 
-/// Returns the name and the record of a person who has signed in, unless the store has them already.
-/// Someone who has never had a team is not recorded.
+/// Returns the name and new record of a person who has signed in, or `None` if the stored record is
+/// current. A person who has never had a team or customer is not recorded.
 pub fn changed_person(
     entries: &EntityIndex,
     issuer: &str,
@@ -60,7 +60,7 @@ impl EntityService {
         person: &Person,
         actor: &Actor,
     ) -> Result<u64, EntityWriteError> {
-        // Another node may have recorded them a moment ago.
+        // Poll first, because another node may have just recorded this person.
         self.poll();
         let mut state = self.running.lock();
         let live = self.running.live.load_full();
@@ -78,7 +78,7 @@ impl EntityService {
         self.write(&mut state, &live, step)
     }
 
-    /// Creates a personal key, or renews it with a new value. Its former values end at once.
+    /// Creates a personal key, or renews it with a new value. Its former values become invalid at once.
     pub fn issue_personal_key(
         &self,
         request: &KeyRequest,
@@ -90,7 +90,8 @@ impl EntityService {
             device,
             expires_at,
         } = request;
-        // The store may have been unavailable at the sign-in.
+        // Record the person now if that failed at sign-in, for example because the store was
+        // unavailable.
         if self
             .running
             .live
@@ -148,11 +149,7 @@ impl EntityService {
         };
         let record = RecordWrite::put(RecordKind::Login, name, &record);
         self.write_with_record(&mut state, &live, step, Some(record))?;
-        Ok(WriteOutcome {
-            shown: self.show(kind, name).ok_or(EntityWriteError::NotFound)?,
-            created,
-            value: draft.value,
-        })
+        self.outcome(kind, name, created, draft.value)
     }
 }
 
@@ -175,7 +172,8 @@ fn with_defaults(key: &Value) -> Value {
         .unwrap_or_default()
 }
 
-/// Prolongs a key. Removes its values, and whatever an earlier login has copied into it.
+/// Extends a personal key's expiry. Removes its hash, and the fields that an earlier login copied into
+/// it.
 fn renew(
     record: &mut LoginRecord,
     key: &mut Value,
@@ -214,8 +212,9 @@ fn renew(
     Ok(())
 }
 
-/// Removes the fields of a written key that only repeat what its person has, so that they go on following
-/// the person's groups. A read shows these fields, and most clients write back what they have read.
+/// Removes the fields of a written key that only repeat its person's assignment, so that they keep
+/// following the person's groups. Reads show these fields, and most clients write back what they have
+/// read.
 pub(crate) fn without_assigned_fields(entries: &EntityIndex, name: &str, key: &mut Value) {
     let Some((assigned, _)) = entries.completed_key(name, &json!({"name": name}).to_string())
     else {
@@ -230,7 +229,8 @@ pub(crate) fn without_assigned_fields(entries: &EntityIndex, name: &str, key: &m
     }
 }
 
-/// Returns the record after an edit or the deletion of a key, if it differs.
+/// Returns the write that updates a personal key's login record after an edit or deletion, if one is
+/// needed.
 pub(super) fn after_edit(live: &LiveConfig, next: &LiveConfig, name: &str) -> Option<RecordWrite> {
     policy::person_of_key(name)?;
     let Some(new) = next.policy.seen_key(name) else {

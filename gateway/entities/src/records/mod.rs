@@ -20,7 +20,9 @@ mod user_erasures;
 use cluster::{Change, EntityWrite, Expect};
 use cluster_store::WriteError;
 pub(crate) use file_keys::FileKeys;
-use gateway_config::index::{KeyCounters, holders_record};
+use gateway_config::index::{
+    EntityIndex, EntityKind, KeyCounters, RebuildScope, RecordKind, StoredEntity, holders_record,
+};
 pub(crate) use lead_choices::is_chosen_by_lead;
 pub(crate) use logins::without_assigned_fields;
 pub use logins::{KeyRequest, changed_person};
@@ -32,11 +34,9 @@ use super::limits::rebuild_key;
 use super::write::{PendingChange, refused};
 use super::{Actor, EntityService, EntityWriteError};
 use crate::active_config::ActiveConfigState;
-use gateway_config::index::{EntityIndex, StoredEntity};
-use gateway_config::index::{EntityKind, RebuildScope, RecordKind};
 use gateway_config::live::LiveConfig;
 
-/// Attempts to write records that other nodes keep changing.
+/// How often a write of records is tried if other nodes keep changing them.
 const ATTEMPTS: usize = 8;
 
 /// The new state of one record or entity.
@@ -44,7 +44,7 @@ const ATTEMPTS: usize = 8;
 pub(super) struct RecordWrite {
     pub(super) class: RecordKind,
     pub(super) name: String,
-    /// `None` deletes.
+    /// The new JSON body. `None` deletes the record.
     pub(super) body: Option<String>,
 }
 
@@ -140,7 +140,8 @@ impl EntityService {
         Ok(writes)
     }
 
-    /// Returns `next` with the records of the entity `name`. Those of a key may adjust its limits.
+    /// Returns `next` with the records of the entity `name` applied. If they adjust a key's limits, the
+    /// key is rebuilt.
     pub(super) fn with_records(
         &self,
         state: &ActiveConfigState,
@@ -160,8 +161,8 @@ impl EntityService {
             .map_err(|problems| refused(EntityKind::VirtualKey.into(), name, problems))
     }
 
-    /// Stores `writes` over `live` with their audit row, activates `next` with them, and notifies
-    /// the other nodes. Returns their revision.
+    /// Stores `writes` with their audit row, on condition that the store still matches `live`. Then
+    /// activates `next` with them, and notifies the other nodes. Returns their revision.
     pub(super) fn store(
         &self,
         state: &mut ActiveConfigState,
@@ -192,7 +193,8 @@ impl EntityService {
         if let Some(notifier) = self.running.notifier.get() {
             notifier.announce(written);
             self.running.announce_applied();
-            // Other nodes may have written earlier revisions: poll them.
+            // Trigger a poll, because other nodes may have written earlier revisions that this node
+            // lacks.
             self.running.news.notify_one();
         }
         Ok(revision)

@@ -1,15 +1,14 @@
-//! The latest erasures of end users. Edge sites repeat them, even if they connect days later, and so does
-//! the restore of a backup.
+//! Records the latest erasures of end users. Edge sites repeat the erasures, even if they connect days
+//! later, and so does the restore of a backup.
 
 use cluster::site::UserErasure;
 use cluster_store::ErasedUser;
 
 use super::RecordWrite;
 use crate::{Actor, EntityService, EntityWriteError};
-use gateway_config::index::EntityIndex;
-use gateway_config::index::RecordKind;
+use gateway_config::index::{EntityIndex, RecordKind};
 
-/// How many are kept. The bundle of each site has all of them.
+/// How many erasures are kept. The bundle of each site has all of them.
 const SLOTS: usize = 1_000;
 
 impl EntityService {
