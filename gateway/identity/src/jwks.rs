@@ -6,6 +6,11 @@
 //! that serves no requests.
 //!
 //! The last valid set is also kept in `data_dir`, for a start while the issuer is unavailable.
+//!
+//! A set is fetched every five minutes. A token with an unknown key id causes an earlier fetch, at most
+//! every 10 s, so that forged ids cannot flood the issuer. For example, a token names a new key 4 s
+//! after a fetch. Its key is expected in 8 s: 6 s of pause, and 2 s for the fetch. If that fetch does
+//! not bring the key, the id is marked as missing, and no further wait is suggested for it.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -20,27 +25,28 @@ use bytes::Bytes;
 use gateway_net::upstream::{ClientPool, Endpoint, SendError, UpstreamError};
 use http::{HeaderValue, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use policy::Timestamp;
 use sha2::{Digest, Sha256};
 
 use super::key_set::{KeySet, KeySetError};
 
 /// Age at which a set is fetched again.
-const EVERY: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum time between two fetches, even if tokens name unknown keys.
-const PAUSE: Duration = Duration::from_secs(10);
-/// Timeouts of a whole fetch and of its connection.
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// The timeout of a whole fetch, including the connection.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 const CONNECT_TIME: Duration = Duration::from_secs(3);
-/// The time until a fetch that is due has usually ended.
+/// How long a fetch usually takes once it is due. It is added to the wait that `request_key` returns.
 const USUAL_FETCH: Duration = Duration::from_secs(2);
 /// Maximum number of unknown key ids that are remembered.
 const UNKNOWN_IDS_MAX: usize = 64;
 /// Maximum size of a set in bytes.
 const SET_MAX: usize = 1024 * 1024;
 
-/// The `Accept` of a request for keys. Kubernetes serves only the first type, which RFC 7517 defines.
+/// The `Accept` header of a JWKS request. Kubernetes serves only the first type, which RFC 7517
+/// defines.
 pub const JWKS_TYPES: HeaderValue =
     HeaderValue::from_static("application/jwk-set+json, application/json");
 
@@ -69,17 +75,18 @@ pub enum JwksFetchError {
 pub struct JwksCache {
     source: JwksSource,
     set: ArcSwapOption<KeySet>,
-    /// A token named a key that the set does not have.
+    /// True if a token has named an unknown key since the last fetch began.
     wanted: AtomicBool,
-    /// The hashes of such key ids, each with true once a later fetch has not brought it.
+    /// The hashes of key ids that tokens have named but the set lacked. The value is true once a later
+    /// fetch has completed, so that waiting for the key is pointless.
     unknown_ids: Mutex<BTreeMap<u64, bool>>,
-    /// When the last fetch began, in Unix milliseconds; 0 = never.
+    /// When the last fetch began, in Unix milliseconds, or 0 before the first fetch.
     tried_at: AtomicU64,
 }
 
 #[derive(Debug)]
 enum JwksSource {
-    /// Read with the configuration, and again when the configuration changes.
+    /// The set is a fixed text from the configuration, and changes only with a reload.
     Text,
     Web {
         endpoint: Box<Endpoint>,
@@ -89,6 +96,16 @@ enum JwksSource {
 }
 
 impl JwksCache {
+    fn new(source: JwksSource, set: Option<KeySet>) -> Self {
+        JwksCache {
+            source,
+            set: ArcSwapOption::from_pointee(set),
+            wanted: AtomicBool::new(false),
+            unknown_ids: Mutex::default(),
+            tried_at: AtomicU64::new(0),
+        }
+    }
+
     /// Creates a cache from the text of a JWK set, which is never refreshed.
     ///
     /// # Errors
@@ -96,13 +113,7 @@ impl JwksCache {
     pub fn from_text(text: &str) -> Result<Self, KeySetError> {
         super::crypto::install();
         let set = KeySet::parse(text.as_bytes())?;
-        Ok(JwksCache {
-            source: JwksSource::Text,
-            set: ArcSwapOption::from_pointee(set),
-            wanted: AtomicBool::new(false),
-            unknown_ids: Mutex::default(),
-            tried_at: AtomicU64::new(0),
-        })
+        Ok(Self::new(JwksSource::Text, Some(set)))
     }
 
     /// Creates an empty cache for an `http` or `https` URL, which is fetched under
@@ -116,17 +127,12 @@ impl JwksCache {
         clients: &ClientPool,
     ) -> Result<Self, UpstreamError> {
         let endpoint = clients.documents(uri, allow_private, CONNECT_TIME)?;
-        Ok(JwksCache {
-            source: JwksSource::Web {
-                endpoint: Box::new(endpoint),
-                uri: uri.clone(),
-                allow_private,
-            },
-            set: ArcSwapOption::empty(),
-            wanted: AtomicBool::new(false),
-            unknown_ids: Mutex::default(),
-            tried_at: AtomicU64::new(0),
-        })
+        let source = JwksSource::Web {
+            endpoint: Box::new(endpoint),
+            uri: uri.clone(),
+            allow_private,
+        };
+        Ok(Self::new(source, None))
     }
 
     /// Returns true if the keys come from this URL under the same rule, so that a
@@ -145,7 +151,7 @@ impl JwksCache {
         self.set.load_full()
     }
 
-    /// Returns true if `current` would still return this.
+    /// Returns true if `set` is still the set in use.
     pub(crate) fn is_current(&self, set: Option<&Arc<KeySet>>) -> bool {
         self.set.load().as_ref().map(Arc::as_ptr) == set.map(Arc::as_ptr)
     }
@@ -175,25 +181,24 @@ impl JwksCache {
     }
 
     /// Requests a fetch, because a token named an unknown key. Returns the time after which the key may
-    /// be known, or `None` if the issuer has been asked since the id first appeared.
+    /// be known, or `None` if waiting is pointless: the set is fixed, or was fetched since the id first
+    /// appeared.
     pub(crate) fn request_key(&self, id: &str, now: Timestamp) -> Option<Duration> {
         if matches!(self.source, JwksSource::Text) {
             return None;
         }
         self.wanted.store(true, Ordering::Relaxed);
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(id);
-        let mut ids = self.unknown_ids();
+        let mut ids = self.unknown_ids.lock();
         if ids.len() >= UNKNOWN_IDS_MAX && !ids.contains_key(&hash) {
-            // Forged ids must neither fill the memory nor keep a real one out for long.
+            // Evict an id that a fetch did not bring, so that forged ids neither fill memory nor block
+            // a real one for long.
             let missing = *ids.iter().find(|(_, is_missing)| **is_missing)?.0;
             ids.remove(&missing);
         }
         let waited = now.since(Timestamp(self.tried_at.load(Ordering::Relaxed)));
-        (!*ids.entry(hash).or_default()).then(|| PAUSE.saturating_sub(waited) + USUAL_FETCH)
-    }
-
-    fn unknown_ids(&self) -> MutexGuard<'_, BTreeMap<u64, bool>> {
-        self.unknown_ids.lock()
+        (!*ids.entry(hash).or_default())
+            .then(|| FETCH_INTERVAL_MIN.saturating_sub(waited) + USUAL_FETCH)
     }
 
     /// Returns true if a fetch is due.
@@ -204,7 +209,7 @@ impl JwksCache {
         let tried_at = Timestamp(self.tried_at.load(Ordering::Relaxed));
         let waited = now.since(tried_at);
         let soon = self.wanted.load(Ordering::Relaxed) || self.is_empty();
-        tried_at.0 == 0 || waited >= EVERY || (soon && waited >= PAUSE)
+        tried_at.0 == 0 || waited >= REFRESH_INTERVAL || (soon && waited >= FETCH_INTERVAL_MIN)
     }
 
     /// Fetches the set once. If that fails, the last valid set stays in use.
@@ -217,7 +222,7 @@ impl JwksCache {
         };
         self.tried_at.store(now.0.max(1), Ordering::Relaxed);
         self.wanted.store(false, Ordering::Relaxed);
-        let requested = Vec::from_iter(self.unknown_ids().keys().copied());
+        let requested = Vec::from_iter(self.unknown_ids.lock().keys().copied());
         let fetched = tokio::time::timeout(FETCH_TIME, fetch(endpoint, uri)).await;
         let text = fetched.map_err(|_| JwksFetchError::TimedOut)??;
         let set = KeySet::parse(&text).map_err(JwksFetchError::Set)?;
@@ -225,14 +230,15 @@ impl JwksCache {
             tracing::warn!(%error, "cannot save the keys that verify user tokens");
         }
         self.set.store(Some(Arc::new(set)));
-        for (hash, is_missing) in self.unknown_ids().iter_mut() {
+        for (hash, is_missing) in self.unknown_ids.lock().iter_mut() {
             *is_missing |= requested.contains(hash);
         }
         Ok(())
     }
 }
 
-/// The name depends on the URL, so that the keys of one issuer never verify tokens for another.
+/// Returns the file that keeps the last good set. Its name is a hash of the URL, so that one issuer's
+/// keys never verify another's tokens.
 fn last_good_path(data_dir: &Path, uri: &Uri) -> PathBuf {
     let hash = Sha256::digest(uri.to_string());
     data_dir.join(format!("jwks-{}.json", hex::encode(&hash[..16])))
@@ -263,7 +269,7 @@ pub async fn refresh_if_due(keys: &JwksCache, data_dir: &Path, now: Timestamp) {
     if !keys.is_due(now) {
         return;
     }
-    // A reload may have changed the URL.
+    // After a reload has changed the URL, the new cache is empty, and may have a saved set.
     keys.load_last_good(data_dir);
     match keys.refresh(data_dir, now).await {
         Ok(()) => tracing::debug!("fetched the keys that verify user tokens"),

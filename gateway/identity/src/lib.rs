@@ -1,11 +1,11 @@
 //! Identifies end users and workloads.
 //!
-//! `token` verifies a JWT with the keys that `jwks` keeps current. `workload` maps a token to a
-//! virtual key. This module identifies the user of a request, in addition to its virtual key.
+//! `token` verifies a JWT with the keys that `jwks` keeps current. `workload` maps a token to a virtual
+//! key. This module identifies the user of a request, in addition to its virtual key.
 //!
-//! A user name is accepted only from a trusted address or in a verified token.
-//! Headers and bodies from any other address name no user. If users have limits, such a header is
-//! refused, because its sender expects them to apply. So is a request with an invalid token.
+//! A user name is accepted only from a trusted address or in a verified token. A request with an
+//! invalid token is refused. A user header from an untrusted address is ignored, unless users have
+//! limits. It is then refused, because its sender expects those limits to apply.
 
 mod body;
 mod claims;
@@ -40,7 +40,7 @@ pub const NAME_MAX: usize = 128;
 /// Identifies users by the rules of `governance.users`.
 #[derive(Clone, Debug)]
 pub struct UserResolver {
-    /// In order of precedence.
+    /// The headers that may name the user, in order of precedence.
     headers: Vec<HeaderName>,
     from_body: bool,
     trusted_from: Vec<IpNet>,
@@ -55,13 +55,12 @@ pub enum UserNameError {
     /// The claim is missing or has another type.
     #[error("the claim is missing or not a string")]
     NoText,
-    /// Only white space.
+    /// The name is empty or has only white space.
     #[error("the name is empty")]
     Empty,
-    /// More than [`NAME_MAX`] characters.
+    /// The name has more than [`NAME_MAX`] characters.
     #[error("the name is longer than {NAME_MAX} characters")]
     TooLong,
-    /// Control characters.
     #[error("the name contains control characters")]
     Unprintable,
 }
@@ -86,7 +85,7 @@ pub enum UserError {
     /// A trusted sender named two users, or a request carries two tokens.
     #[error("two different users or user tokens were sent; send one")]
     Ambiguous,
-    /// The token is refused.
+    /// The user's token failed verification.
     #[error(transparent)]
     Token(#[from] TokenError),
 }
@@ -133,7 +132,8 @@ impl UserResolver {
         self
     }
 
-    /// States whether users have limits, which an untrusted header would avoid.
+    /// Sets whether users have limits. If so, a user header from an untrusted address is refused and
+    /// not ignored.
     #[must_use]
     pub fn with_limits(self, has_limits: bool) -> Self {
         Self { has_limits, ..self }
@@ -209,7 +209,7 @@ impl UserResolver {
         let Some(rule) = &self.token else {
             return Ok(None);
         };
-        // Without `x-tyr-key`, this header contains the virtual key.
+        // Without `x-tyr-key`, the `authorization` header holds the virtual key and not a user token.
         if rule.header == header::AUTHORIZATION && !own_key {
             return Ok(None);
         }
@@ -244,10 +244,7 @@ pub fn forget_idle(policy: &Snapshot, counters: &CounterTable, now: Timestamp) {
     }
 }
 
-/// Parses a user name by the same rules as that of a request.
-///
-/// # Errors
-/// The name is invalid.
+/// Parses a user name by the rules for the user header of a request.
 pub fn parse_user_name(text: &str) -> Result<Arc<str>, UserNameError> {
     name(text.as_bytes())
 }
