@@ -1,9 +1,10 @@
-//! The length of a FLAC file (RFC 9639). Its head has none if the encoder could not seek, and that of
-//! the whole recording if a piece was copied. So the frames are counted.
+//! The length of a FLAC file (RFC 9639), found by counting its frames. The length in the header is
+//! unreliable: it is missing if the encoder could not seek, and too long in a piece that was copied from a
+//! recording.
 
 use super::{ELEMENTS_MAX, number, whole_seconds};
 
-/// What frames begin with: in streams with one block size, and with several.
+/// The first two bytes of a frame, in streams with a fixed and with a variable block size.
 const SYNC_CODES: [&[u8]; 2] = [b"\xff\xf8", b"\xff\xf9"];
 
 pub(super) fn seconds(file: &[u8]) -> Option<u64> {
@@ -15,12 +16,13 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     let (rate, stated) = (packed >> 44, packed & ((1 << 36) - 1));
     let starts = SYNC_CODES.map(|code| memchr::memmem::find_iter(file, code));
     let frames = starts.into_iter().flatten().take(ELEMENTS_MAX);
-    // Audio looks like the head of a frame about once in 20 MB, which adds at most one block.
+    // About once in 20 MB, audio data looks like a frame header by chance. Each such match adds at most
+    // one block.
     let sizes = frames.filter_map(|at| block_size(&file[at..]).filter(|size| *size <= largest));
     whole_seconds(sizes.sum(), rate).or_else(|| whole_seconds(stated, rate))
 }
 
-/// Returns the samples in a frame. `None` if the checksum of its head shows that it is none.
+/// Returns the number of samples in a frame. `None` if the bytes are not a valid frame header.
 fn block_size(frame: &[u8]) -> Option<u64> {
     let codes = *frame.get(2)?;
     // The number of the frame is written like a character in UTF-8.
@@ -29,7 +31,7 @@ fn block_size(frame: &[u8]) -> Option<u64> {
         ones @ 2..=7 => 4 + ones as usize,
         _ => return None,
     };
-    // An uncommon block size or sample rate follows it.
+    // An uncommon block size or sample rate is stored in extra bytes after the frame number.
     let (size, size_len) = match codes >> 4 {
         0 => return None,
         1 => (192, 0),

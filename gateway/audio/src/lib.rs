@@ -9,7 +9,8 @@ mod mpeg;
 mod ogg;
 mod webm;
 
-/// Most elements of a container that are read: hours of audio in the smallest frames.
+/// The maximum number of container elements that are read. It covers hours of audio in the smallest
+/// frames.
 const ELEMENTS_MAX: usize = 1 << 20;
 
 /// The rate of a file that does not state its length: speech in Opus or AAC.
@@ -29,7 +30,8 @@ pub fn stated_seconds(file: &[u8]) -> Option<u64> {
         .or_else(|| webm::seconds(file))
         .or_else(|| ogg::seconds(file))
         .or_else(|| mpeg::seconds(file));
-    // A head may say anything, but no format has less than 100 bytes per second.
+    // A header can state any length. Cap it by the file size, because no format has less than 100 bytes
+    // per second.
     Some(known?.min(file.len() as u64 / 100))
 }
 
@@ -49,12 +51,13 @@ fn number(file: &[u8], at: usize, len: usize) -> Option<u64> {
     )
 }
 
-/// The same with the least significant byte first.
+/// Reads a little-endian number of one to eight bytes.
 fn little_endian(file: &[u8], at: usize, len: usize) -> Option<u64> {
     Some(number(file, at, len)?.swap_bytes() >> (64 - 8 * len))
 }
 
-/// The chunk `fmt ` has the bytes per second. The size of `data` is wrong in live recordings.
+/// Returns the seconds of a WAV file, from the file size and the byte rate in its `fmt ` chunk. The size
+/// that the `data` chunk states is wrong in live recordings.
 fn wav(file: &[u8]) -> Option<u64> {
     if !matches!(file.get(..4)?, b"RIFF" | b"RF64") || file.get(8..12)? != b"WAVE" {
         return None;

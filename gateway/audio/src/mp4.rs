@@ -3,14 +3,15 @@
 
 use super::{ELEMENTS_MAX, number, whole_seconds};
 
-/// The samples of the first track in fragments.
+/// Adds up the duration of the first track over all fragments of a file.
 #[derive(Default)]
 struct Fragments {
     track: Option<u64>,
     ticks_per_second: Option<u64>,
     /// The duration of a sample if a fragment states none.
     track_default: u64,
-    /// The same for the current fragment; `None` if that belongs to another track.
+    /// The default duration of a sample in the current fragment; `None` if the fragment belongs to another
+    /// track.
     fragment_default: Option<u64>,
     ticks: u64,
 }
@@ -29,13 +30,13 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
         }
         fragments.read(kind, content).unwrap_or_default();
     }
-    // The movie of a piece that was cut from a recording includes the time before that piece.
+    // In a piece that was cut from a recording, the movie's duration includes the time before the piece.
     let stated = movie.into_iter().chain(longest_track).min();
     let rate = fragments.ticks_per_second.unwrap_or(0);
     stated.max(whole_seconds(fragments.ticks, rate))
 }
 
-/// Takes the type and content of the next box. Those that contain the others are entered instead.
+/// Takes the type and content of the next box. A container box has no content here: its children follow.
 fn next_box<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let kind = rest.get(4..8)?;
     let (head, size) = match number(rest, 0, 4)? {
@@ -51,8 +52,8 @@ fn next_box<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((kind, content))
 }
 
-/// Returns the width of the times in a header box, which its version decides, and the place behind
-/// those of creation and modification.
+/// Returns the width in bytes of the time fields in a header box, and the offset after its creation and
+/// modification times.
 fn after_times(content: &[u8]) -> (usize, usize) {
     let width = if content.first() == Some(&0) { 4 } else { 8 };
     (width, 4 + 2 * width)

@@ -5,7 +5,7 @@
 
 use super::{ELEMENTS_MAX, number, whole_seconds};
 
-/// Divisible by every sample rate.
+/// The unit in which frame durations are added. Every sample rate divides it, so nothing is rounded.
 const TICKS_PER_SECOND: u64 = 28_224_000;
 
 /// Bit rates in kbit/s: layers II and III of version 1, and both layers of later versions.
@@ -24,10 +24,10 @@ const AAC_SAMPLE_RATES: [u64; 13] = [
     7_350,
 ];
 
-/// A file that was cut within a frame has a whole one before this offset.
+/// More than the size of any frame, in bytes. It bounds the search for the first frame of a cut file.
 const FRAME_MAX: usize = 8 * 1024;
 
-/// Consecutive frames that distinguish audio from other bytes.
+/// How many consecutive valid frames prove that bytes are audio.
 const CONFIRMATIONS: usize = 4;
 
 struct Frame {
@@ -50,7 +50,7 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
             None => break,
         }
     }
-    // What was not read counts at the average rate.
+    // Extrapolate the unread rest of the file at the average bit rate of the frames that were read.
     let (read, all) = (at.min(file.len()) - first, file.len() - first);
     let ticks = u128::from(ticks) * all as u128 / read as u128;
     whole_seconds(u64::try_from(ticks).ok()?, TICKS_PER_SECOND)
@@ -59,7 +59,7 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
 /// Skips ID3 tags, which may have large images.
 fn after_tags(file: &[u8], mut at: usize) -> usize {
     while let Some([b'I', b'D', b'3', _, _, _, len @ ..]) = file.get(at..at + 10) {
-        // The length has seven bits a byte.
+        // The length of an ID3 tag uses only the low seven bits of each byte.
         at += 10
             + len
                 .iter()
@@ -86,12 +86,13 @@ fn frame(file: &[u8], at: usize) -> Option<Frame> {
         return None;
     }
     let (len, samples, sample_rate) = match (bits(11, 2), bits(13, 2)) {
-        // ADTS has the layer 0.
+        // ADTS frames have 0 in the layer field.
         (2 | 3, 0) => {
             let sample_rate = *AAC_SAMPLE_RATES.get(index(18, 4)?)?;
             (bits(30, 13), (bits(54, 2) + 1) * 1_024, sample_rate)
         }
-        // The versions are 2.5, 2 and 1, and the layers III and II.
+        // MPEG audio: the version codes 0, 2 and 3 mean 2.5, 2 and 1. The layer codes 1 and 2 mean III and
+        // II.
         (version @ (0 | 2 | 3), layer @ (1 | 2)) => {
             let (bit_rates, samples) = match (version, layer) {
                 (3, 2) => (&BIT_RATES[0], 1_152),

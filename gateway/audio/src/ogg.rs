@@ -5,7 +5,7 @@ use super::{ELEMENTS_MAX, little_endian, number, whole_seconds};
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// The length of a packet where the positions have a gap: the default of Opus encoders.
+/// The duration assumed for a packet when page positions jump. It is the default of Opus encoders.
 const USUAL_PACKET_MICROS: u64 = 20_000;
 
 struct Page<'a> {
@@ -22,7 +22,7 @@ struct Page<'a> {
 struct Stream {
     serial: u64,
     samples_per_second: u64,
-    /// Most samples in a packet.
+    /// The maximum number of samples in one packet.
     packet_max: u64,
     position: u64,
 }
@@ -42,7 +42,7 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     whole_seconds(micros, MICROS_PER_SECOND)
 }
 
-/// Takes the next page. What stands before it is the rest of a page that was cut.
+/// Takes the next page, and skips any bytes before it, such as the rest of a page that was cut.
 fn next_page<'a>(rest: &mut &'a [u8]) -> Option<Page<'a>> {
     let page = &rest[memchr::memmem::find(rest, b"OggS\0")?..];
     let (segments, after) = page

@@ -12,10 +12,10 @@ const BLOCK_GROUP: u64 = 0xa0;
 const BLOCK: u64 = 0xa1;
 const SIMPLE_BLOCK: u64 = 0xa3;
 
-/// A longer step between two blocks of a track is a jump, in nanoseconds.
+/// In nanoseconds. A longer gap between two blocks of a track is a cut, and does not count as audio.
 const STEP_MAX: u64 = 5_000_000_000;
 
-/// Tracks that are measured apart.
+/// The number of tracks that are measured separately. Higher track numbers wrap around.
 const TRACKS: usize = 8;
 
 pub(super) fn seconds(file: &[u8]) -> Option<u64> {
@@ -44,8 +44,8 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     whole_seconds(nanos.into_iter().max()?, 1_000_000_000)
 }
 
-/// Takes the id and content of the next element. Those that contain blocks are entered instead: in a
-/// live recording their size is unknown.
+/// Takes the id and content of the next element. A container element has no content here and its children
+/// follow, because its size is unknown in a live recording.
 fn next_element<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     let id_len = field_len(rest)?;
     let size_len = field_len(rest.get(id_len..)?)?;

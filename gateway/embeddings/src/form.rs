@@ -13,10 +13,11 @@ use gateway_protocol::json_view::{self, Json};
 use crate::request::Encoding;
 use crate::response::to_base64;
 
-/// Returns true if a response has vectors, each in `encoding` and with an index of its own. Of the
-/// beginning of a response, it judges the vectors that are complete.
+/// Returns true if a response has vectors, and each is in `encoding` and has a unique index. For the
+/// beginning of a response, only the complete vectors are checked.
 pub fn has_form(response: &[u8], encoding: Encoding) -> bool {
-    // `json_view::field` finds only a list that is complete.
+    // Search for `data` by hand, because `json_view::field` needs a complete list and the response may be
+    // partial.
     let data = memchr::memmem::find_iter(response, br#""data""#).find_map(|at| {
         let rest = &response[at + br#""data""#.len()..];
         rest.trim_ascii_start().strip_prefix(b":")
@@ -29,7 +30,8 @@ pub fn has_form(response: &[u8], encoding: Encoding) -> bool {
     is_right && !indexes.is_empty()
 }
 
-/// Returns the response with that form and all its other fields, or `None` if a vector cannot be converted.
+/// Returns the response with all vectors in `encoding` and with unique indexes. Other fields are kept.
+/// `None` if a vector cannot be converted.
 pub fn with_form(response: Vec<u8>, encoding: Encoding) -> Option<Vec<u8>> {
     let data = Json(&response).at("data");
     if !data.is_list() || has_form(&response, encoding) {
@@ -37,7 +39,7 @@ pub fn with_form(response: Vec<u8>, encoding: Encoding) -> Option<Vec<u8>> {
     }
     let mut stated = BTreeSet::new();
     let mut indexes = data.items().filter_map(|item| item.at("index").index());
-    // An index that several vectors have says nothing, so their order counts.
+    // If any index is repeated, all indexes are ignored and the vectors are numbered by position.
     let are_distinct = indexes.all(|index| stated.insert(index));
     let mut unused = (0..).filter(|index| !are_distinct || !stated.contains(index));
 
@@ -82,7 +84,7 @@ fn needs_conversion(vector: &[u8], encoding: Encoding) -> bool {
     }
 }
 
-/// Converts a vector from the other encoding.
+/// Converts a vector from floats to base64 or back, so that it is in `encoding`.
 fn converted(vector: &[u8], encoding: Encoding) -> Option<Vec<u8>> {
     match encoding {
         Encoding::Base64 => Some(to_base64(serde_json::from_slice(vector).ok()?).into_bytes()),
@@ -90,7 +92,7 @@ fn converted(vector: &[u8], encoding: Encoding) -> Option<Vec<u8>> {
             let bytes = STANDARD.decode(json_view::owned_text(vector)?).ok()?;
             let (words, rest) = bytes.as_chunks();
             let numbers = Vec::from_iter(words.iter().copied().map(f32::from_le_bytes));
-            // JSON has no words for the other numbers.
+            // JSON cannot represent NaN or infinity.
             let is_valid = rest.is_empty() && numbers.iter().all(|number| number.is_finite());
             serde_json::to_vec(&numbers).ok().filter(|_| is_valid)
         }

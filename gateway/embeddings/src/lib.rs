@@ -8,6 +8,9 @@
 //!
 //! Other providers get the client's request. [`with_form`] corrects their response if it is not what
 //! the client has requested.
+//!
+//! Example: 600 texts for a model that takes 250 at once become parts of 250, 250 and 100 texts. The
+//! client gets one response with the indexes 0 to 599.
 
 mod form;
 mod parts;

@@ -16,10 +16,10 @@ use crate::response::PartReader;
 pub struct SplitRequest {
     /// The path of all parts, below the provider's `base_url`.
     pub path: String,
-    /// In the order of the client's texts.
+    /// The requests to send, in the order of the client's texts.
     pub parts: Vec<Part>,
     pub reader: PartReader,
-    /// The fields that were left out.
+    /// The fields of the client's request that the provider does not get.
     pub notes: Notes,
 }
 
@@ -37,9 +37,9 @@ pub fn split(
     model: &str,
     profile: &Profile,
 ) -> Result<SplitRequest, TranslationError> {
-    let api = profile
-        .embedding_api
-        .ok_or_else(|| TranslationError::unsupported("input", "it is no known embedding model"))?;
+    let api = profile.embedding_api.ok_or_else(|| {
+        TranslationError::unsupported("input", "it is not a known embedding model")
+    })?;
     let body = surrogates::replace_unpaired(body);
     let text = lossy_text(&body);
     let mut request = JsonObject::parse(&text)
@@ -87,7 +87,8 @@ pub fn split(
     })
 }
 
-/// A vector of another length would not fit the client's index, so `dimensions` is never ignored.
+/// Removes `dimensions` from the request, and fails if the model cannot honor it. Vectors of another
+/// length would not fit the client's vector index.
 fn take_dimensions(
     request: &mut JsonObject<'_>,
     profile: &Profile,
@@ -103,7 +104,7 @@ fn take_dimensions(
     }
 }
 
-/// The fields that a client may add to those of OpenAI.
+/// Returns the vendor-specific fields that a client may add to an OpenAI request.
 fn vendor_options(api: EmbeddingApi) -> &'static [&'static str] {
     match api {
         EmbeddingApi::Titan => &["normalize"],
@@ -142,7 +143,7 @@ fn path(api: EmbeddingApi, model: &str) -> String {
     }
 }
 
-/// Options that the client has not set are null in the result.
+/// Writes the body of one part. Options that the client has not set are null in the result.
 fn write_part(api: EmbeddingApi, model: &str, texts: &[String], options: &Value) -> Value {
     let dimensions = &options["dimensions"];
     match api {
@@ -157,7 +158,8 @@ fn write_part(api: EmbeddingApi, model: &str, texts: &[String], options: &Value)
         }),
         EmbeddingApi::Cohere => json!({
             "texts": texts,
-            // Cohere requires one. This is LiteLLM's default, so existing indexes stay valid.
+            // Cohere requires `input_type`. The default is LiteLLM's, so vector indexes built with it stay
+            // valid.
             "input_type": options["input_type"].as_str().unwrap_or("search_document"),
             "embedding_types": ["float"],
             "output_dimension": dimensions,
@@ -209,7 +211,7 @@ fn write_part(api: EmbeddingApi, model: &str, texts: &[String], options: &Value)
     }
 }
 
-/// Removes null fields, which Bedrock refuses, and the objects that had no others.
+/// Removes null fields, which Bedrock refuses, and any object that is empty afterwards.
 fn remove_unset(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(remove_unset),

@@ -5,10 +5,10 @@ use gateway_protocol::{JsonObject, json_view};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// OpenAI's own limit. It also bounds the parts of one request.
+/// The maximum number of texts in a request, as at OpenAI. It also bounds the number of parts.
 const TEXTS_MAX: usize = 2_048;
 
-/// The longest value of any other field, in bytes. Each part repeats these values.
+/// The maximum size of a field other than `input`, in bytes. Every part repeats these fields.
 const OPTION_BYTES_MAX: usize = 1_024;
 
 /// How the client wants its vectors.
@@ -22,7 +22,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Returns the encoding that a request states or implies, or `None` for one of a vendor's own.
+    /// Returns the `encoding_format` of a request, by default floats. `None` for a vendor-specific format.
     pub fn of_request(body: &[u8]) -> Option<Self> {
         let stated = json_view::field(body, b"encoding_format").unwrap_or(b"null");
         let stated: Option<Self> = serde_json::from_slice(stated).ok()?;
@@ -64,7 +64,7 @@ pub(crate) fn take_texts(request: &mut JsonObject<'_>) -> Result<Vec<String>, Tr
     if texts.is_empty() {
         return Err(invalid("it is empty"));
     }
-    // The provider would refuse it only after it has billed the earlier parts.
+    // Refuse an empty text now. The provider would refuse it only after billing the earlier parts.
     if let Some(index) = texts.iter().position(String::is_empty) {
         return Err(invalid(&format!("the text at index {index} is empty")));
     }

@@ -8,7 +8,7 @@ use http::HeaderMap;
 
 use crate::request::Encoding;
 
-/// Cohere's bodies have no usage, but Bedrock adds this header.
+/// The header in which Bedrock reports input tokens. Cohere's response bodies have no usage.
 const BEDROCK_TOKENS: &str = "x-amzn-bedrock-input-token-count";
 
 /// The length of the longest vectors of the known models.
@@ -33,10 +33,10 @@ pub struct PartResponse {
 }
 
 impl PartReader {
-    /// Estimates the most memory that the vectors of `texts` take, while the provider's responses for
-    /// `in_flight` of them are being read.
+    /// Estimates the peak memory, in bytes, for the vectors of `texts` texts, while responses for
+    /// `in_flight` texts are being read.
     pub fn likely_peak_bytes(self, texts: usize, in_flight: usize) -> u64 {
-        // Bytes per number. Google indents each number on a line of its own.
+        // Bytes per number in a provider's response. Google indents each number on a line of its own.
         const RECEIVED: u64 = 24;
         let encoded = match self.encoding {
             Encoding::Float => 13,
@@ -133,7 +133,7 @@ fn count(number: &[u8]) -> Option<u64> {
 
 /// Writes OpenAI's response. `vectors` are those of [`PartResponse`], in the order of the texts.
 pub fn write_response(model: &str, vectors: Vec<String>, tokens: u64) -> String {
-    // A string that grew as needed would hold up to three times its size while it moves.
+    // Allocate once, because a growing string briefly needs up to three times its size.
     let size: usize = vectors.iter().map(|vector| vector.len() + 64).sum();
     let mut response = String::with_capacity(size + 6 * model.len() + 256);
     response += r#"{"object":"list","data":["#;

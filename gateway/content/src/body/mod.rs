@@ -73,6 +73,17 @@ pub enum Format {
     Form(Separator),
 }
 
+impl Format {
+    /// Returns the format of a body that is either a stream of events or a document.
+    pub fn new(has_events: bool) -> Self {
+        if has_events {
+            Self::Events
+        } else {
+            Self::Document
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("it is too large or has too many values")]
 pub struct TooLarge;

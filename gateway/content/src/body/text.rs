@@ -3,6 +3,9 @@
 //! A text that is JSON stays JSON, whatever span is masked. Only the leaves within the span change,
 //! escapes stay whole, and a masked number becomes a string. The end of that number may not have
 //! arrived yet, so its closing quote is added when the lexer gets there.
+//!
+//! Example: masking the number in `{"pin":1234}` with `[PIN]` takes three edits: a quote before the
+//! number, the placeholder in place of its 4 bytes, and a quote after it. The result is `{"pin":"[PIN]"}`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,13 +16,14 @@ use super::json_lexer::{JsonLexer, Role, Token};
 use super::{Encoding, Purpose};
 use crate::detector::{Cursor, Detector, Finding, Kind};
 
-/// How often the rest of one match is searched again. Beyond that, all of its leaves are masked.
+/// How often the rest of a match that spans several JSON values is searched again. After that, all
+/// remaining values in the match are masked.
 const RESCANS_MAX: usize = 64;
 
 /// Who has written a text of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Author {
-    /// It is outside the messages, so the model has read it before any of those.
+    /// The text is outside the messages, like a system prompt, so the model reads it before any message.
     #[default]
     Instructions,
     /// A user, or a tool.
@@ -30,35 +34,35 @@ pub(crate) enum Author {
 /// A string of a document, a text file within it, or the joined parts of a text.
 #[derive(Debug, Default)]
 pub struct Text {
-    /// Identifies it within its body.
+    /// Identifies the text within its body.
     pub id: usize,
     pub value: String,
-    /// False for a name or a setting. External guardrails do not get those.
+    /// False for a name or a setting, which is not sent to external guardrails.
     pub is_content: bool,
-    /// It belongs to the definition of a tool or to a schema.
+    /// True if the text belongs to a tool definition or to a schema.
     pub is_definition: bool,
-    /// Its edits are not applied, because its provider would refuse the changed text.
+    /// True if the provider has signed the text. Edits are then not applied, because it would refuse them.
     pub is_signed: bool,
     pub(crate) author: Author,
-    /// The tool that the model has called with it, in a request.
+    /// In a request: the name of the tool, if this text is part of an earlier tool call of the model.
     pub(crate) tool: Option<Box<str>>,
-    /// It is a file in base64, which is written after this prefix.
+    /// Set if the text was decoded from a base64 file: the prefix to write before the encoded file.
     pub(super) file_prefix: Option<Box<str>>,
-    /// It may have placeholders that are to be restored. A scan finds nothing within those.
+    /// True if the text may contain placeholders that will be restored. Scans ignore matches inside them.
     pub has_placeholders: bool,
     pub(crate) encoding: Encoding,
-    /// The purposes of its parts, with their offsets. Only restoring has them.
+    /// The start offset and the purpose of each part of the text. Filled only when a response is restored.
     pub(super) purposes: Vec<(usize, Purpose)>,
-    /// More of it may follow.
+    /// True while the stream can still append text.
     pub(super) is_open: bool,
     pub(super) cursor: Cursor,
-    /// The kind or pattern of its first finding.
+    /// The kind or pattern of the first finding in this text; `None` if nothing was found.
     pub(super) first_rule: Option<Arc<str>>,
-    /// In order, and without overlap.
+    /// Byte ranges of `value` and their replacements, sorted and without overlap.
     pub(super) edits: Vec<(Range<usize>, String)>,
-    /// Its one edit comes from [`Text::replace`], and may break its JSON.
+    /// True if [`Text::replace`] has replaced the whole text. The replacement may not be valid JSON.
     pub(super) is_replaced: bool,
-    /// Only texts that are masked or streamed need one.
+    /// Tracks the JSON structure within the text. It is created only when the text is masked or streamed.
     pub(super) lexer: Option<Box<JsonLexer>>,
     /// The depth of a masked number that still lacks its closing quote.
     pub(super) open_quote: Option<usize>,
@@ -67,18 +71,18 @@ pub struct Text {
 /// The part of a masked span that lies within one string or number.
 #[derive(Clone, Copy, Debug)]
 pub struct Leaf<'a> {
-    /// With its escapes.
+    /// The masked bytes as they stand in the text, with their JSON escapes.
     pub written: &'a str,
-    /// The text before it.
+    /// All of the text before this leaf.
     pub before: &'a str,
-    /// The number of JSON strings around it within the text.
+    /// The number of nested JSON strings that enclose this leaf.
     pub depth: usize,
-    /// It is no string, so masking puts it in quotes.
+    /// True if the leaf is not a string but, for example, a number. Masking then puts it in quotes.
     pub is_scalar: bool,
 }
 
 impl Text {
-    /// Returns the values that have arrived since the last call.
+    /// Scans the text that has arrived since the last call, and returns the findings.
     pub fn scan(&mut self, detector: &Detector) -> Vec<Finding> {
         let mut matches = detector.scan(&self.value, &mut self.cursor, !self.is_open);
         if self.has_placeholders {
@@ -175,13 +179,15 @@ impl Text {
         }
     }
 
-    /// Replaces all of it. If it is JSON, it is still JSON when it is released.
+    /// Replaces the whole text. If the original is JSON, the body keeps it valid JSON when it releases the
+    /// text.
     pub fn replace(&mut self, text: &str) {
         self.is_replaced = true;
         self.edits = vec![(0..self.value.len(), text.to_owned())];
     }
 
-    /// Completes the edits of the scanned part, or of `all` of the text.
+    /// Adds the closing quotes that masked numbers still lack, in the scanned part or, with `all`, in the
+    /// whole text.
     pub(super) fn settle(&mut self, all: bool) {
         if self.is_open || self.open_quote.is_some() {
             self.advance_lexer(if all {
@@ -200,7 +206,7 @@ impl Text {
         }
     }
 
-    /// Returns true if all of it has been scanned without a finding.
+    /// Returns true if the whole text has been scanned without a finding.
     pub(super) fn is_clean(&self) -> bool {
         self.first_rule.is_none() && self.cursor.offset == self.value.len()
     }
@@ -249,7 +255,8 @@ impl Text {
         Some(edited + &self.value[copied..part.end])
     }
 
-    /// The same in the form that its body has.
+    /// Returns an edited part, encoded as the body needs it: in base64 for a file, or as a JSON string.
+    /// `None` if the part has no edits or the text is signed.
     pub(super) fn written(&self, part: &Range<usize>, is_json_value: bool) -> Option<String> {
         let mut edited = self.edited(part).filter(|_| !self.is_signed)?;
         if let Some(prefix) = &self.file_prefix {

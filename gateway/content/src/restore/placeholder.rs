@@ -9,7 +9,8 @@ use ring::hmac;
 use super::compiled;
 use super::value::MaskedValue;
 
-/// With 32 bits, two of 10,000 values would share a tag in one request out of 100.
+/// The bytes of the HMAC that a placeholder shows. With only 4, one in 100 requests with 10,000 masked
+/// values would have a collision.
 const TAG_BYTES: usize = 8;
 /// More than the length of any placeholder.
 pub(super) const LENGTH_MAX: usize = 72;
@@ -17,17 +18,19 @@ pub(super) const LENGTH_MAX: usize = 72;
 const SECRET_WORDS: [&str; 5] = ["CREDENTIAL", "KEY", "PASSWORD", "SECRET", "TOKEN"];
 
 static EXACT: LazyLock<Regex> = LazyLock::new(|| compiled(r"\[[A-Z0-9_-]{1,40}_[0-9a-f]{16}\]"));
-/// Also the forms of external services, such as `<EMAIL_ADDRESS>`, `{NAME}` and `[REDACTED]`.
+/// Matches Tyr's placeholders and external services' ones, such as `<EMAIL_ADDRESS>`, `{NAME}` and
+/// `[REDACTED]`.
 static ANY_FORM: LazyLock<Regex> =
     LazyLock::new(|| compiled(r"[<\[{][A-Z0-9_][A-Za-z0-9_ :-]{1,68}[>\]}]"));
-/// A tag, even if a model has shortened it or changed its case.
+/// Matches the hexadecimal tag of a placeholder, even if a model has shortened it or changed its case.
 static TAG: LazyLock<Regex> = LazyLock::new(|| compiled("_[0-9a-fA-F]{6,}"));
 
-/// The same for the same value and key. Without the key, a guessed value cannot be confirmed.
+/// Returns the placeholder for a value. Equal values get equal placeholders under one HMAC key, and nobody
+/// without the key can confirm a guessed value.
 pub(super) fn new(key: &hmac::Key, kind: &str, value: &MaskedValue) -> String {
     let mut context = hmac::Context::with_key(key);
     context.update(value.plain.as_bytes());
-    // No text contains the byte 0xff.
+    // 0xff separates the fields, because it never occurs in UTF-8.
     context.update(&[0xff, u8::from(value.is_number)]);
     context.update(value.quoted.as_bytes());
     format!(
@@ -40,7 +43,7 @@ pub(super) fn is_secret(kind: &str) -> bool {
     SECRET_WORDS.iter().any(|word| kind.contains(word))
 }
 
-/// Returns true if a text has a placeholder of this form.
+/// Returns true if a text contains a restorable placeholder, such as `[EMAIL_5f0c21aa90b7d3e4]`.
 pub fn has_placeholder(text: &str) -> bool {
     EXACT.is_match(text)
 }
@@ -67,8 +70,8 @@ pub(super) fn overlapping(text: &str, range: Range<usize>) -> impl Iterator<Item
         .filter(move |found| found.start < range.end && range.start < found.end)
 }
 
-/// Returns the parts of a finding that are no placeholders. To a later check, `password: [SECRET_…]`
-/// looks like one more secret.
+/// Returns the parts of a finding that lie outside placeholders. Without this, a later check would take
+/// `password: [SECRET_…]` for another secret.
 pub(crate) fn unmasked_parts(text: &str, finding: Range<usize>) -> Vec<Range<usize>> {
     let mut parts = Vec::new();
     let mut start = finding.start;

@@ -5,8 +5,12 @@
 //! trusted tools and to those that had them before, because an injected instruction could have the
 //! model put one into a link.
 //!
-//! An event waits while its text could end within a placeholder. In prose, that takes a bracket.
-//! Arguments wait for the end of each word, because a model may have dropped the brackets.
+//! A streamed event is held back while its text could end inside a placeholder. Prose is held from an
+//! opening bracket. Tool arguments are held until each word ends, because a model may drop the brackets.
+//!
+//! Example: event 1 has `Write to [EMAIL_5f0c`, and is held. Event 2 has `21aa90b7d3e4] today`, which
+//! completes the 16 digits of the tag. Both are then released, with the address in place of the
+//! placeholder.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -19,13 +23,14 @@ use super::table::ValueTable;
 use super::value::MaskedValue;
 use crate::body::{Body, Encoding, Format, Passage, Purpose, Text, TooLarge};
 
-/// The most bytes of values in one response. A short placeholder may stand for a long value.
+/// The maximum total size of the values restored into one response. A short placeholder may stand for a
+/// long value.
 const RESTORED_MAX: usize = 64 * 1024 * 1024;
 
 /// A guardrail that has masked the request.
 pub trait ValueSource {
     fn table(&self) -> &ValueTable;
-    /// Returns true if this tool may have its secrets.
+    /// Returns true if the guardrail allows masked secrets to be restored in calls of this tool.
     fn trusts(&self, tool: &str) -> bool;
 }
 
@@ -67,7 +72,7 @@ struct Editor<S> {
     has_numbers: bool,
     offsets: HashMap<Passage, OffsetMap>,
     restored_bytes: usize,
-    /// With the index of their source.
+    /// Each outcome that has occurred, with the index of its guardrail in `sources`.
     outcomes: BTreeSet<(usize, Outcome)>,
 }
 
@@ -108,13 +113,14 @@ impl<S: ValueSource> Restorer<S> {
 }
 
 impl<S: ValueSource> Editor<S> {
-    /// Returns the offset before which more text cannot change the result.
+    /// Returns the offset up to which the text can be restored now, whatever the stream appends later.
     fn certain_end(&self, text: &Text) -> usize {
         let Some(purpose) = text.open_purpose() else {
             return text.value.len();
         };
         let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-        // Looking further back would take quadratic time. A longer word waits whole.
+        // Look back only as far as a placeholder is long, to avoid quadratic time. A longer word is held
+        // back whole.
         let mut tail = text
             .value
             .bytes()
@@ -151,7 +157,8 @@ impl<S: ValueSource> Editor<S> {
             Purpose::Prose | Purpose::Cited(_) => None,
         };
         if tool.is_some() {
-            // The beginning of such a placeholder may have passed, but the call never ends.
+            // Also search the text already sent, where an irreversible placeholder may begin. Failing now
+            // still keeps the client from completing the tool call.
             let start = text
                 .value
                 .floor_char_boundary(part.start.saturating_sub(placeholder::LENGTH_MAX));
@@ -164,7 +171,8 @@ impl<S: ValueSource> Editor<S> {
         }
         let mut copied = part.start;
         for tag in Vec::from_iter(placeholder::tags(&text.value, part.clone())) {
-            // No tool runs with arguments that break off, and the client should learn why they do.
+            // Ignore a tag at the very end of truncated arguments. No tool runs with them, and an error
+            // here would hide why they are truncated.
             let is_cut_off = text.encoding == Encoding::Arguments && tag.end == text.value.len();
             if tag.start < copied || is_cut_off {
                 continue;
@@ -213,7 +221,8 @@ impl<S: ValueSource> Editor<S> {
         Ok(())
     }
 
-    /// Decides about a tag without a value. `is_exact`: it is within a well-formed placeholder.
+    /// Handles a tag that has no stored value. `is_exact` is true if the tag is in a well-formed
+    /// placeholder.
     fn check_unknown(
         &mut self,
         text: &str,
@@ -255,7 +264,8 @@ impl<S: ValueSource> Editor<S> {
     }
 }
 
-/// Replaces a placeholder, and changes nothing outside `part`. Returns the edit.
+/// Replaces a placeholder with its value, without editing outside `part`. Returns the replaced range and
+/// the new text.
 fn write_value(
     text: &mut Text,
     part: Range<usize>,
@@ -283,7 +293,8 @@ fn write_value(
     (placeholder, spelling)
 }
 
-/// Adds the sign or fraction that a masked number has outside its placeholder.
+/// Returns the range and text of the restored number, with any sign or fraction beside the placeholder.
+/// `None` if the result is not a JSON number.
 fn whole_number(
     text: &str,
     placeholder: Range<usize>,
@@ -307,7 +318,8 @@ fn whole_number(
     Some((start..end, number))
 }
 
-/// Adds the quotes of a span that is a whole string at any depth, unless that is the name of a field.
+/// Extends a range that is a whole JSON string to include its quotes. `None` for anything else, or a field
+/// name.
 fn with_quotes(text: &str, range: Range<usize>) -> Option<Range<usize>> {
     let after = text[range.end..]
         .trim_start_matches('\\')

@@ -8,25 +8,25 @@ use std::ops::Range;
 use super::placeholder;
 use super::value::MaskedValue;
 
-/// After the name of a kind, a tag of this length is no coincidence, even without brackets.
+/// A tag longer than this that follows the name of a kind counts as a placeholder, even without brackets.
 const LONG_TAG: usize = 12;
 
 #[derive(Default)]
 pub struct ValueTable {
-    /// By placeholder.
+    /// The masked values, keyed by placeholder.
     values: HashMap<String, MaskedValue>,
     tags: HashSet<String>,
     kinds: BTreeSet<String>,
     /// Hashes of the tags that the request had before it was masked.
     client_tags: HashSet<u64>,
-    /// Hashes of each tool that the history calls with a value, together with its placeholder.
+    /// A hash of the tool name and the placeholder, for each masked value in an earlier tool call.
     earlier_calls: HashSet<u64>,
     /// The placeholders of a guardrail without `restore`, whose values are not kept.
     irreversible: HashSet<String>,
 }
 
 impl ValueTable {
-    /// Its approximate size in memory.
+    /// Returns the approximate memory that the table uses.
     pub fn bytes(&self) -> usize {
         let entry = size_of::<MaskedValue>() + 2 * placeholder::LENGTH_MAX;
         let values = self
@@ -79,7 +79,8 @@ impl ValueTable {
         self.values.get(placeholder)
     }
 
-    /// Returns true if an earlier call of this tool had the value, so that it learns nothing new.
+    /// Returns true if an earlier call of this tool had the value. Restoring it then reveals nothing new
+    /// to the tool.
     pub(super) fn is_known_to(&self, tool: &str, placeholder: &str) -> bool {
         self.earlier_calls
             .contains(&self.tags.hasher().hash_one((tool, placeholder)))
@@ -93,7 +94,7 @@ impl ValueTable {
         self.client_tags.contains(&self.tags.hasher().hash_one(tag))
     }
 
-    /// Returns true if the tag in a text seems to be what is left of one of its placeholders.
+    /// Returns true if `tag` seems to come from a placeholder of this table that the model has altered.
     pub(super) fn is_altered(&self, text: &str, tag: Range<usize>) -> bool {
         let before = text[..tag.start].trim_end_matches('\\').as_bytes();
         let follows = |kind: &String| {
@@ -107,7 +108,7 @@ impl ValueTable {
     }
 }
 
-/// Leaves out the values, so that they cannot reach a log.
+/// Omits the masked values, so that they cannot reach a log.
 impl fmt::Debug for ValueTable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
