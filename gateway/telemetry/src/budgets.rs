@@ -75,8 +75,8 @@ pub fn of(scopes: &[Arc<Scope>]) -> impl Iterator<Item = &Limit> {
     limits.filter(|limit| limit.id.unit == Unit::Usd)
 }
 
-/// Returns the limits of all entities but end users. There can be a million virtual keys, so of these
-/// it looks at those that have spent something, and at the first `most` others.
+/// Returns the limit scopes of all entities except end users. There can be a million virtual keys, so it
+/// includes only the keys that have spent something, and the first `most` keys.
 pub fn scopes(snapshot: &Snapshot, counters: &CounterTable, most: usize) -> Vec<Arc<Scope>> {
     let spent = counters.ids(|id| id.unit == Unit::Usd);
     let spending = spent.iter().filter_map(|id| match id.person() {
@@ -85,14 +85,14 @@ pub fn scopes(snapshot: &Snapshot, counters: &CounterTable, most: usize) -> Vec<
     });
     let keys = spending.chain(snapshot.keys().take(most));
     let keys: BTreeMap<Arc<str>, _> = keys.map(|key| (Arc::clone(&key.name), key)).collect();
-    // The keys of a person share limits.
+    // List each person's scope only once, although all keys of that person share it.
     let mut people = std::collections::BTreeSet::new();
     let keys = keys.values().flat_map(|key| key.scopes());
     let keys = keys.filter(|scope| scope.kind != ScopeKind::Person || people.insert(&scope.entity));
     snapshot.base_scopes().chain(keys).cloned().collect()
 }
 
-/// Returns the `most` budgets with the highest used fraction, in millionths.
+/// Returns the `most` fullest budgets, each with its used fraction in millionths.
 pub fn fullest<'a>(
     budgets: impl Iterator<Item = &'a Limit>,
     now: Timestamp,
@@ -123,7 +123,7 @@ fn used(limit: &Limit, now: Timestamp) -> u64 {
     let standing = limit.standing(now);
     let taken = u128::from(standing.used) + u128::from(standing.reserved);
     match u128::from(standing.limit) {
-        // Nothing may be spent, so nothing is left.
+        // A budget of zero counts as fully used.
         0 => WHOLE as u64,
         amount => u64::try_from(taken * WHOLE / amount).unwrap_or(u64::MAX),
     }

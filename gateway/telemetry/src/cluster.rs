@@ -22,10 +22,10 @@ const STATES: [MemberState; 5] = [
     MemberState::Left,
 ];
 
-/// Reads the value of a metric.
+/// Reads one metric's value from the cluster's statistics.
 type Figure = fn(&ClusterStats) -> u64;
 
-/// The name, value and help text of each counter that shows one figure.
+/// The name, value and help text of each counter without labels.
 #[rustfmt::skip] // one metric a line: this is the table of names
 const COUNTERS: [(&str, Figure, &str); 15] = [
     ("tyr_cluster_leader_changes_total", |figures| figures.leader_changes, "Changes of a leader seen by this node."),
@@ -39,13 +39,13 @@ const COUNTERS: [(&str, Figure, &str); 15] = [
     ("tyr_cluster_gaps_total", |figures| figures.gaps, "Gaps in the messages of other nodes. The lost messages are requested again."),
     ("tyr_cluster_revisions_too_large_total", |figures| figures.revisions_too_large, "Changes of entities that are too large for a connection. Other nodes read them from the store."),
     ("tyr_cluster_claims_total", |figures| figures.claims, "Times that a request has waited for other nodes to confirm its claim to an eventual limit."),
-    ("tyr_cluster_claims_unconfirmed_total", |figures| figures.claims_unconfirmed, "Claims that were not confirmed, because they had waited 500 ms or too many were open. The known usage decided."),
+    ("tyr_cluster_claims_unconfirmed_total", |figures| figures.claims_unconfirmed, "Claims that were not confirmed, because they had waited 500 ms or too many were open. The node used the usage it knew."),
     ("tyr_cluster_lease_waits_total", |figures| figures.leases.waits, "Times that a request has waited for a lease."),
     ("tyr_cluster_lease_failures_total", |figures| figures.leases.failures, "Waits for a lease that ended without a response from the store or the other nodes."),
     ("tyr_cluster_lease_transactions_total", |figures| figures.leases.calls, "Transactions in the store that take, renew or return leases."),
 ];
 
-/// The same for gauges.
+/// The name, value and help text of each gauge without labels.
 #[rustfmt::skip] // one metric a line: this is the table of names
 const GAUGES: [(&str, Figure, &str); 4] = [
     ("tyr_cluster_peers_over_tcp", |figures| figures.peers_over_tcp, "Nodes reached by gossip over TCP because datagrams do not arrive."),
@@ -100,11 +100,11 @@ impl ClusterMetrics {
             term: make.gauges("tyr_cluster_term", "Term of the lease under which this node leads a task; absent if it does not lead it.", &["task", "scope"]),
             peer_up: make.gauges("tyr_cluster_peer_up", "1 while there is a connection to the node. At most 512 nodes are listed.", &["peer"]),
             peer_rtt: make.real_gauges("tyr_cluster_peer_rtt_seconds", "Round-trip time to the node, lowest of the last eight measurements.", &["peer"]),
-            peer_lag: make.real_gauges("tyr_cluster_peer_lag_seconds", "Time from sending counters to the node to its acknowledgement, highest of the last seconds.", &["peer"]),
+            peer_lag: make.real_gauges("tyr_cluster_peer_lag_seconds", "Time from sending counters to the node to its acknowledgement, highest recent value.", &["peer"]),
             peer_clock_offset: make.real_gauges("tyr_cluster_clock_offset_seconds", "The node's clock minus this node's clock.", &["peer"]),
             peer_unacked: make.gauges("tyr_cluster_peer_unacked", "Counter changes that the node has not acknowledged.", &["peer"]),
             config_mismatch: make.gauge("tyr_cluster_config_mismatch", "1 while another node's configuration file differs from this node's, else 0."),
-            clock_correction: make.real_gauge("tyr_cluster_clock_correction_seconds", "Correction of this node's clock to the common time."),
+            clock_correction: make.real_gauge("tyr_cluster_clock_correction_seconds", "Correction from this node's clock to cluster time."),
             bytes: make.counters("tyr_cluster_bytes_total", "Bytes exchanged with other nodes. `channel` is `gossip` or `link`, `direction` `sent` or `received`.", &["channel", "direction"]),
             packets: make.counters("tyr_cluster_packets_total", "Gossip datagrams.", &["direction"]),
             probes: make.counters("tyr_cluster_probes_total", "Direct gossip probes of other nodes, `answered` or `lost`; beyond 5 % lost, suspicions take 2.5 times as long.", &["outcome"]),
@@ -209,7 +209,8 @@ impl ClusterMetrics {
             .stranded
             .chunk_by(|one, other| one.counter == other.counter);
         for lease in of_limits.take(cluster_core::view::VIEW_LIMITS).flatten() {
-            // Those of all end users are one series, so that an alert still sees them.
+            // The stranded leases of all end users form one series, which hides their names and still
+            // triggers alerts.
             let name = label_of(&lease.counter).unwrap_or_else(|| "user".to_owned());
             self.stranded
                 .with_label_values(&[name])
@@ -281,13 +282,14 @@ fn seconds_of(millis: i64) -> f64 {
     if millis < 0 { -length } else { length }
 }
 
-/// Returns `None` for the limit of an end user, because anybody may read the metrics.
+/// Returns the `limit` label of a counter; `None` for the limit of an end user, because anybody may read
+/// the metrics.
 fn label_of(counter: &CounterId) -> Option<String> {
     (!matches!(counter.scope, ScopeKind::User | ScopeKind::Person))
         .then(|| counter.without_generation().to_string())
 }
 
-/// The word for a state.
+/// Returns the name of a member state, as in the label `state`.
 pub fn state_word(state: MemberState) -> &'static str {
     match state {
         MemberState::Up => "up",

@@ -86,9 +86,9 @@ pub enum InitError {
     /// The filter is not in the syntax of `RUST_LOG`.
     #[error("invalid log filter '{filter}'; correct `RUST_LOG`")]
     Filter {
-        /// The text as given.
+        /// The filter text as it was given.
         filter: String,
-        /// What is wrong with it.
+        /// The error of the filter's parser.
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },

@@ -54,7 +54,8 @@ pub(crate) const DURATION_BUCKETS: [f64; 16] = [
 pub(crate) const FIRST_BYTE_BUCKETS: [f64; 16] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.5, 2.5, 5.0, 10.0, 30.0, 60.0,
 ];
-/// Queues and hidden reasoning can delay the first token by minutes.
+/// Bounds of the histogram of the time to the first token, in seconds. Queues and hidden reasoning can
+/// delay it by minutes.
 const FIRST_TOKEN_BUCKETS: [f64; 16] = [
     0.025, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.5, 2.5, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0,
 ];
@@ -80,7 +81,7 @@ pub(crate) struct Families {
     pub(crate) durations: HistogramVec,
     pub(crate) first_byte: HistogramVec,
     pub(crate) first_token: HistogramVec,
-    /// By position in `ApiOperation::ALL`.
+    /// One histogram for each endpoint, in the order of `ApiOperation::ALL`.
     pub(crate) overhead: [Histogram; ApiOperation::ALL.len()],
     pub(crate) tokens: IntCounterVec,
     pub(crate) cost: IntCounterVec,
@@ -96,7 +97,7 @@ pub struct UsageStatus {
     pub store_damaged: bool,
     /// The last write to the usage file succeeded.
     pub journal_ok: bool,
-    /// The disk of that file is nearly full.
+    /// The disk of the usage file is nearly full.
     pub is_disk_low: bool,
     /// Records made durable in the usage file since the start.
     pub written: u64,
@@ -122,7 +123,7 @@ pub struct Metrics {
     registry: Registry,
     families: Arc<Families>,
     shards: [Mutex<Shard>; SHARDS],
-    /// Locked during a scrape, so that concurrent ones do not add growth twice.
+    /// Locked during a scrape, so that concurrent scrapes do not add the same increase to a counter twice.
     scrape: Mutex<()>,
     pairs: Mutex<usize>,
     refusals: IntCounterVec,
@@ -267,9 +268,9 @@ impl Metrics {
         }
     }
 
-    /// Returns the series of a pair. Names that [`Metrics::configure`] has not
-    /// registered are `other`, empty ones `none`, so a client may choose them.
-    /// Costs two hashes and a short lock; a snapshot may keep the result.
+    /// Returns the series of a provider and model. Names that [`Metrics::configure`] has not registered
+    /// count as `other` and empty names as `none`, so names from clients are safe to pass. A lookup costs
+    /// two hashes and a short lock.
     pub fn series(&self, provider: &str, model: &str) -> Arc<ModelSeries> {
         let or_none = |name| if str::is_empty(name) { NONE } else { name };
         let (provider, model) = (or_none(provider), or_none(model));
@@ -442,9 +443,9 @@ impl Metrics {
         self.shares.refresh(snapshot, shows_names);
     }
 
-    /// Updates the metrics of the health of providers. `avoided` has provider, credential
-    /// and reason, `loads` provider, endpoint or credential, and its part of the load. Call
-    /// it before [`Metrics::render`].
+    /// Updates the metrics of provider health. Each item of `avoided` has a provider, a credential and a
+    /// reason. Each item of `loads` has the labels of an endpoint or credential, and its fraction of the
+    /// load. Call it before [`Metrics::render`].
     pub fn observe_upstreams<'a>(
         &self,
         avoided: impl Iterator<Item = [&'a str; 3]>,
@@ -467,7 +468,7 @@ impl Metrics {
         }
     }
 
-    /// Replaces the counts of conditions. Each item has the type, reason and provider of one.
+    /// Replaces the counts of conditions. Each item has the type, reason and provider of one condition.
     pub fn observe_conditions<'a>(&self, conditions: impl IntoIterator<Item = [&'a str; 3]>) {
         let _one_at_a_time = self.scrape.lock();
         self.conditions.reset();
@@ -502,7 +503,7 @@ impl Metrics {
         }
         let mut pairs = self.pairs.lock();
         if *pairs >= MAX_PAIRS {
-            tracing::warn!(%provider, %model, "too many models: metrics count this one as other");
+            tracing::warn!(%provider, %model, "too many models for metrics: this one is counted under the label `other`");
             return;
         }
         *pairs += 1;

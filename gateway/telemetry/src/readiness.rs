@@ -25,9 +25,9 @@ pub enum Degraded {
     StreamsBlocked,
     /// Another live node has this node's name.
     NameTaken,
-    /// Another live process started earlier with this node's key: `data_dir` was copied.
+    /// This node's `data_dir` was copied, and a live process that started earlier uses the same node key.
     KeyTaken,
-    /// Like `KeyTaken`, but this process started earlier.
+    /// This node's `data_dir` was copied, and a live process that started later uses the same node key.
     KeyShared,
     /// Another node has a different configuration file.
     ConfigurationMismatch,
@@ -36,7 +36,7 @@ pub enum Degraded {
     /// Most other nodes and the store are unreachable. The others may have
     /// reassigned this node's quotas.
     Isolated,
-    /// Nodes without the secret of the cluster use its store.
+    /// Nodes that do not have the cluster's secret use the cluster's store.
     ForeignHeartbeats,
     /// Other nodes run a version before 0.5.
     OutdatedNodes,
@@ -44,7 +44,7 @@ pub enum Degraded {
     OtherDatabase,
     /// This node has no cluster, and another node serves from its database.
     DatabaseInUse,
-    /// The cluster has reached a size limit at which it ignores something.
+    /// The cluster has reached a built-in size limit, and ignores what exceeds it.
     BoundReached,
     /// The clock of a node is off.
     ClockSkew,
@@ -92,7 +92,7 @@ impl Degraded {
         Degraded::DiskLow,
     ];
 
-    /// Reasons that the view of the cluster contains.
+    /// The reasons that are derived from the cluster's view, and not set by the node itself.
     pub const OF_CLUSTER: [Degraded; 15] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
@@ -147,7 +147,7 @@ impl Degraded {
     }
 }
 
-/// Starts as not ready, not draining and not degraded.
+/// Whether the node is ready, draining or degraded. By default it is none of these.
 #[derive(Debug, Default)]
 pub struct Readiness {
     ready: AtomicBool,
@@ -176,7 +176,7 @@ impl Readiness {
         self.catching_up.load(Ordering::Relaxed)
     }
 
-    /// Marks the node as draining, for good.
+    /// Marks the node as draining. This cannot be undone.
     pub fn start_draining(&self) {
         self.draining.store(true, Ordering::Release);
     }
@@ -191,7 +191,7 @@ impl Readiness {
         self.reasons().is_empty()
     }
 
-    /// Sets or clears a reason.
+    /// Sets or clears one reason for being degraded.
     pub fn set_degraded(&self, reason: Degraded, is_active: bool) {
         if is_active {
             self.degraded.fetch_or(reason.bit(), Ordering::AcqRel);
@@ -218,7 +218,8 @@ impl Readiness {
                 self.is_degraded(Degraded::DatabaseInUse),
                 Degraded::DatabaseInUse.as_str(),
             ),
-            // Its counts do not reach the others, and it does not see theirs.
+            // A node whose cluster thread is stalled exchanges no usage with the other nodes, so it cannot
+            // enforce limits.
             (
                 self.is_degraded(Degraded::ClusterStalled),
                 Degraded::ClusterStalled.as_str(),

@@ -25,7 +25,7 @@ const COMMON_ENDS: [&str; 7] = [
     "shutdown",
     "panic",
 ];
-/// 1xx to 5xx, and `other` for any other number.
+/// The values of the label `status` in histograms: 1xx to 5xx, and `other` for any other number.
 const CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The token kinds in the order of [`kinds`].
 pub(crate) const TOKEN_KINDS: [&str; 13] = [
@@ -47,11 +47,10 @@ pub(crate) const TOKEN_KINDS: [&str; 13] = [
 /// How one request ended.
 #[derive(Clone, Copy, Debug)]
 pub struct FinishedRequest {
-    /// The endpoint of the request.
     pub endpoint: ApiOperation,
     /// The HTTP status sent to the client; 0 when nothing was sent.
     pub status: u16,
-    /// Why it ended, as in the usage record.
+    /// Why the request ended, as in the usage record.
     pub end: &'static str,
     /// From the first byte of the request to the last byte of the response.
     pub total: Duration,
@@ -79,7 +78,7 @@ struct EndpointSeries {
     durations: [[OnceLock<Histogram>; COMMON_ENDS.len()]; CLASSES.len()],
     first_byte: OnceLock<Histogram>,
     first_token: OnceLock<Histogram>,
-    /// Status 200 and `success`: nearly every request.
+    /// The cached counter for the status 200 with `success`, which nearly every request increments.
     succeeded: OnceLock<IntCounter>,
 }
 
@@ -226,7 +225,7 @@ fn status_text(status: u16, digits: &mut [u8; 3]) -> &str {
         return "other";
     }
     for (place, divisor) in digits.iter_mut().zip([100, 10, 1]) {
-        // A remainder by 10 always fits.
+        // The cast is lossless, because the value is a single digit.
         *place = b'0' + (status / divisor % 10) as u8;
     }
     std::str::from_utf8(digits).unwrap_or("other")

@@ -24,8 +24,8 @@ impl ShareMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
         let labels = ["limit", "scope", "name"];
         Self {
-            demand: make.real_gauges("tyr_fair_demand", "What a team or key asks of a fair limit on all nodes, in the limit's unit per window. Only the 1,000 largest demands, relative to their limits, are shown. Without `telemetry.team_metrics`, `name` is a rank.", &labels),
-            share: make.real_gauges("tyr_fair_share", "What each team or key in `tyr_fair_demand` can get.", &labels),
+            demand: make.real_gauges("tyr_fair_demand", "A team's or key's demand on a fair limit on all nodes, in the limit's unit per window. Only the 1,000 largest demands, relative to their limits, are shown. Without `telemetry.team_metrics`, `name` is a rank.", &labels),
+            share: make.real_gauges("tyr_fair_share", "Share of each team or key in `tyr_fair_demand`.", &labels),
             used: make.real_gauges("tyr_fair_used", "The part of `tyr_fair_demand` that was admitted.", &labels),
         }
     }
@@ -47,7 +47,7 @@ impl ShareMetrics {
         }
     }
 
-    /// A rank replaces the name of the team or key.
+    /// Sets the gauges of one share. If `rank` is given, it replaces the name of the team or key.
     pub(crate) fn set(&self, limit: &str, share: &TenantShare, rank: Option<usize>) {
         let name = rank.map_or_else(|| share.tenant.name.to_string(), |rank| format!("({rank})"));
         let labels = [limit, share.tenant.kind.as_str(), &name];

@@ -1,44 +1,45 @@
 //! Tags: labels of requests, for usage records and reports.
 //!
-//! A client sends them in a header, and a virtual key and its team can have some. Those of the team win,
-//! and then those of the key, so that a client cannot change who pays.
+//! A client sends tags in a header, and a virtual key and its team can have their own. The team's tags
+//! override the key's, and these override the client's, so that a client cannot change who pays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_protocol::header_text;
 use http::{HeaderMap, HeaderName};
 
-/// `x-tyr-tags: project=search,env=prod`.
+/// The header in which clients send tags, as in `x-tyr-tags: project=search,env=prod`.
 pub const HEADER: HeaderName = HeaderName::from_static("x-tyr-tags");
 
-/// Maximum number of tags of a request, with those of its key.
+/// The maximum number of tags of a request, including the tags of its key and team.
 pub const MOST: usize = 10;
 
 const MOST_OF_NAME: usize = 40;
 const MOST_OF_VALUE: usize = 80;
 
-/// Tags by name.
+/// The value of each tag, keyed by the tag's name.
 pub type Tags = BTreeMap<String, String>;
 
 /// The tags of all teams.
 #[derive(Clone, Debug, Default)]
 pub struct TeamTags {
-    /// By the name of the team.
+    /// The tags of each team, keyed by the team's name.
     pub by_team: BTreeMap<String, Tags>,
-    /// The names that any team sets. No client can set one, or it could book to another team's cost centre.
+    /// The tag names that any team sets. Clients cannot set these, or they could book to another team's
+    /// cost centre.
     pub names: BTreeSet<String>,
 }
 
 /// Why tags are not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TagError {
-    /// No `=`.
+    /// A tag has no `=`.
     #[error("'{0}' is not a tag such as project=search")]
     NoValue(String),
-    /// Characters that a name cannot have, or too many.
-    #[error("'{0}' is no name of a tag: use 1 to {MOST_OF_NAME} letters, digits, '-' and '_'")]
+    /// A name is empty, too long, or has invalid characters.
+    #[error("'{0}' is not a valid tag name: use 1 to {MOST_OF_NAME} letters, digits, '-' and '_'")]
     Name(String),
-    /// Characters that a value cannot have, or too many.
+    /// A value is empty, too long, or has invalid characters.
     #[error(
         "tag '{0}' needs a value of 1 to {MOST_OF_VALUE} bytes, without commas and control characters"
     )]
@@ -46,12 +47,12 @@ pub enum TagError {
     /// Two values for one name.
     #[error("tag '{0}' has two values")]
     Twice(String),
-    /// Too many tags.
     #[error("a request has at most {MOST} tags")]
     TooMany,
 }
 
-/// Returns the tags of a request with a key of this team.
+/// Returns the tags of a request: the client's header, overridden by the tags of its key and then of its
+/// team.
 pub fn of_request(
     headers: &HeaderMap,
     of_key: &Tags,
@@ -92,7 +93,7 @@ pub fn of_request(
     }
 }
 
-/// Returns the name in lower case, if it and the value are valid.
+/// Validates the name and the value of a tag, and returns the name in lower case.
 pub fn checked(name: &str, value: &str) -> Result<String, TagError> {
     let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if !(1..=MOST_OF_NAME).contains(&name.len()) || !name.bytes().all(is_of_name) {
@@ -145,8 +146,8 @@ mod tests {
         let many: Vec<String> = (0..=MOST).map(|tag| format!("t{tag}=1")).collect();
         for (header, reason) in [
             ("prod", "'prod' is not a tag"),
-            ("a.b=1", "'a.b' is no name"),
-            ("=1", "'' is no name"),
+            ("a.b=1", "'a.b' is not a valid tag name"),
+            ("=1", "'' is not a valid tag name"),
             ("a=", "tag 'a' needs a value"),
             (&long, "tag 'a' needs a value"),
             ("a=1,A=2", "tag 'a' has two values"),

@@ -2,6 +2,10 @@
 //!
 //! A request hands over what is known of it when it ends, and never waits: it is dropped if the
 //! queue is full. Spans are made and sent on a thread of their own.
+//!
+//! Example: 600 requests end within a second. The first 512 are sent as one message at once, and the other
+//! 88 after at most a second more. While the collector is down, up to 4,096 requests wait, and further
+//! ones count as `dropped`.
 
 mod content;
 mod context;
@@ -42,30 +46,29 @@ use crate::tags::Tags;
 const QUEUE: usize = 4_096;
 /// Maximum number of requests in one message to the collector.
 const BATCH: usize = 512;
-/// Maximum size of the prompts and responses in one message, unless they are of one request. Collectors
-/// accept 4 MiB by default.
+/// The maximum size of the prompts and responses in one message, unless a single request is larger.
+/// Collectors accept 4 MiB by default.
 const BATCH_CONTENT: usize = 2 * 1024 * 1024;
-/// How long requests wait for others, to be sent in one message.
+/// How long a finished request waits for more requests, so that they are exported in one message.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum time for the last requests when the process ends.
+/// How long the export of the remaining requests may delay the end of the process.
 const LAST_EXPORT: Duration = Duration::from_secs(5);
 
-/// The collector, and what it gets.
+/// The address of the OpenTelemetry collector, and what is exported to it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OtlpSettings {
-    /// Its URL, without the path of a signal.
+    /// The collector's URL, without a path such as `/v1/traces`.
     pub endpoint: Uri,
-    /// How to send.
     pub protocol: OtlpProtocol,
-    /// Sent with each message, for authentication.
+    /// Headers that are sent with each message, usually for authentication.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// The part of the traces that begin here, from 0 to 1.
+    /// The fraction of new traces that are sampled, from 0 to 1.
     pub sample: f64,
-    /// What is removed from prompts and responses. `None`: these are not exported.
+    /// What is redacted from exported prompts and responses; `None` if they are not exported.
     pub content: Option<Redaction>,
 }
 
-// `sample` is always a number.
+// `Eq` is sound, because `sample` is never NaN.
 impl Eq for OtlpSettings {}
 
 /// The transport of OTLP.
@@ -80,13 +83,12 @@ pub enum OtlpProtocol {
 /// The exporter could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum OtlpError {
-    /// No thread.
     #[error("cannot start the thread for OpenTelemetry")]
     Thread(#[from] io::Error),
-    /// The URL cannot be used.
+    /// The collector's URL cannot be used.
     #[error("telemetry.otlp.endpoint")]
     Endpoint(#[from] UpstreamError),
-    /// The library refuses the settings.
+    /// The OpenTelemetry library refuses the settings.
     #[error("cannot export to OpenTelemetry")]
     Exporter(#[from] ExporterBuildError),
 }
@@ -94,15 +96,11 @@ pub enum OtlpError {
 /// What is exported of one request.
 #[derive(Debug)]
 pub struct FinishedRequest {
-    /// Its trace.
     pub trace: TraceContext,
-    /// When it began.
     pub started_at: Timestamp,
-    /// Until its end.
     pub duration: Duration,
     /// The endpoint that the client called.
     pub endpoint: ApiOperation,
-    /// The HTTP method.
     pub method: http::Method,
     /// The id that the client sees.
     pub request_id: String,
@@ -110,41 +108,37 @@ pub struct FinishedRequest {
     pub record_id: String,
     /// The status that the client got.
     pub status: u16,
-    /// How it ended, as in the usage record.
+    /// How the request ended, as in the usage record.
     pub end: &'static str,
     /// Why the client got an error.
     pub reason: Option<&'static str>,
-    /// The limit that refused it.
+    /// The limit that refused the request.
     pub limit: Option<String>,
-    /// The client's address.
     pub client: Option<IpAddr>,
-    /// The virtual key.
+    /// The name of the virtual key.
     pub key: Option<Arc<str>>,
-    /// The team of the key.
     pub team: Option<Arc<str>>,
     /// The end user.
     pub user: Option<Arc<str>>,
-    /// Its labels.
     pub tags: Tags,
     /// The routing rule that decided.
     pub rule: Option<Arc<str>>,
     /// The model that the client asked for.
     pub model: String,
-    /// True for a stream.
     pub stream: bool,
-    /// What providers were asked, in order.
+    /// The attempts at providers, in order.
     pub attempts: Vec<Attempt>,
     /// The usage of the last attempt.
     pub usage: Usage,
     /// The cost of all attempts.
     pub cost: NanoUsd,
-    /// From the beginning until the first byte of the response body.
+    /// The time from the start of the request until the first byte of the response body.
     pub first_byte: Option<Duration>,
-    /// From the beginning until the first generated output of a stream.
+    /// The time from the start of the request until the first generated output of a stream.
     pub first_token: Option<Duration>,
     /// The milliseconds of each phase that took any. They add up to `duration`.
     pub phases: Vec<(&'static str, u64)>,
-    /// Why the model stopped, in the provider's word.
+    /// Why the model stopped, as the provider reports it.
     pub finish_reason: Option<String>,
     /// The model that the response names.
     pub response_model: Option<String>,
@@ -169,15 +163,15 @@ pub struct Attempt {
     pub model: String,
     /// The name of the provider's key.
     pub credential: Arc<str>,
-    /// From the beginning of the request.
+    /// The time from the start of the request until this attempt began.
     pub began: Duration,
-    /// `None`: until the end of the request.
+    /// The duration of the attempt; `None` if it lasted until the end of the request.
     pub duration: Option<Duration>,
-    /// `answered`, or how it failed.
+    /// `answered`, or the label of the attempt's failure.
     pub outcome: &'static str,
 }
 
-/// Takes finished requests.
+/// The handle through which finished requests are queued for export.
 #[derive(Debug)]
 pub struct RequestExporter {
     queue: mpsc::Sender<FinishedRequest>,
@@ -190,7 +184,7 @@ pub struct RequestExporter {
 }
 
 impl RequestExporter {
-    /// The trace of a request: that of the client, or a new one.
+    /// Returns the trace context from the client's `traceparent` header, or starts a new trace.
     pub fn trace(&self, headers: &HeaderMap) -> TraceContext {
         TraceContext::of_request(headers, self.sample)
     }
@@ -215,7 +209,7 @@ impl RequestExporter {
     }
 }
 
-/// The thread that exports.
+/// Owns the thread that sends traces and metrics to the collector.
 #[derive(Debug)]
 pub struct OtlpExport {
     runtime: Runtime,
@@ -225,7 +219,7 @@ pub struct OtlpExport {
 }
 
 impl OtlpExport {
-    /// Exports what is left, for at most some seconds.
+    /// Exports the queued requests and the metrics, waiting up to 5 s for each, and stops the thread.
     pub fn stop(self) {
         self.stop.send_replace(true);
         let rest = async { timeout(LAST_EXPORT, self.task).await.is_ok() };
@@ -238,7 +232,7 @@ impl OtlpExport {
     }
 }
 
-/// Starts to export. Connects with the first message.
+/// Starts the export thread. It connects to the collector when it sends its first message.
 pub fn start(
     settings: &OtlpSettings,
     max_content: usize,
@@ -315,11 +309,11 @@ impl Worker {
                 () = collect(&mut received, &mut batch) => false,
                 _ = stopped.wait_for(|stopped| *stopped) => true,
             };
-            // Without a request, the queue is closed.
+            // An empty batch means that the queue is closed.
             is_last |= batch.is_empty();
             self.export(batch).await;
         }
-        // Nothing is added any more.
+        // Close the queue, and export what is left in it.
         received.close();
         loop {
             let mut batch = Vec::new();
@@ -355,7 +349,8 @@ impl Worker {
         let traces = batch.iter().filter(|request| request.trace.is_sampled());
         let traces = traces.count() as u64;
         let sent = self.spans.send(spans).await;
-        // The collector does not say which spans it has rejected, so each counts as one of another trace.
+        // The collector does not say which spans it has rejected, so each rejected span counts as one lost
+        // trace.
         let lost = sent.as_ref().err().map_or(0, |loss| loss.spans.min(traces));
         for (result, count) in [("sent", traces - lost), ("failed", lost)] {
             if count > 0 {
@@ -384,7 +379,7 @@ fn message_len(requests: &[FinishedRequest]) -> usize {
     fitting.count().max(1)
 }
 
-/// Waits for requests until there are many, or until the first one has waited for a while.
+/// Fills `batch` until it has `BATCH` requests, or until the first one has waited for `PAUSE`.
 async fn collect(received: &mut mpsc::Receiver<FinishedRequest>, batch: &mut Vec<FinishedRequest>) {
     if received.recv_many(batch, BATCH).await == 0 {
         return;

@@ -74,7 +74,8 @@ pub(super) fn operation(endpoint: ApiOperation) -> &'static str {
     }
 }
 
-/// The value of `gen_ai.provider.name`: the API, as configured names may be any.
+/// Returns the value of `gen_ai.provider.name`. It names the API, because configured provider names are
+/// arbitrary.
 pub(super) fn provider_name(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::OpenAi => "openai",
@@ -157,7 +158,7 @@ fn server_span(request: &FinishedRequest) -> SpanData {
         parent_span_id: request.trace.parent(),
         parent_span_is_remote: request.trace.parent() != SpanId::INVALID,
         span_kind: SpanKind::Server,
-        // An error of the client is none of the server.
+        // By the HTTP conventions, a 4xx status does not mark a server span as failed.
         status: match request.error() {
             Some(error) if request.status >= 500 || request.status < 400 => Status::error(error),
             _ => Status::Unset,
@@ -211,8 +212,8 @@ fn attempt_span(request: &FinishedRequest, attempt: &Attempt, number: usize) -> 
     }
 }
 
-/// Adds what is known of the response. Only one span of a request has tokens and cost by these
-/// names, so that tools which add them up count them once.
+/// Adds the usage, cost and model of the response to the last attempt's span. No other span has these
+/// attributes, so tools that add them up count them once.
 fn describe_response(request: &FinishedRequest, attempt: &Attempt, own: &mut Vec<KeyValue>) {
     let usage = &request.usage;
     for (name, tokens) in [
@@ -232,7 +233,7 @@ fn describe_response(request: &FinishedRequest, attempt: &Attempt, own: &mut Vec
             own.push(KeyValue::new(name, saturating_i64(tokens)));
         }
     }
-    // Not in the conventions, but read by Langfuse and others: US dollars.
+    // The cost in US dollars is not in the semantic conventions, but Langfuse and other tools read it.
     let dollars = request.cost.0 as f64 / 1e9;
     own.push(KeyValue::new("gen_ai.usage.cost", dollars));
     if let Some(model) = &request.response_model {

@@ -34,7 +34,7 @@ const EXPORT_DEADLINE: Duration = Duration::from_secs(30);
 /// Spans that the collector has not accepted.
 #[derive(Debug)]
 pub(super) struct Loss {
-    /// `u64::MAX` stands for all spans of the message.
+    /// The number of lost spans; `u64::MAX` stands for all spans of the message.
     pub spans: u64,
     pub cause: String,
 }
@@ -46,7 +46,7 @@ pub(super) enum Route {
     Grpc(Channel),
 }
 
-/// Sends one message at a time.
+/// Sends spans to the collector, one message at a time.
 pub(super) struct TraceSender {
     exporter: SpanExporter,
     last_loss: Arc<Mutex<Option<Loss>>>,
@@ -91,7 +91,7 @@ impl TraceSender {
 #[derive(Debug)]
 struct TraceClient {
     route: Route,
-    /// What the response to the latest attempt has reported.
+    /// The spans that the collector has not accepted in the latest attempt, if any.
     last_loss: Arc<Mutex<Option<Loss>>>,
 }
 
@@ -146,7 +146,8 @@ async fn call(
     Ok((status, Some(loss)))
 }
 
-/// A partial success without rejected spans is only a warning.
+/// Returns the spans that the collector has rejected. A partial success with 0 rejected spans is only a
+/// warning.
 fn rejected(response: ExportTraceServiceResponse) -> Option<Loss> {
     let partial = response.partial_success?;
     let spans = u64::try_from(partial.rejected_spans).ok()?;

@@ -74,14 +74,15 @@ pub(super) async fn within(
     result.unwrap_or(Err(OTelSdkError::Timeout(limit)))
 }
 
-/// The URL of a signal. People also set that of traces.
+/// Returns the collector's URL for traces or metrics. It also accepts an endpoint that already ends in
+/// `/v1/traces`.
 pub(super) fn url(endpoint: &Uri, path: &str) -> String {
     let text = endpoint.to_string();
     let base = text.trim_end_matches('/').trim_end_matches("/v1/traces");
     format!("{base}/{path}")
 }
 
-/// Sends with the HTTP client of the gateway.
+/// Sends OTLP over HTTP with Tyr's own client, so that the egress rules apply.
 #[derive(Clone, Debug)]
 pub(super) struct Collector(Endpoint);
 
