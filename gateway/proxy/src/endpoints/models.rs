@@ -64,10 +64,9 @@ struct ModelPage<'a> {
     more: bool,
 }
 
-/// Reads `limit` and the cursors of all protocols: `after` and `before`, with
-/// `_id` in Anthropic's, and `pageSize` and `pageToken` in Google's. A cursor is a position in the sort order, so it stays
-/// valid after its model is removed. `unasked` is the page size without a
-/// `limit`.
+/// Reads `limit` and the cursors of all protocols: `after` and `before`, with `_id` in Anthropic's, and
+/// `pageSize` and `pageToken` in Google's. A cursor is a position in the sort order, so it stays valid after
+/// its model is removed. `unasked` is the page size without a `limit`.
 fn page<'a>(models: &'a [VisibleModel], query: &str, unasked: usize) -> ModelPage<'a> {
     let parameter = |names: [&str; 3]| {
         let mut pairs = form_urlencoded::parse(query.as_bytes());

@@ -23,7 +23,7 @@ impl ObjectAccount {
     /// Returns the account that has an object.
     ///
     /// # Errors
-    /// It is not configured any more, or the key may not use the provider any more.
+    /// The account is not configured any more, or the key may not use the provider any more.
     pub(crate) fn of(
         live: &Arc<LiveConfig>,
         key: &VirtualKey,
@@ -54,7 +54,7 @@ impl ObjectAccount {
         })
     }
 
-    /// Returns the targets for a new object that no model decides about: those of the key's first
+    /// Returns the targets for a new object whose request names no model. It takes the key's first
     /// provider that has OpenAI's Responses API.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ impl ObjectAccount {
                 Some((rank, id))
             });
         let Some((_, id)) = granted.min_by_key(|(rank, _)| *rank) else {
-            let message = "this key may use no provider that keeps such objects";
+            let message = "none of the providers that this key may use stores this kind of object";
             return Err(ErrorReply::new(ErrorReason::UnsupportedEndpoint, message));
         };
         let targets = SideTargets::any(live, id, "")
@@ -113,8 +113,8 @@ impl ObjectAccount {
         }
     }
 
-    /// Reads a path for Tyr itself. Returns a successful response or the status of an error; `None` if
-    /// the provider does not respond. The caller bounds the time for the body.
+    /// Sends a GET request of Tyr's own to this account. Returns a successful response or the status of an
+    /// error; `None` if the provider does not respond. The caller must bound the time for reading the body.
     pub(crate) async fn get(
         &self,
         services: &Services,

@@ -1,4 +1,10 @@
-//! Answers a request from the cache, or arranges that its response is stored (RFC 9111 and 9211).
+//! Serves a request from the response cache, or arranges that its response is stored (RFC 9111 and 9211).
+//!
+//! Identical concurrent requests are collapsed: the first goes to the provider, and the others wait for
+//! its response. A hit counts as a request on the caller's limits, and uses no tokens or budget.
+//!
+//! Example: 3 identical requests arrive at an empty cache. The first is a `miss`, and 2 wait and are
+//! `collapsed`, so the provider is paid once. A fourth request within the key's `ttl` is a `hit`.
 
 use std::time::Duration;
 
@@ -21,14 +27,14 @@ use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{RequestError, until_disconnect};
 
-/// LiteLLM's clients have their directives in this field of the body.
+/// The body field in which LiteLLM's clients send their cache directives.
 const FIELD: &str = "cache";
 
-/// What a client allows. It can only shorten the key's `ttl`.
+/// The cache directives of a request. A client can only shorten the key's `ttl`.
 struct Directives {
-    /// Zero skips the lookup.
+    /// The maximum age of a cached response that the client accepts. Zero skips the lookup.
     max_age: Duration,
-    /// Zero stores nothing.
+    /// How long the response may be cached. Zero means that it is not stored.
     ttl: Duration,
 }
 
@@ -58,7 +64,7 @@ impl Directives {
         }
     }
 
-    /// Reads the field of a body, and returns the body without it.
+    /// Applies the directives in the body's `cache` field, and returns the body without that field.
     fn take_from(&mut self, request: &ModelRequest) -> Option<Bytes> {
         let root = request.facts.as_ref()?.index.root(&request.body)?;
         for (name, value) in root.field(FIELD)?.fields() {
@@ -103,7 +109,7 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
         };
     call.services.metrics.content().cache_request(outcome);
     let Some(found) = found else {
-        // A hit is not checked again, so it would also escape the requests that are sampled.
+        // Do not cache a response that sampling exempts from guardrails: hits are never checked.
         if guardrails::skips_response_check(&request.ctx) {
             request.model.cache_fill = None;
         }
@@ -112,10 +118,7 @@ pub(super) async fn look_up(session: &mut ServerSession, request: &mut ProxyRequ
     };
     let mut body = found.body.clone();
     if let Some(guardrails) = &request.ctx.guardrails {
-        let format = match event_stream::begins_with(&body) {
-            Some(true) => Format::Events,
-            _ => Format::Document,
-        };
+        let format = Format::new(event_stream::begins_with(&body) == Some(true));
         body = guardrails.restore(&format, body).await?;
     }
     let reservation = until_disconnect(session, admit(call)).await??;
@@ -136,7 +139,7 @@ async fn find(
     let cache = &call.services.cache;
     let key = cache_key::of_request(call, &request.model, request.ctx.guardrails.as_deref())?;
     cache.advance_to(call.live.cache_generation(None));
-    // Before the lookup, so that a response which is stored just now is not missed.
+    // Register before the lookup, so that a response which is being stored right now is not missed.
     let (fill, first) = CacheFill::begin(&call.services, key, directives.ttl);
     if let found @ Some(_) = cache.find(&key, directives.max_age) {
         return Ok(("hit", "tyr; hit", found));
@@ -162,7 +165,7 @@ async fn find(
     ))
 }
 
-/// The response must depend on nothing but the request.
+/// Returns true if the response depends only on the request, and on no state at the provider.
 fn is_cacheable(request: &ProxyRequest, endpoint: ApiOperation) -> bool {
     let is_stateless = request
         .model
@@ -181,7 +184,7 @@ fn is_cacheable(request: &ProxyRequest, endpoint: ApiOperation) -> bool {
         && matches!(endpoint.unit(), BillingUnit::Token | BillingUnit::Rerank)
 }
 
-/// Like a free tool, a hit counts as a request on the caller's limits, and on no provider's.
+/// Admits a cache hit. It counts as one request on the caller's limits, and on no limit of a provider.
 async fn admit(mut call: CallContext) -> Result<Reservation, ErrorReply> {
     call.reauthenticate()?;
     let services = call.services.clone();
@@ -207,7 +210,7 @@ async fn admit(mut call: CallContext) -> Result<Reservation, ErrorReply> {
     }
 }
 
-/// `body` is the response with the masked values of this request.
+/// Settles a cache hit and sends it. `body` has this request's masked values restored.
 async fn replay(
     session: &mut ServerSession,
     request: &mut ProxyRequest,

@@ -1,4 +1,4 @@
-//! Reads what a request asks of a model.
+//! Reads and parses the body of a request to a model.
 
 use cluster_store::Phase;
 use gateway_protocol::request::{BodyReader, Separator};
@@ -59,7 +59,8 @@ pub(super) async fn parse(session: &mut ServerSession, request: &mut ProxyReques
     Ok(Flow::Continue)
 }
 
-/// A realtime session has no body. It is routed and admitted like its first response.
+/// Reads the handshake of a realtime session in place of a body. The session is routed and admitted like
+/// its first response.
 pub(super) async fn read_handshake(
     session: &mut ServerSession,
     request: &mut ProxyRequest,

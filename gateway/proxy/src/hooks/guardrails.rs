@@ -1,8 +1,7 @@
-//! Runs the guardrails on a request to a model. The relay runs those on its response.
+//! Runs the guardrails on a request to a model. The relay checks the response.
 //!
-//! The request is checked for its first choice. If a guardrail refuses it there, it goes to the next
-//! choice that is exempt from that guardrail. `attempt` checks it again for a fallback with other
-//! guardrails.
+//! The request is checked for its first choice. If a guardrail refuses it there, it goes to the next choice
+//! that is exempt from that guardrail. `attempt` checks it again for a fallback with other guardrails.
 
 use std::sync::Arc;
 
@@ -86,8 +85,8 @@ async fn check_choices(
         let checked = match guardrails.known_refusal() {
             Some(refusal) => Err(refusal),
             None => {
-                // A service may charge for each check. So it sees only requests within their limits,
-                // and one that it blocks counts as a request.
+                // Reserve before calling an external guardrail, which may charge for each check. It then
+                // sees only requests within their limits, and a blocked request still counts as a request.
                 if reservation.is_none() && guardrails.calls_a_service(Direction::Request) {
                     *reservation = Some(limits::try_reserve(session, request).await?);
                 }

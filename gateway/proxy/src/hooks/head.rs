@@ -41,7 +41,7 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
         let now = ctx.started_at;
         let socket = || session.digest()?.socket_digest.as_ref()?.tcp_info();
         let wait = socket_wait::measure(ctx.started, socket);
-        // The request began when it arrived, and not when this thread had time for it.
+        // Count the request from its arrival at the socket, to include its wait for this thread.
         let arrived = wait.and_then(|wait| ctx.started.checked_sub(wait));
         if let Some((wait, arrived)) = wait.zip(arrived) {
             ctx.started = arrived;
@@ -74,7 +74,7 @@ pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
     request.model.path_model = found.named;
 }
 
-/// Browsers send a preflight request without the key.
+/// Responds to a CORS preflight request. Browsers send it without a key, so this runs before authentication.
 pub(super) async fn cors_preflight(
     session: &mut ServerSession,
     request: &mut ProxyRequest,
@@ -117,7 +117,7 @@ pub(super) async fn validate(
 ) -> HookResult {
     validate_http2_head(session)?;
     match &request.target {
-        // A load balancer may check this path too.
+        // Load balancers may probe `/health`, so it must fail while the node is not ready.
         RequestTarget::Health if !request.ctx.services.readiness.wants_traffic() => {
             let message = "this node is starting or shutting down";
             Err(ErrorReply::new(ErrorReason::NotReady, message).into())
@@ -134,7 +134,7 @@ pub(super) async fn validate(
     }
 }
 
-/// Checks the size of HTTP/2 heads. The edge checks those of HTTP/1 as bytes.
+/// Checks the size of an HTTP/2 request head. For HTTP/1, `edge` has already checked the raw bytes.
 fn validate_http2_head(session: &ServerSession) -> Result<(), ErrorReply> {
     if !session.is_http2() {
         return Ok(());

@@ -34,8 +34,8 @@ use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{RequestError, until_disconnect};
 use gateway_protocol::limit_headers;
 
-/// The last turn of a conversation is remembered if its prompt exceeds one part in this many of a limit.
-/// The ordinary discount suffices for shorter ones.
+/// A prompt is long if it exceeds a token limit divided by this number. Only for long prompts is the
+/// cached size of the conversation's last turn remembered.
 const LONG_PROMPT_PARTS: u64 = 16;
 
 /// Admits the request and opens its account.
@@ -242,8 +242,8 @@ impl<'a> Estimate<'a> {
         Ok(estimate)
     }
 
-    /// Returns true for a later turn of a conversation that has other choices, if its first one is
-    /// known to cache prompts.
+    /// Returns true if moving to another choice would lose a prompt cache: the request continues a
+    /// conversation, and its first choice is expected to have part of the prompt cached.
     fn has_cache_to_lose(&self) -> bool {
         matches!(&self.candidates[..], [first, _, ..] if first.demand.cached.0 > 0)
             && self
@@ -288,7 +288,7 @@ impl<'a> Estimate<'a> {
         if uses_responses { RESPONSES_LEAST } else { 1 }
     }
 
-    /// Makes the reservation cover the bound that providers will get.
+    /// Raises a tiny output bound to the provider's minimum, so that the reservation covers it.
     fn raise_tiny_bound(&mut self) {
         if let Some(stated @ ..RESPONSES_LEAST) = self.profile.max_output_tokens
             && self.call.endpoint != ApiOperation::Responses
@@ -325,9 +325,8 @@ impl<'a> Estimate<'a> {
         self.candidates = self.estimate_demand();
     }
 
-    /// Reserves what the request needs. Lowers its output bound for limits with
-    /// `on_tight: clamp`, but never below what the provider accepts. If a budget
-    /// still refuses, only the free choices are kept.
+    /// Reserves what the request needs. Lowers its output bound for limits with `on_tight: clamp`, but never
+    /// below what the provider accepts. If a budget still refuses, only the free choices are kept.
     fn reserve(&mut self, state: &AdmissionState) -> Reserved {
         let (endpoint, body) = (self.call.endpoint, &self.request.body);
         let stated = self.facts.max_output_tokens;
@@ -372,8 +371,8 @@ impl<'a> Estimate<'a> {
         }
     }
 
-    /// Applies what the conversation's last turn has left in the cache, if that may make the request
-    /// fit. Returns true if a demand has changed.
+    /// Lowers the demands by the tokens that the conversation's last turn has left in the provider's
+    /// prompt cache, if that may make the request fit. Returns true if a demand has changed.
     fn confirm_cache(&mut self, rejection: &Rejection) -> bool {
         let may_help = rejection.unit == Unit::Tokens
             && rejection.enforcement == policy::Enforcement::Eventual
@@ -391,7 +390,7 @@ impl<'a> Estimate<'a> {
                 .predictor
                 .cache
                 .last_turn((&user, conversation), now);
-            // A much shorter prompt is no continuation of that turn.
+            // A prompt that is less than half as long as the last turn does not continue it.
             if let Some(cached) = cached.filter(|it| it.0 / 2 <= demand.prompt_tokens.0)
                 && cached > demand.cached
             {

@@ -18,7 +18,7 @@ use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::routing_notes::choice_name;
 
-/// A request that refers to a stored object can go only to the provider account that has it.
+/// Looks up the stored objects that a request refers to, which pin it to one provider account.
 pub(super) async fn find_stored_objects(
     _: &mut ServerSession,
     request: &mut ProxyRequest,
@@ -87,7 +87,7 @@ pub(super) fn route(
         ApiOperation::Embeddings | ApiOperation::EmbedContent | ApiOperation::BatchEmbedContents
     ) && let Some(first) = route.choices.first()
     {
-        // A failover would succeed, and silently spoil the client's index.
+        // Fail over only to the same model, because other vectors would corrupt the client's index.
         let identity = &policy.model(first.model).identity;
         let why = "its embeddings cannot be compared with the first choice's";
         call.origin
@@ -100,7 +100,7 @@ pub(super) fn route(
         named: &facts.named_models,
         terms: &facts.named_terms,
     };
-    let why = "the key may not use another model there that the request names";
+    let why = "the request names an additional model that the key may not use at this provider";
     call.origin
         .filter_choices(policy, &mut route.choices, why, |choices| {
             named_models::keep_allowed(&call.live, &call.caller.key, choices, named)

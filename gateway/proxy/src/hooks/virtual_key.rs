@@ -13,7 +13,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::state::context::RequestContext;
 use crate::state::request::ProxyRequest;
 
-/// Retry delay while a node that has just started catches up; most need less.
+/// The `retry-after` that clients get while a starting node loads usage data. Most nodes need less.
 const NOT_READY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn authenticate(
@@ -51,8 +51,8 @@ pub(super) async fn authenticate(
     Ok(Flow::Continue)
 }
 
-/// Refuses requests while the node catches up: it does not know yet what the
-/// other nodes have counted, and may lack some keys. The same holds for a second node without a cluster.
+/// Refuses requests while a starting node still lacks the other nodes' usage and may lack keys. Also
+/// refuses them on a node without a cluster whose database another node is using.
 fn check_readiness(ctx: &RequestContext) -> Result<(), ErrorReply> {
     let readiness = &ctx.services.readiness;
     let message = if readiness.is_catching_up() {

@@ -1,9 +1,8 @@
 //! Identifies the caller: its virtual key and its user, from the headers.
 //!
-//! If `x-tyr-key` is present, only it counts. Otherwise all headers that may
-//! carry a key must carry the same one. Two different keys are refused, because
-//! choosing one would be a way around a limit. No store is queried: a key that
-//! is not in the snapshot is unknown.
+//! If `x-tyr-key` is present, only it counts. Otherwise all headers that may carry a key must carry the same
+//! one. Two different keys are refused, because choosing one would be a way around a limit. No store is
+//! queried: a key that is not in the snapshot is unknown.
 //!
 //! A workload may send a token wherever a key is accepted. The token only yields the hash of its
 //! key, and all later steps are the same.
@@ -34,7 +33,7 @@ pub(crate) static KEY_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static("x-goog-api-key"),
 ];
 
-/// What Bifrost and LiteLLM have in place of `x-tyr-key`.
+/// The headers in which clients of Bifrost and LiteLLM send their key.
 pub(crate) static ALIAS_HEADERS: [HeaderName; 2] = [
     HeaderName::from_static("x-bf-vk"),
     HeaderName::from_static("x-litellm-api-key"),
@@ -67,13 +66,13 @@ pub(crate) fn adopt_alias_headers(head: &mut RequestHeader, live: &LiveConfig) {
         .flat_map(|name| present(headers, name.clone(), optional_bearer));
     let keys: Vec<HeaderValue> = keys.flat_map(HeaderValue::from_bytes).collect();
     for key in keys {
-        // Name and value are valid. Without the header, the request is refused.
+        // This cannot fail, because the header's name and value are valid.
         let _ = head.append_header(TYR_KEY_HEADER, key);
     }
 }
 
-/// Removes tokens for this gateway that are sent beside `x-tyr-key`. With `client_credential: pass`,
-/// they would count as the client's credential for the provider.
+/// Removes workload tokens for this gateway that are sent beside `x-tyr-key`. With
+/// `client_credential: pass`, they would be forwarded as the client's provider credential.
 pub(crate) fn drop_unused_tokens(head: &mut RequestHeader, live: &LiveConfig) {
     if live.workloads.is_empty()
         || present(&head.headers, TYR_KEY_HEADER, HeaderValue::as_bytes)
@@ -100,7 +99,7 @@ pub(crate) struct SentKey<'a>(Option<&'a [u8]>);
 
 impl<'a> SentKey<'a> {
     pub(crate) fn new(headers: &'a HeaderMap) -> Self {
-        // The first one is enough, because a request with different keys is refused.
+        // The first key is enough, because a request with different keys is refused.
         let own = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes).next();
         SentKey(own.or_else(|| standard_keys(headers).next()))
     }
@@ -112,7 +111,7 @@ impl<'a> SentKey<'a> {
     }
 }
 
-/// Retry delay while the keys that verify tokens are not loaded yet.
+/// The `retry-after` that clients get while the public keys that verify tokens are not loaded yet.
 const KEYS_RETRY: Duration = Duration::from_secs(1);
 
 /// The authenticated caller.
@@ -121,15 +120,16 @@ pub(crate) struct CallerIdentity {
     pub key: Arc<VirtualKey>,
     /// The key's name and generation, if earlier keys have had that name.
     pub qualified_name: Option<Arc<str>>,
-    /// The hash of the value that the client sent. It may be a retiring one, which ends before its key.
+    /// The hash of the secret that the client sent. After a rotation, it may be the old secret, which
+    /// expires before the key.
     pub sent_hash: KeyHash,
-    /// The token that the client sent in place of a value.
+    /// The workload token, if the client sent one instead of the key's secret.
     pub token: Option<Arc<WorkloadToken>>,
     /// The end user, if the request names one.
     pub user: Option<Arc<str>>,
-    /// The limits of that user.
+    /// The limits of the end user; `None` if there is no user or no limits apply to users.
     pub user_scope: Option<Arc<Scope>>,
-    /// The labels of the request.
+    /// The tags of the request, merged with the tags of its key and team.
     pub tags: Tags,
     /// `None` if the key has no guardrails, cache or content log.
     pub content: Option<Arc<policy::ContentSettings>>,
@@ -142,8 +142,7 @@ impl CallerIdentity {
     }
 }
 
-/// Returns the caller, or the refusal. A refusal never quotes the key that was
-/// sent.
+/// Returns the caller, or the refusal. A refusal never quotes the key that was sent.
 pub(crate) fn identify(
     live: &LiveConfig,
     on_behalf_of: Option<KeyHash>,
@@ -199,10 +198,10 @@ pub(crate) const KEY_PARAMETERS: [&str; 3] = ["key", "api-key", "api_key"];
 /// The query for a provider, without parameters that would get around the gateway's checks.
 pub(crate) fn upstream_query(query: &str) -> Option<String> {
     const DROPPED: [&str; 4] = [
-        // Some servers prefer these to the model in the body.
+        // Some servers prefer these query parameters to the model in the body.
         "model",
         "deployment",
-        // At Google, these can remove the usage from the response.
+        // At Google, these parameters can remove the usage from the response.
         "fields",
         "$fields",
     ];
@@ -216,10 +215,10 @@ pub(crate) fn upstream_query(query: &str) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join("&"))
 }
 
-/// The same caller in a newer configuration.
+/// Authenticates an already identified caller again, against a newer configuration.
 ///
 /// # Errors
-/// Its virtual key or its token is not valid any more.
+/// The caller's virtual key or token is no longer valid.
 pub(crate) fn renew(
     live: &LiveConfig,
     caller: &CallerIdentity,
@@ -256,8 +255,7 @@ fn find_key(
     })
 }
 
-/// Unknown, revoked and expired keys are refused with 401, keys that may become
-/// valid with 403.
+/// Unknown, revoked and expired keys are refused with 401, keys that may become valid with 403.
 pub(crate) fn key_error_reply(refusal: KeyRefusal, unresolved: Option<&str>) -> ErrorReply {
     match (refusal, unresolved) {
         (KeyRefusal::Inactive, Some(why)) => {
@@ -296,7 +294,8 @@ fn workload_error_reply(error: WorkloadError) -> ErrorReply {
     token_error_reply(cause, ErrorReason::Unauthenticated, error.to_string())
 }
 
-/// A token that keys may still verify gets a status that clients retry.
+/// Returns the reply for a refused token. If the public key to verify it may still be loaded, the reply
+/// asks the client to retry.
 fn token_error_reply(
     cause: Option<TokenError>,
     reason: ErrorReason,
@@ -322,10 +321,10 @@ fn refuse(message: &str) -> ErrorReply {
 
 fn credential(headers: &HeaderMap) -> Result<&[u8], ErrorReply> {
     let own = present(headers, TYR_KEY_HEADER, HeaderValue::as_bytes);
-    if let Some(value) = same(own)? {
+    if let Some(value) = agreed_key(own)? {
         return Ok(value);
     }
-    same(standard_keys(headers))?.ok_or_else(|| {
+    agreed_key(standard_keys(headers))?.ok_or_else(|| {
         refuse(
             "no virtual key: send it as 'Authorization: Bearer', 'x-api-key', 'api-key', \
              'x-goog-api-key' or 'x-tyr-key'",
@@ -357,8 +356,10 @@ fn present<'a>(
         .filter(|value| !value.is_empty())
 }
 
-/// The value that all have in common; `None` if there are no values.
-fn same<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Result<Option<&'a [u8]>, ErrorReply> {
+/// Returns the key that all headers agree on, or `None` if there is no key. Fails if two keys differ.
+fn agreed_key<'a>(
+    mut values: impl Iterator<Item = &'a [u8]>,
+) -> Result<Option<&'a [u8]>, ErrorReply> {
     let Some(first) = values.next() else {
         return Ok(None);
     };
@@ -371,8 +372,7 @@ fn same<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Result<Option<&'a [u8
     }
 }
 
-/// The token of a `Bearer` credential (RFC 6750, section 2.1); another scheme
-/// counts as absent.
+/// The token of a `Bearer` credential (RFC 6750, section 2.1); another scheme counts as absent.
 fn bearer(value: &HeaderValue) -> &[u8] {
     let bytes = value.as_bytes();
     match bytes.split_at_checked(7) {

@@ -23,23 +23,24 @@ use gateway_net::encoding::{Coding, DecodeError};
 const RATE_GRACE: Duration = Duration::from_secs(10);
 
 static DECODERS: Offload = Offload::new();
-/// Brotli can be far slower than the other codings, and must not hold them up.
+/// Brotli has its own decoders, because it can be far slower than the other codings and would delay them.
 static BROTLI_DECODERS: Offload = Offload::new();
 
 /// How long the rest of a body is discarded after an early response. Closing at
 /// once would reset the connection, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Reading a body up to this size costs less than a new connection.
+/// A refused body of up to this many bytes is read and discarded, which costs less than a new connection.
 const SMALL_BODY: u64 = 64 * 1024;
 
-/// How long a refusal waits for such a body.
+/// How long a refusal waits for a small body to arrive, so that the connection can be reused.
 const SMALL_BODY_WITHIN: Duration = Duration::from_millis(100);
 
-/// OpenAI's limit for the files of batches.
+/// The maximum size of an uploaded file, in bytes. It is OpenAI's limit for batch files.
 const UPLOAD_MAX: u64 = 200 * 1024 * 1024;
 
-/// Reading or scanning a larger body at once would delay the other requests of the thread.
+/// A body above this many bytes is read with pauses and scanned on another thread, so that other requests
+/// are not delayed.
 pub(crate) const LARGE_BODY: usize = 512 * 1024;
 
 /// Reads and decodes the body, or returns the refusal to send.
@@ -58,10 +59,10 @@ pub(crate) async fn read(
     if declared.is_some_and(|length| length > bounds.max_body) {
         return Err(too_large(bounds.max_body));
     }
-    // Before its first byte, so that a burst does not fill the memory with bodies that cannot end.
+    // Reserve the declared size before reading, so that a burst cannot fill the memory with half-read bodies.
     ctx.hold_body(declared.unwrap_or(0))?;
     if expects_continue(headers) {
-        // The client waits for this before it sends a byte of its body.
+        // The client waits for `100 Continue` before it sends its body.
         let sent = session.write_continue_response().await;
         sent.map_err(|error| cut_short(&error))?;
     }
@@ -82,8 +83,8 @@ pub(crate) fn check_values(body: &[u8], bounds: &RequestBounds) -> Result<(), Er
     Err(ErrorReply::new(ErrorReason::BodyTooLarge, message))
 }
 
-/// The largest file, or batch of messages. One may take half of the memory for bodies, because its
-/// copy has other names for the models.
+/// Returns the maximum size of an uploaded file or message batch. With the copy in which its models are
+/// renamed, one upload takes up to half of `max_held_bodies`.
 fn max_upload(bounds: &RequestBounds) -> u64 {
     let most = UPLOAD_MAX.min(bounds.max_held_bodies / 4);
     most.max(bounds.max_body)
@@ -145,9 +146,9 @@ async fn read_raw(
             first = chunk;
             continue;
         }
-        // Each growth copies all of it, so a body of unknown length doubles its room.
+        // Growing the buffer copies it, so for a body of unknown length its size doubles each time.
         let room = declared.unwrap_or(total.next_power_of_two().min(bounds.max_body));
-        // A client that takes its time keeps no room for what it has yet to send.
+        // After the grace period, a slow client holds memory only for the bytes that it has already sent.
         ctx.hold_body(if start.elapsed() < RATE_GRACE {
             room
         } else {
@@ -160,7 +161,7 @@ async fn read_raw(
             rest = larger;
         }
         rest.extend_from_slice(&chunk);
-        // A fast client always has more, and would keep the thread to itself.
+        // Yield, because a fast client always has more data ready and would monopolize the thread.
         if rest.len() > LARGE_BODY {
             tokio::task::yield_now().await;
         }
@@ -195,7 +196,7 @@ async fn decode(
         Coding::Brotli => &BROTLI_DECODERS,
         _ => &DECODERS,
     };
-    // Off the proxy thread at any size: a few bytes can decode to `max_body`.
+    // Always decode on another thread, because a few compressed bytes can expand to `max_body`.
     let decode = move || coding.decode_while(&raw, limit, |bytes| held.add(bytes));
     // Boxed: most requests are not compressed.
     let decoded = Box::pin(decoders.run(decode)).await;

@@ -2,6 +2,10 @@
 //!
 //! A frozen node has missed revocations, so requests wait until it has read the store again. The
 //! heartbeat has a thread of its own, because a slow store must not look like a freeze.
+//!
+//! Example: the last heartbeat is at 10 s, and a request arrives at 70 s. The gap exceeds 1 s, so the
+//! request wakes the reader of the store and waits. It continues when a read that began after 70 s has
+//! succeeded, or at 73 s at the latest.
 
 use std::io;
 use std::sync::Arc;
@@ -17,25 +21,25 @@ use crate::state::timeline::Timeline;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A longer time without a heartbeat is a freeze.
 const MAX_GAP_MS: u64 = 1_000;
-/// After this time, the node serves with what it knows, as in a partition.
+/// How long requests wait for the store after a freeze, before the node serves what it knows.
 const MAX_WAIT_MS: u64 = 3_000;
 const WAIT_STEP: Duration = Duration::from_millis(5);
 /// The value of `resumed_ms` while the node has missed nothing.
 const CAUGHT_UP: u64 = 0;
 
-/// Knows whether the node has read the store since its last freeze.
+/// Tracks whether the node has read the store since its last freeze.
 #[derive(Debug)]
 pub struct FreezeDetector {
-    /// The times below count from this one.
+    /// The instant from which `heartbeat_ms` and `resumed_ms` count.
     started: Instant,
     heartbeat_ms: AtomicU64,
     resumed_ms: AtomicU64,
-    /// Makes the reader of the store call [`Self::catch_up`].
+    /// Wakes the task that reads the store, which then calls [`Self::catch_up`].
     reader: Arc<Notify>,
 }
 
 impl FreezeDetector {
-    /// Starts the heartbeat, which ends with the last reference.
+    /// Starts the heartbeat thread, which ends when the detector is dropped.
     pub fn start(reader: Arc<Notify>) -> io::Result<Arc<Self>> {
         let detector = Arc::new(Self::new(reader));
         let weak = Arc::downgrade(&detector);
@@ -60,9 +64,10 @@ impl FreezeDetector {
         }
     }
 
-    /// Calls `read`, which returns true if it has applied all changes in the store.
+    /// Runs `read`, and lets waiting requests continue if it returns true. `read` must apply all changes
+    /// in the store.
     pub fn catch_up(&self, read: impl FnOnce() -> bool) {
-        // Before the read, because one that a freeze interrupts may return old data.
+        // Load this before the read, because a read that a new freeze interrupts may return old data.
         let resumed = self.resumed_ms.load(Ordering::SeqCst);
         if read() {
             let order = Ordering::SeqCst;
@@ -83,10 +88,11 @@ impl FreezeDetector {
         resumed != CAUGHT_UP && now_ms < resumed + MAX_WAIT_MS
     }
 
-    /// Requests check too, because one may run before the heartbeat does.
+    /// Detects a freeze, and returns when the process resumed, or `CAUGHT_UP`. Requests call this too,
+    /// because one may run before the heartbeat thread wakes.
     fn resumed_at(&self, now_ms: u64) -> u64 {
         if now_ms > self.heartbeat_ms.load(Ordering::SeqCst) + MAX_GAP_MS {
-            // In this order, so that nobody sees the new heartbeat without the freeze.
+            // Record the freeze first, so that no thread sees the new heartbeat without it.
             self.resumed_ms.fetch_max(now_ms, Ordering::SeqCst);
             self.heartbeat_ms.fetch_max(now_ms, Ordering::SeqCst);
             self.reader.notify_one();

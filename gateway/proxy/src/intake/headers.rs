@@ -16,16 +16,16 @@ use pingora::http::RequestHeader;
 
 use crate::intake::auth::{KEY_HEADERS, SentKey, TYR_KEY_HEADER};
 
-/// `x-tyr-prompt: greeting@production`. In responses: the version that was used.
+/// Names a stored prompt, as in `greeting@production`. In a response, it has the version used.
 pub(crate) const PROMPT: HeaderName = HeaderName::from_static("x-tyr-prompt");
 
-/// A request with this header gets a response with the same one, which lists the attempts.
+/// If a request has this header, its response lists the provider attempts in a header of the same name.
 pub(crate) const ATTEMPTS_HEADER: HeaderName = HeaderName::from_static("x-tyr-attempts");
 
-/// The id of a request. Names that every request needs are constants, so that none is parsed again.
+/// The header with the id of a request. It is a constant, so that its name is not parsed for each request.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The same, as Anthropic names it.
+/// Anthropic's name for the header with the id of a request.
 pub(crate) const ANTHROPIC_REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
 /// The id that the provider gave the request.
@@ -35,9 +35,8 @@ pub(crate) const UPSTREAM_REQUEST_ID: HeaderName = HeaderName::from_static("x-up
 const IMAGE_DEPLOYMENT: HeaderName =
     HeaderName::from_static("x-ms-oai-image-generation-deployment");
 
-/// The response headers that reach the client unchanged. Those that describe
-/// the account of our credential (its limits, plan, credits and organization)
-/// are not among them.
+/// The response headers that reach the client unchanged. Those that describe the account of our credential
+/// (its limits, plan, credits and organization) are not among them.
 const PASSED_BACK: [&str; 15] = [
     "cache-control",
     "content-disposition",
@@ -60,14 +59,14 @@ const PASSED_BACK: [&str; 15] = [
 /// How a request is sent to one provider.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpstreamHeaderOptions<'a> {
-    /// The client uses another protocol.
+    /// True if the client uses another protocol than the provider.
     pub is_translated: bool,
     pub pass_client_credential: bool,
     pub forward_identity_headers: bool,
     pub forward_headers: &'a [HeaderName],
     pub vendor: Option<&'static Vendor>,
     pub request_id: &'a str,
-    /// Knows the headers that identify the user to the gateway only.
+    /// Identifies the headers that name the end user to Tyr and must not be forwarded.
     pub users: &'a UserResolver,
 }
 
@@ -75,7 +74,7 @@ pub(crate) struct UpstreamHeaderOptions<'a> {
 #[derive(Debug)]
 pub(crate) struct ForwardedHeaders {
     pub headers: HeaderMap,
-    /// They contain the client's own credential, so the request gets none of ours.
+    /// True if `headers` has the client's own provider credential. Tyr then adds no credential.
     pub has_client_credential: bool,
 }
 
@@ -111,8 +110,8 @@ impl<'a> UpstreamHeaderOptions<'a> {
     }
 }
 
-/// Returns the client's headers that may be forwarded, and the request id. `Upstream::request` adds
-/// those of the provider.
+/// Returns the client's headers that may be forwarded, and the request id. `Upstream::request` adds the
+/// provider's configured headers.
 pub(crate) fn towards_provider(
     client: &HeaderMap,
     sender: UpstreamHeaderOptions<'_>,
@@ -145,9 +144,8 @@ fn named_by_connection(headers: &HeaderMap) -> Vec<HeaderName> {
         .collect()
 }
 
-/// Copies the client's own provider credential, which it may send besides a
-/// virtual key in `x-tyr-key`. Returns false if there is none. The virtual key
-/// itself is never sent to a provider, in any header.
+/// Copies the client's own provider credential, which it may send besides a virtual key in `x-tyr-key`.
+/// Returns false if there is none. The virtual key itself is never sent to a provider, in any header.
 fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut HeaderMap) -> bool {
     let own = client
         .get(TYR_KEY_HEADER)
@@ -180,16 +178,15 @@ pub(crate) fn towards_client(
         .filter(|(name, _)| PASSED_BACK.contains(&name.as_str()))
 }
 
-/// The provider's own id of the request, for its support.
+/// Returns the id that the provider gave the request, which its support staff will ask for.
 pub(crate) fn upstream_request_id(upstream: &HeaderMap) -> Option<&HeaderValue> {
     upstream
         .get(REQUEST_ID)
         .or_else(|| upstream.get(ANTHROPIC_REQUEST_ID))
 }
 
-/// Removes headers whose names contain an underscore. Servers behind the
-/// gateway may treat `x_a` and `x-a` as one header, and could read a value that
-/// was not checked here.
+/// Removes headers whose names contain an underscore. Servers behind the gateway may treat `x_a` and `x-a` as
+/// one header, and could read a value that was not checked here.
 pub(crate) fn drop_underscored(head: &mut RequestHeader) {
     let names = head.headers.keys();
     let underscored = names.filter(|name| name.as_str().contains('_'));

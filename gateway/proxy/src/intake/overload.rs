@@ -1,8 +1,11 @@
-//! Refuses new requests while the node has more than it can serve, so that it finishes the
-//! others in time.
+//! Refuses new requests while the node has more than it can serve, so that it finishes the others in time.
 //!
 //! Each thread has an [`AdmissionQueue`]. This module drives it: while requests wait, a task ends
 //! one cycle for each turn of the thread's event loop.
+//!
+//! Example: with `max_requests: 100`, the 101st concurrent request is refused at once, before its body is
+//! read. The first 100 are admitted, or queued if their thread is busy. At most 50 requests may continue
+//! after their clients have disconnected.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,7 +17,7 @@ use cluster_store::Phase;
 use gateway_config::live::RequestBounds;
 use gateway_net::admission_queue::{AdmissionQueue, Verdict};
 use gateway_net::clock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pingora_core::protocols::http::ServerSession;
 use tokio::sync::oneshot;
 
@@ -36,11 +39,11 @@ thread_local! {
 /// What the threads of a node share to prevent an overload.
 #[derive(Debug, Default)]
 pub struct Overload {
-    /// The requests that go on although their clients have disconnected.
+    /// The number of requests that continue although their clients have disconnected.
     completing: Arc<AtomicU64>,
 }
 
-/// Counts a request among those that go on without a client, until it is dropped.
+/// Counts one request that continues without its client, until the permit is dropped.
 #[derive(Debug)]
 pub(crate) struct CompletionPermit(Arc<AtomicU64>);
 
@@ -51,8 +54,8 @@ impl Drop for CompletionPermit {
 }
 
 impl Overload {
-    /// Lets a request go on without its client, unless such requests take half of `max_requests`.
-    /// Those at a provider that hangs would otherwise leave no room for other providers.
+    /// Lets a request continue after its client has disconnected, unless half of `max_requests` already
+    /// do. Otherwise a provider that hangs could leave no room for requests to other providers.
     pub(crate) fn permit_completion(&self, bounds: &RequestBounds) -> Option<CompletionPermit> {
         let others = self.completing.fetch_add(1, Ordering::Relaxed);
         let permit = CompletionPermit(Arc::clone(&self.completing));
@@ -60,8 +63,8 @@ impl Overload {
     }
 }
 
-/// Returns what the node has too much of for a new request. `running` counts the requests in flight,
-/// with the new one, and `memory` is that of the process in bytes.
+/// Returns the refusal message if the node has too many requests or uses too much memory. `running`
+/// includes the new request, and `memory` is the size of the process in bytes.
 fn reason(running: u64, memory: u64, bounds: &RequestBounds) -> Option<&'static str> {
     if running > bounds.max_requests {
         Some("too many requests are running on this node; retry later")
@@ -72,20 +75,18 @@ fn reason(running: u64, memory: u64, bounds: &RequestBounds) -> Option<&'static 
     }
 }
 
-/// Returns true if the accept loop has to wait for the next cycle. `open`: the connections of the
-/// node.
+/// Returns true if the accept loop must wait for the next cycle. `open` is the node's number of connections.
 ///
-/// An overloaded thread replaces only one closed connection per cycle. Clients that time out connect
-/// again, and accepting all of them would leave no time for requests. They wait in the kernel's
-/// backlog instead.
+/// An overloaded thread replaces only one closed connection per cycle. Clients that time out connect again,
+/// and accepting all of them would leave no time for requests. They wait in the kernel's backlog instead.
 pub fn delays_accept(open: usize) -> bool {
-    QUEUE.with(|queue| queue.lock().delays_accept(open, clock::monotonic()))
+    QUEUE.with(|queue| queue.0.lock().delays_accept(open, clock::monotonic()))
 }
 
-/// Waits until the thread has time for the request, or refuses it. Needs nothing of its body.
+/// Waits until the thread has time for the request, or refuses it. The body is not read.
 ///
-/// A busy thread drops the request of a client that has left. Otherwise it would parse those in the
-/// kernel's backlog for so long that the clients behind them leave too.
+/// A busy thread drops a request whose client has disconnected. Otherwise it would spend so long on
+/// abandoned requests that the clients behind them would time out too.
 pub(crate) async fn admit(
     session: &ServerSession,
     running: u64,
@@ -96,11 +97,11 @@ pub(crate) async fn admit(
     if let Some(message) = reason(running, memory, bounds) {
         return Err(refusal(message).into());
     }
-    if QUEUE.with(|queue| queue.lock().try_admit()) {
+    if QUEUE.with(|queue| queue.0.lock().try_admit()) {
         return Ok(());
     }
     let entered = clock::monotonic();
-    let is_busy = QUEUE.with(|queue| queue.lock().is_busy(entered));
+    let is_busy = QUEUE.with(|queue| queue.0.lock().is_busy(entered));
     if is_busy {
         check_open(session)?;
     }
@@ -130,7 +131,7 @@ pub(crate) async fn charged<F: Future>(mut refusing: Pin<&mut F>) -> F::Output {
     poll_fn(|context| {
         let begun = clock::monotonic();
         let polled = refusing.as_mut().poll(context);
-        QUEUE.with(|queue| queue.lock().charge_refusal(begun, begun.elapsed()));
+        QUEUE.with(|queue| queue.0.lock().charge_refusal(begun, begun.elapsed()));
         polled
     })
     .await
@@ -150,7 +151,7 @@ struct ThreadQueue(Arc<Mutex<AdmissionQueue<oneshot::Sender<Verdict>>>>);
 impl ThreadQueue {
     /// Adds a request, and returns its verdict to wait for.
     fn enter(&self, max_delay: Duration) -> oneshot::Receiver<Verdict> {
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         if queue.is_empty() {
             tokio::spawn(self.clone().run_cycles());
         }
@@ -164,20 +165,15 @@ impl ThreadQueue {
         loop {
             // Resumes after Tokio has polled the sockets and run the tasks that were ready.
             tokio::task::yield_now().await;
-            let mut queue = self.lock();
+            let mut queue = self.0.lock();
             queue.end_cycle(clock::monotonic(), |waiter, verdict| {
-                // An error means that the request has ended.
+                // Sending fails only if the request has already ended.
                 let _ = waiter.send(verdict);
             });
             if queue.is_empty() {
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, AdmissionQueue<oneshot::Sender<Verdict>>> {
-        // The queue is valid after each of its steps.
-        self.0.lock()
     }
 }
 
@@ -218,13 +214,13 @@ mod tests {
     #[tokio::test]
     async fn every_waiting_request_gets_its_verdict() {
         let queue = ThreadQueue::default();
-        // The second burst finds no task that ends cycles.
+        // The task that ends cycles has exited after the first burst, so the second must start a new one.
         for _ in 0..2 {
-            let entered = (0..100).filter(|_| !queue.lock().try_admit());
+            let entered = (0..100).filter(|_| !queue.0.lock().try_admit());
             let entered = entered.map(|_| queue.enter(Duration::MAX));
             let verdicts: Vec<_> = entered.collect();
             assert!(verdicts.len() >= 100 - REQUESTS_PER_CYCLE);
-            // Every other client has left.
+            // Every second client has disconnected.
             for verdict in verdicts.into_iter().step_by(2) {
                 assert_eq!(verdict.await, Ok(Verdict::Admit));
             }

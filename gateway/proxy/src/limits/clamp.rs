@@ -56,7 +56,7 @@ pub(crate) fn narrow(
     candidates: &[Candidate],
     rejection: &Rejection,
 ) -> Option<Vec<Choice>> {
-    if least.is_some_and(|least| profile.lower_bound(rejection, least)) {
+    if least.is_some_and(|least| profile.clamp_output(rejection, least)) {
         return Some(Vec::new());
     }
     if rejection.unit != Unit::Usd || candidates.iter().all(Candidate::is_paid) {

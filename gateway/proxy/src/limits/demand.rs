@@ -2,6 +2,10 @@
 //!
 //! The estimate has a likely use and a worst case, from which `policy` derives the
 //! reservation. Admission and `tyr explain` use the same estimate. Nothing is reserved here.
+//!
+//! Example: a request has no `max_tokens`, and the model has no known maximum. Before the key's first
+//! response, the likely output is 1,024 tokens. The worst case is 8,192 tokens on eventual limits, and
+//! 131,072 on strict ones. With `max_tokens: 500`, all three are 500.
 
 use std::hash::Hash;
 
@@ -20,8 +24,9 @@ use crate::limits::tokenizer::{self, PromptCount};
 /// Predicted output of a response, in tokens, while none has been seen.
 pub(crate) const COLD_OUTPUT: u64 = 1024;
 
-/// On eventual limits, the worst case of a response without an output bound, unless the key has had a
-/// longer one. The model's own maximum would make a budget refuse ordinary chat traffic.
+/// The worst-case output, in tokens, that eventual limits assume for a request without an output bound,
+/// unless the key has had a longer response. The model's own maximum would make budgets refuse ordinary
+/// chats.
 const ASSUMED_OUTPUT: u64 = 8_192;
 
 /// Longest response of a model without `max_output_tokens`, in tokens.
@@ -32,13 +37,13 @@ pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
 pub(crate) struct RequestProfile {
     /// The requested endpoint.
     pub endpoint: ApiOperation,
-    /// Bytes that stand for the prompt (`RequestFacts::prompt_bytes`).
+    /// The size of the prompt in bytes, from which its tokens are estimated (`RequestFacts::prompt_bytes`).
     pub prompt_bytes: u64,
-    /// The audio, video and documents beside those bytes.
+    /// The size of the prompt's audio, video and documents, which `prompt_bytes` does not include.
     pub media: MediaSize,
     /// The output bound that the request states for each response, in tokens.
     pub max_output_tokens: Option<u64>,
-    /// What limits have left of that bound.
+    /// The lower output bounds that limits with `on_tight: clamp` have imposed.
     pub clamp: Clamp,
     /// Number of requested responses, at least 1.
     pub answers: u64,
@@ -52,9 +57,9 @@ pub(crate) struct RequestProfile {
     pub terms: PriceTerms,
     /// Replaces `terms` at Vertex AI, which also takes the tier from a header.
     pub vertex_terms: Option<Box<PriceTerms>>,
-    /// The images, seconds, characters and searches asked for. Audio at an address has no seconds.
+    /// The requested images, seconds, characters and searches. Audio given by URL counts as 0 seconds.
     pub units: Usage,
-    /// The profile at each choice, if the `parameters` of any change the request.
+    /// A separate profile for each choice. Empty unless a choice has `parameters` that change the request.
     pub by_model: Vec<(ModelId, RequestProfile)>,
 }
 
@@ -92,7 +97,7 @@ impl RequestProfile {
         }
     }
 
-    /// Becomes the profile at one choice. What admission has found out stays.
+    /// Switches to the profile for `model` in `by_model`, but keeps the clamp and the token count.
     pub(crate) fn select(&mut self, model: ModelId) {
         if let Some((_, own)) = self.by_model.iter().find(|(id, _)| *id == model) {
             let own = own.clone();
@@ -110,7 +115,7 @@ impl RequestProfile {
         }
     }
 
-    /// The requested terms that the provider of a model reads.
+    /// Returns the request's price terms, such as the service tier, as the provider of `model` reads them.
     pub(crate) fn terms_at(&self, live: &LiveConfig, model: ModelId) -> &PriceTerms {
         let upstream = || &live.upstreams[usize::from(live.policy.model(model).provider.0)];
         let at_vertex = self.vertex_terms.as_deref();
@@ -131,8 +136,8 @@ impl RequestProfile {
             .min(model_max)
     }
 
-    /// The output bound of all responses, as the provider's quota counts it. A vendor that counts the
-    /// bound for good is not known to assume one for a request without.
+    /// Returns the output bound of all responses, as the provider's quota counts it. Without a stated
+    /// bound this is 0, unless the provider reserves the model's maximum while the request runs.
     fn quota_bound(&self, model: &Model) -> u64 {
         let is_stated = self.max_output_tokens.is_some() || self.clamp.of(model).is_some();
         if is_stated || model.quota.max_tokens == MaxTokensRule::Reserved {
@@ -142,18 +147,18 @@ impl RequestProfile {
         }
     }
 
-    /// What the limits of tokens count of the request after it has ended.
+    /// Returns the tokens that limits count for a request that has ended with `usage`.
     pub(crate) fn used_tokens(&self, model: &Model, usage: &Usage) -> CountedTokens {
         model.quota.used(usage, self.quota_bound(model))
     }
 
-    /// What they count while it runs, if it will end with `usage`.
+    /// Returns the tokens that limits count for a running request that is expected to end with `usage`.
     pub(crate) fn reserved_tokens(&self, model: &Model, usage: &Usage) -> CountedTokens {
         model.quota.reserved(usage, self.quota_bound(model))
     }
 
     /// Calls [`Clamp::lower`] with the bound of this request.
-    pub(crate) fn lower_bound(&mut self, rejection: &Rejection, least: u64) -> bool {
+    pub(crate) fn clamp_output(&mut self, rejection: &Rejection, least: u64) -> bool {
         let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
         let requested = self
             .by_model
@@ -220,7 +225,7 @@ impl RequestProfile {
             BillingUnit::Token => self.token_demand(model, dialect, predicted),
             _ => self.unit_demand(model),
         };
-        // A spent budget admits a reservation of zero, and an estimate of zero may be wrong.
+        // Reserve at least one nano-dollar for a paid model, because a spent budget admits a cost of zero.
         if !self.endpoint.counts_tokens() && !model.price.is_free() {
             demand.cost = demand.cost.max(NanoUsd(1));
             demand.strict_cost = demand.strict_cost.max(NanoUsd(1));
@@ -284,8 +289,8 @@ impl RequestProfile {
         }
     }
 
-    /// Returns `demand` with the prompt that the provider has reported in place of the estimated one.
-    /// What the demand has besides its prompt and its output, such as the fees of tools, stays.
+    /// Returns `demand` with the estimated prompt replaced by the one that the provider has reported.
+    /// Other parts of the demand, such as tool fees, are kept.
     pub(crate) fn with_reported_prompt(
         &self,
         demand: &Demand,
@@ -322,7 +327,7 @@ impl RequestProfile {
         }
     }
 
-    /// The worst cases of one response that may write `most` tokens, and `worst` on eventual limits.
+    /// Returns the demand for `worst` output tokens on eventual limits, and `most` on strict ones.
     pub(crate) fn most_demand(
         &self,
         quota: Quota,
@@ -357,7 +362,7 @@ impl RequestProfile {
             let media = [rates.audio_input, rates.image_input, rates.video_input];
             input = media.into_iter().fold(input, Ord::max);
         }
-        // A model that makes videos does so without being asked for that modality.
+        // Include the video rate, because a video model produces video even if that is not requested.
         let output = rates.output.max(rates.reasoning).max(rates.video_output);
         let output = match self.answer {
             OutputModality::Text => output,
@@ -374,7 +379,8 @@ impl RequestProfile {
     }
 }
 
-/// Whose cached fraction a request has. A single key has too few responses to learn from in time.
+/// Returns the key under which the cached fraction of prompts is learned: team, provider and model. It
+/// uses the team if there is one, because a single virtual key has too few responses to learn from.
 pub(crate) fn cache_user<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
@@ -384,7 +390,7 @@ pub(crate) fn cache_user<'a>(
     (team, &*snapshot.provider(model.provider).name, &*model.name)
 }
 
-/// The candidate of one model, for a request with `key`.
+/// Estimates the demand of a request with `key` at one model, including its likely cache hits.
 pub(crate) fn candidate(
     snapshot: &Snapshot,
     predictor: &UsagePredictor,

@@ -46,7 +46,7 @@ pub(crate) fn check_room(
     }
 }
 
-/// The reply after which the SDKs send all messages.
+/// Returns the refusal of a thread. It makes Anthropic's SDKs repeat the request with all messages.
 pub(crate) fn refusal(when: &str) -> ErrorReply {
     let text = format!("a thread cannot be continued {when}: send all messages");
     ErrorReply::invalid(text).param(Some(anthropic::THREAD))

@@ -1,4 +1,10 @@
 //! One request's wait in the queues of `wait_queue`: whether it waits, for how long, and its metrics.
+//!
+//! A request keeps its place and its first deadline when it gets a turn but still does not fit. It does
+//! not wait for a limit with a window that cannot have room before that deadline.
+//!
+//! Example: a queue has a timeout of 10 s. A request gets a turn after 4 s, is rejected again, and waits
+//! for at most 6 s more. If its rate limit has no room for the next 30 s, it is refused at once.
 
 use std::sync::Arc;
 
@@ -17,13 +23,13 @@ use crate::state::services::Services;
 /// `max_held_bodies`, so that they cannot crowd out requests that have room.
 const HELD_BODIES_PERCENT: u64 = 50;
 
-/// The waiting of one request. It keeps its place and its deadline from one attempt to the next.
+/// The queueing state of one request. It keeps its place and its deadline between attempts to reserve.
 #[derive(Debug)]
 pub(crate) struct Waiter<'a> {
     services: &'a Services,
     began: Option<Instant>,
     until: Option<Instant>,
-    /// For the metrics, if the request ends now.
+    /// The `outcome` label of `tyr_queue_wait_seconds` that is recorded if the waiter is dropped now.
     outcome: &'static str,
     place: Option<QueuePlace<'a>>,
 }
@@ -48,7 +54,7 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Notes that the request has got what it has waited for.
+    /// Notes that the request was admitted, for the metric of queue waits.
     pub(crate) fn admit(&mut self) {
         self.outcome = "admitted";
     }
@@ -68,12 +74,12 @@ impl<'a> Waiter<'a> {
         if cause == WaitCause::NoRoom {
             self.check_worth_waiting(rejection, bounds)?;
         }
-        // A `concurrent` limit is never reset, so its id is also the name of its counter.
+        // The queue is named by the limit's id, which for a `concurrent` limit also names its counter.
         let queue = rejection.id_text().into();
         let caller = QueueCaller::new(&call.live.policy, &call.caller.key);
         let waited = self.wait_in(&queue, bounds, &caller, cause, &call.origin);
         match waited.await {
-            // One last attempt, so that a refusal has the current figures.
+            // Try to reserve once more even after a timeout, so that a refusal shows the current usage.
             Ok(()) | Err(WaitError::TimedOut) if cause == WaitCause::NoRoom => {
                 if let Some(demand) = rejection.unmet_demand.take() {
                     demand.retract();
@@ -127,7 +133,7 @@ impl<'a> Waiter<'a> {
         self.began.get_or_insert(now);
         let until = *self.until.get_or_insert(now + bounds.timeout);
         let _waits = services.metrics.queued();
-        // This stays if the future is dropped.
+        // If the client disconnects, this future is dropped and this outcome is recorded.
         self.outcome = "client_gone";
         let _queued = origin.timeline.during(Phase::Queue);
         let turn = tokio::time::timeout_at(until, &mut place.turn).await;
@@ -150,7 +156,7 @@ impl Drop for Waiter<'_> {
 }
 
 impl WaitError {
-    /// Adds the reason to the refusal of the limit.
+    /// Appends to a limit's refusal why the request could not wait in its queue.
     pub(crate) fn add_to(self, mut reply: ErrorReply) -> ErrorReply {
         reply.message.push_str(match self {
             Self::NoQueue => "",

@@ -1,8 +1,6 @@
-//! Explains what would happen to a request, with the functions that decide on
-//! real ones.
+//! Explains what would happen to a request, with the functions that decide on real ones.
 //!
-//! Nothing is sent, reserved or counted. Where weights decide at random, the
-//! result is one possible outcome.
+//! Nothing is sent, reserved or counted. Where weights decide at random, the result is one possible outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +9,7 @@ use gateway_config::live::LiveConfig;
 use gateway_protocol::request::{NamedTerms, min_output_tokens};
 use gateway_protocol::{ApiOperation, ClientProtocol};
 use policy::{
-    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, ModelId, RetryAction,
+    AdmissionPreview, Candidate, Choice, Fault, KeyRefusal, LimitCheck, RetryAction,
     RouteExplanation, RuleOutcome, Scope, ScopeKind, Snapshot, Tenant, Timestamp, TokenCount,
     UsagePredictor, VirtualKey,
 };
@@ -27,20 +25,20 @@ use crate::operator::explanation::{
 };
 use crate::operator::limit_status::{amount, dollars};
 use crate::operator::share_status::LimitShares;
-use crate::operator::simulation::qualified_name;
 use crate::reply::error_reply::ErrorReply;
 use crate::routing::named_models;
 use crate::routing::named_models::NamedModels;
 use crate::routing::provider_api::keep_serving;
 use crate::routing::route_lookup::{route_error_reply, route_request};
 use crate::routing::rule_demand;
+use crate::state::routing_notes::choice_name;
 
 /// Returns true if the reader may see the limits of the entity with this kind and name.
 type LimitVisibility<'a> = &'a dyn Fn(ScopeKind, &str) -> bool;
 
 const HIDDEN_LIMIT: &str = "a limit outside your teams has no room for this request";
 
-/// Returns the whole decision, or what is wrong with `question`.
+/// Explains how a request would be routed and admitted. Fails with a message if `question` is invalid.
 pub fn explain(
     live: &LiveConfig,
     predictor: &UsagePredictor,
@@ -88,7 +86,7 @@ fn decide(
 ) -> Result<(), ErrorReply> {
     let policy = &live.policy;
     let key = policy.key_named(&question.key);
-    explanation.key = of_this_key(live, key.map(|key| &**key), &question.key, now);
+    explanation.key = explain_key(live, key.map(|key| &**key), &question.key, now);
     let key = match key {
         Some(key) => policy.authenticate(&key.hash, now),
         None => Err(KeyRefusal::Unknown),
@@ -156,7 +154,9 @@ fn decide(
     explanation.retries = retries(live, &choices);
     match judged.verdict.outcome {
         Ok(chosen) => {
-            explanation.chosen = choices.get(chosen).map(|one| full_name(live, one.model));
+            explanation.chosen = choices
+                .get(chosen)
+                .map(|one| choice_name(&live.policy, one.model));
             let conversation = balancing::conversation(live, question);
             explanation.reasons =
                 balancing::reasons(live, explanation, &choices, chosen, conversation);
@@ -169,7 +169,7 @@ fn decide(
             if is_visible(rejection.scope, &rejection.entity) {
                 return Err(reply);
             }
-            // The message and the headers have the name and the amounts of the limit.
+            // The reader may not see this limit, so drop the message and headers that describe it.
             Err(ErrorReply {
                 status: reply.status,
                 should_retry: reply.should_retry,
@@ -208,8 +208,7 @@ fn route(
     user_scope: Option<&Arc<Scope>>,
     now: Timestamp,
 ) -> RouteExplanation {
-    // Lower-case names, as in a request, without the headers that rules never
-    // see.
+    // Prepare the headers as rules see them in a real request: with lower-case names, and without keys.
     let lower: Vec<(String, &str)> = question
         .headers
         .iter()
@@ -271,7 +270,7 @@ fn check_limits(
             HIDDEN_LIMIT.to_owned()
         };
         skipped.extend(removed.iter().map(|choice| ExplainedSkip {
-            model: full_name(live, choice.model),
+            model: choice_name(&live.policy, choice.model),
             why: why.clone(),
         }));
     }
@@ -293,10 +292,10 @@ fn endpoint(asked: Option<&str>) -> Result<ApiOperation, String> {
 
 /// Returns the state of a virtual key, such as `active`, `revoked` or `expired`.
 pub fn key_state(live: &LiveConfig, name: &str, now: Timestamp) -> String {
-    of_this_key(live, live.policy.seen_key(name).as_deref(), name, now).state
+    explain_key(live, live.policy.seen_key(name).as_deref(), name, now).state
 }
 
-fn of_this_key(
+fn explain_key(
     live: &LiveConfig,
     key: Option<&VirtualKey>,
     name: &str,
@@ -364,7 +363,7 @@ fn of_choice(
     let provider = live.policy.model(choice.model).provider;
     let provider = live.policy.provider(provider);
     ExplainedChoice {
-        model: full_name(live, choice.model),
+        model: choice_name(&live.policy, choice.model),
         credential: choice.credential.as_deref().map(str::to_owned),
         profile: live.profiles[choice.model.0 as usize]
             .name
@@ -428,7 +427,7 @@ fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<E
         .collect()
 }
 
-/// Returns the caller's part of each fair limit. That is its own even where the limit is not visible.
+/// Returns the caller's share of each fair limit. A reader sees that share even if the limit is hidden.
 fn own_shares(
     policy: &Snapshot,
     key: &VirtualKey,
@@ -467,10 +466,6 @@ fn of_limit(judged: &LimitCheck) -> ExplainedLimit {
         fits: judged.fits,
         standing: (&judged.standing).into(),
     }
-}
-
-fn full_name(live: &LiveConfig, model: ModelId) -> String {
-    qualified_name(&live.policy, live.policy.model(model))
 }
 
 fn shown(refusal: &ErrorReply, protocol: ClientProtocol) -> ExplainedRefusal {

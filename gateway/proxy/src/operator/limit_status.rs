@@ -7,28 +7,28 @@ use policy::{Enforcement, LimitMode, NanoUsd, Standing, Timestamp, Unit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One of a fixed set of words.
+/// A string from a fixed set. It is owned only after deserialization.
 type Word = Cow<'static, str>;
 
 /// The state of a limit. Money is exact in both forms: dollars as a decimal text,
 /// and nano-dollars as an integer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LimitStanding {
-    /// Its id in resets and overrides.
+    /// The limit's id in resets and overrides.
     pub id: String,
     /// The kind of entity that has the limit.
     pub scope: Word,
-    /// The name of that entity.
+    /// The name of the entity that has the limit.
     pub name: String,
-    /// What it counts: `requests`, `tokens`, `concurrent` or `usd`.
+    /// What the limit counts: `requests`, `tokens`, `concurrent` or `usd`.
     pub unit: Word,
     /// The length of the window; null for requests in flight.
     pub every: Option<String>,
-    /// `sliding`, `smooth`, `fixed` or `calendar`.
+    /// The window's type: `sliding`, `smooth`, `fixed` or `calendar`.
     window: Word,
     /// The limit's own name.
     pub limit_name: Option<String>,
-    /// The only models whose requests it counts; absent for all.
+    /// The models that the limit covers; absent if it covers all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<String>,
     /// The amount that may be used.
@@ -37,7 +37,7 @@ pub struct LimitStanding {
     used: Amount,
     /// Reservations of requests in flight.
     reserved: Amount,
-    /// What is left.
+    /// The amount left.
     pub remaining: Amount,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     limit_nano_usd: Option<u64>,
@@ -52,9 +52,8 @@ pub struct LimitStanding {
     resets_at: Option<String>,
     /// `eventual` or `strict`.
     pub enforcement: Word,
-    /// `single` without a cluster. In a cluster, `live`: a node may use what all
-    /// nodes have left; `share`: its quota
-    /// while nodes are unreachable; `divided`: its part of the whole limit.
+    /// What this node may use. `single`: all, without a cluster; `live`: what all nodes have left;
+    /// `share`: its quota while nodes are unreachable; `divided`: its part of the limit.
     mode: Word,
     /// The maximum overshoot: how much more than the limit all nodes together may
     /// admit. Null if it is not known yet.
@@ -67,16 +66,16 @@ pub struct LimitStanding {
     /// The limit's own amount, while an override replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured: Option<Amount>,
-    /// What failed nodes have leased of a strict limit. It counts as used, but is not in `used`. Only
-    /// the admin API has it.
+    /// The amount of a strict limit that failed nodes had leased. It counts as used, but is not in `used`.
+    /// Admin API only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stranded: Option<Amount>,
-    /// True if it counts without refusing requests.
+    /// True if the limit counts but refuses nothing.
     shadow: bool,
-    /// True if it is divided into fair shares, which `GET /api/limits/shares` shows.
+    /// True if the limit has fair shares; see `GET /api/limits/shares`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fair: bool,
-    /// For a strict budget of a hub, in `GET /api/limits` and when one entity is read.
+    /// Edge sites' leases of a strict budget. Only in `GET /api/limits` and single entities.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by_sites: Option<HeldBySites>,
 }
@@ -85,7 +84,7 @@ pub struct LimitStanding {
 /// unavailable.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldBySites {
-    /// The part of their leases that is not in `used`.
+    /// The leased amount that is not in `used`.
     pub amount: Option<Amount>,
     /// The number of installations that hold a lease.
     pub installations: Option<u64>,
@@ -117,13 +116,13 @@ impl LimitStanding {
         self.resets_at.as_deref()
     }
 
-    /// Returns true if it counts without refusing requests.
+    /// Returns true if the limit counts usage without refusing requests.
     pub fn is_shadow(&self) -> bool {
         self.shadow
     }
 }
 
-/// An amount of nano-dollars or of anything else, by `unit`.
+/// Converts a raw amount for display: nano-dollars to a decimal text, and other units to a count.
 pub fn amount(unit: Unit, amount: u64) -> Amount {
     match unit {
         Unit::Usd => Amount::Usd(dollars(NanoUsd(amount))),
@@ -131,7 +130,7 @@ pub fn amount(unit: Unit, amount: u64) -> Amount {
     }
 }
 
-/// `$0.05` or `12`.
+/// Formats an amount as `$0.05` or `12`.
 impl fmt::Display for Amount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -141,7 +140,7 @@ impl fmt::Display for Amount {
     }
 }
 
-/// `team/search/tokens/1m/sliding: 40 of 5000 left until 2026-…`.
+/// Formats a limit as `team/search/tokens/1m/sliding: 40 of 5000 left until 2026-…`.
 impl fmt::Display for LimitStanding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} of {} left", self.id, self.remaining, self.limit)?;
@@ -183,7 +182,8 @@ impl From<&Standing> for LimitStanding {
             },
             mode: standing.mode.as_str().into(),
             overshoot_bound: match standing.mode {
-                // This node alone counts, so only discounts can exceed the limit.
+                // Without a cluster, only reservations below the worst case can cause an overshoot, so the
+                // bound is always known.
                 LimitMode::Single => Some(amount(standing.overshoot_bound.unwrap_or(0))),
                 _ => standing.overshoot_bound.map(amount),
             },
@@ -199,7 +199,7 @@ impl From<&Standing> for LimitStanding {
     }
 }
 
-/// "10", "0.15", "0.000000001": exact, without trailing zeros.
+/// Formats dollars exactly and without trailing zeros, such as "10", "0.15" or "0.000000001".
 pub(crate) fn dollars(amount: NanoUsd) -> String {
     let text = amount.to_decimal();
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

@@ -5,7 +5,7 @@ use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 
 const RESPONSE_BYTES: usize = 4 << 20;
-/// Bounds of one list. The names become labels of metrics.
+/// The maximum number of models taken from one list. It is bounded because the names become metric labels.
 pub const MODELS_MAX: usize = 1_000;
 const NAME_BYTES: usize = 200;
 
@@ -22,12 +22,13 @@ fn entries(listed: &Value) -> Option<&Vec<Value>> {
         .find_map(Value::as_array)
 }
 
-/// Returns false for other JSON, such as an error with the status 200. Ollama's empty list has no array.
+/// Returns true if the JSON is a list of models and not, for example, an error with the status 200.
+/// Ollama's empty list has no array.
 pub(crate) fn is_list(listed: &Value) -> bool {
     entries(listed).is_some() || listed["object"] == "list"
 }
 
-/// Returns the usable names.
+/// Returns the listed model names, except empty or long ones and any with `*` or control characters.
 pub fn names(listed: &Value) -> impl Iterator<Item = &str> {
     entries(listed)
         .into_iter()

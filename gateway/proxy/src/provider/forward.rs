@@ -41,14 +41,15 @@ pub(crate) async fn forward(
         return Ok(Flow::Responded);
     }
     if let Some(translation) = &response.translation {
-        // Its reader and writer have copies. The response goes on even without room: it is paid for.
+        // The translation keeps about three copies of parts of the request. If memory is short, continue
+        // anyway, because the response is already billed.
         let _ = ctx.hold_bytes(3 * translation.kept_bytes());
     }
     relay::relay(session, ctx, account, response).await?;
     Ok(Flow::Responded)
 }
 
-/// Returns the response as soon as it is known to be the one to relay.
+/// Makes the attempts, and returns the response to relay once its beginning has been checked.
 async fn send(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
@@ -62,7 +63,7 @@ async fn send(
     if endpoint != ApiOperation::Realtime {
         query = query.as_deref().and_then(auth::upstream_query);
     }
-    // The client may have given up while its request waited, and a provider would bill it.
+    // The client may have disconnected while the request waited, and the provider would still bill it.
     check_connected(session)?;
     let outgoing = OutgoingRequest {
         endpoint,
@@ -70,7 +71,7 @@ async fn send(
         unchecked_body: request.unchecked_body.as_ref(),
         facts: request.facts()?,
         client_headers: &request.headers,
-        // An `api-version` is for Azure only.
+        // Drop the query if the path names the model. It then has parameters such as Azure's `api-version`.
         query: query.as_deref().filter(|_| request.path_model.is_none()),
         plan: request.plan.as_ref().ok_or_else(ErrorReply::internal)?,
         held_at: request.holder.as_ref().map(|holder| holder.object.endpoint),

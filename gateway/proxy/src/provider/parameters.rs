@@ -26,7 +26,7 @@ const BETA_HEADER: &str = "anthropic-beta";
 /// The most beta flags that are left out for one model.
 const BETA_FLAGS_MAX: usize = 32;
 
-/// What a request goes without, because its provider has refused it.
+/// The parameters and beta flags that are removed from a request, because its provider has refused them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Omissions {
     pub(crate) parameters: Vec<Parameter>,
@@ -34,13 +34,14 @@ pub(crate) struct Omissions {
 }
 
 impl Omissions {
-    /// Adds those of the client's beta flags that `is_refused`. Returns true if one is new.
+    /// Adds the client's beta flags for which `is_refused` returns true. Returns true if any of them is new.
     pub(crate) fn add_beta_flags(
         &mut self,
         client: &HeaderMap,
         is_refused: impl Fn(&str) -> bool,
     ) -> bool {
-        // The error quotes a flag, so an odd one could make it name a flag that other clients need.
+        // Learn nothing if a flag has unusual characters. The provider's error quotes it, so a crafted
+        // flag could get another flag removed for all clients.
         if !beta_flags(client).all(|flag| {
             flag.bytes()
                 .all(|it| it.is_ascii_alphanumeric() || it == b'-')
@@ -100,7 +101,7 @@ fn beta_flags(headers: &HeaderMap) -> impl Iterator<Item = &str> {
         .filter(|it| !it.is_empty())
 }
 
-/// What a model has accepted a request without.
+/// Caches for an hour which parameters had to be removed before a model accepted a request.
 #[derive(Debug)]
 pub struct RefusedParameters(pub(crate) Cache<Digest, Omissions>);
 
@@ -122,7 +123,7 @@ pub(crate) struct ChangedRequest {
     pub(crate) ignored: Vec<String>,
 }
 
-/// Returns `None` if the model has no rules for this endpoint.
+/// Applies a model's `parameters` to a request. Returns `None` if the model has no rules for this endpoint.
 pub(crate) async fn change_request(
     live: &Arc<LiveConfig>,
     model: ModelId,
@@ -192,7 +193,7 @@ pub(crate) fn change_body(
     Ok(changed)
 }
 
-/// Describes what `to` accepts at `endpoint`, for a request that it gets with these headers.
+/// Describes what the model `to` accepts at `endpoint`, so that a request's parameters can be fitted to it.
 pub(crate) fn fitting<'a>(
     endpoint: ApiOperation,
     to: Destination<'a>,
@@ -206,7 +207,7 @@ pub(crate) fn fitting<'a>(
             model: &model.upstream_name,
             base_model: &model.base_model,
             profile: *to.profile,
-            // An operator's own figure may only be meant to lower reservations.
+            // Use only the price list's maximum. An operator's may only be meant to reduce reservations.
             max_output_tokens: model
                 .max_output_tokens
                 .filter(|_| model.is_max_output_listed),
@@ -217,7 +218,8 @@ pub(crate) fn fitting<'a>(
     }
 }
 
-/// Identifies the requests that a model refuses alike; `None` unless it has `drop_refused`.
+/// Returns the cache key for refused parameters: a hash of the provider, the model, the endpoint and the
+/// request's combination of parameters. `None` unless the model has `drop_refused`.
 pub(crate) fn refusal_key(
     to: Destination<'_>,
     endpoint: ApiOperation,
@@ -237,7 +239,8 @@ pub(crate) fn refusal_key(
 }
 
 impl ProviderRequest {
-    /// Adds the vendor's own fields, and removes those that it has refused.
+    /// Applies the provider-specific `parameters` to the body, and removes the parameters that the
+    /// provider has refused.
     pub(crate) fn apply(
         &mut self,
         changes: &RequestChanges,

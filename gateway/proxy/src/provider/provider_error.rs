@@ -22,10 +22,10 @@ use crate::provider::upstream_response::Body;
 use crate::reply::error_reply::{self, ErrorReason, ErrorReply};
 use gateway_net::encoding::Coding;
 
-/// Most bytes of an error body that are read; some quote the request.
+/// The maximum number of bytes that are read of an error body. Some errors quote the whole request.
 const BODY_MAX: usize = 1024 * 1024;
 
-/// How long reading it may take.
+/// The timeout for reading an error body.
 const BODY_TIME: Duration = Duration::from_secs(2);
 
 /// What the provider says that an error is about.
@@ -43,7 +43,7 @@ pub(crate) enum ErrorCategory {
     Address,
 }
 
-/// Who has sent an error, and when.
+/// The provider that has sent an error, and the time of the error.
 #[derive(Clone, Copy)]
 pub(crate) struct ErrorSource<'a> {
     pub upstream: &'a Upstream,
@@ -63,9 +63,10 @@ pub(crate) struct ProviderError {
     pub(crate) should_retry: Option<bool>,
     /// The stream that the error came in, with all of its events.
     pub(crate) stream: Option<(Parts, Body)>,
-    /// True if a model on the operator's own server is too small for the request. Another may not be.
+    /// True if a self-hosted model cannot take the request's length or media. Another model may accept it.
     pub(crate) exceeds_model: bool,
-    /// Model servers return 500 for many bad requests, so their health check decides.
+    /// True for a 500 from a self-hosted server with a health check. Such servers return 500 for many bad
+    /// requests, so only the health check may mark them as failed.
     pub(crate) is_left_to_checks: bool,
     headers: HeaderMap,
     body: Option<Bytes>,
@@ -85,7 +86,7 @@ impl ProviderError {
         Self::of_source(parts, body, source)
     }
 
-    /// An error that came with the status 200, as a document or as the data of an event.
+    /// Reads an error that came with the status 200, as a document or as the data of an event.
     pub(crate) fn in_body(data: &[u8], source: ErrorSource<'_>) -> Self {
         let mut parts = Response::new(()).into_parts().0;
         parts.status = ProviderErrorBody::read(data).implied_status();
@@ -141,8 +142,8 @@ impl ProviderError {
         }
     }
 
-    /// The status and the codes, as in `400 invalid_request_error context_length_exceeded`. Some
-    /// servers put a sentence there, which may quote the prompt and is left out.
+    /// Returns the status and the error codes, as in `400 invalid_request_error context_length_exceeded`.
+    /// A code that is free text is omitted, because it may quote the prompt.
     pub(crate) fn codes(&self) -> String {
         let codes = self.said.codes.iter().filter(|code| is_plain_code(code));
         let mut words: Vec<&str> = [self.status.as_str()]
@@ -197,9 +198,8 @@ impl ProviderError {
         self.category == ErrorCategory::Request && matches!(self.status.as_u16(), 400 | 422)
     }
 
-    /// Returns true if another account may accept the request: it has the model or the objects, it
-    /// can read the reasoning of the conversation, or its limit of tokens per minute is larger than
-    /// the request.
+    /// Returns true if another account may accept the request: it has the model or the objects, it can read
+    /// the reasoning of the conversation, or its limit of tokens per minute is larger than the request.
     pub(crate) fn needs_other_account(&self) -> bool {
         self.category == ErrorCategory::Request
             && (self.has(ErrorCause::UnknownModel)
@@ -225,7 +225,7 @@ impl ProviderError {
                 .should_retry
                 .unwrap_or(!self.has(ErrorCause::QuotaSpent)),
             (ErrorCategory::Provider, _) => self.should_retry.unwrap_or(true),
-            // The official SDKs repeat a conflict.
+            // Retry a 409 by default, as the official SDKs do.
             (ErrorCategory::Request, status) => self.should_retry.unwrap_or(status == 409),
         }
     }
@@ -244,7 +244,7 @@ impl ProviderError {
         }
     }
 
-    /// Returns the body, unless the client gets none of its text.
+    /// Returns the error body; `None` if the client gets Tyr's own message instead.
     pub(crate) fn visible_body(&self) -> Option<Bytes> {
         self.body.clone().filter(|_| self.replacement("").is_none())
     }
@@ -256,15 +256,15 @@ impl ProviderError {
 
     /// Makes `reason` the only text that the client gets.
     pub(crate) fn withhold_body(&mut self, reason: String) {
-        // The decision may depend on the provider's message.
+        // Decide about retries now, because that may depend on the message that is about to be removed.
         self.should_retry = Some(self.is_retryable());
         self.body = Some(reason.clone().into());
         self.said.is_readable = false;
         self.said.message = reason;
     }
 
-    /// What the client receives after the last attempt: the provider's error as
-    /// it is, or an error reply instead. `again`: whether the client may retry.
+    /// Returns what the client gets after the last attempt: the provider's error unchanged, or else Tyr's
+    /// own reply. `again` is false if the client must not retry.
     pub(crate) fn into_response(
         self,
         provider: &str,
@@ -295,8 +295,7 @@ impl ProviderError {
         Err(Box::new(reply))
     }
 
-    /// The same for a client with another protocol: the provider's status and text in the client's
-    /// form.
+    /// Converts the error for a client with another protocol, keeping its status and message.
     pub(crate) fn into_reply(self, provider: &str) -> ErrorReply {
         let status = self.status.as_u16();
         let mut reply = match self.replacement(provider) {
@@ -325,7 +324,7 @@ impl ProviderError {
         reply
     }
 
-    /// The text that replaces the provider's if that is about the gateway's account.
+    /// Returns Tyr's own message for an error that is about its credential or `base_url`.
     fn replacement(&self, provider: &str) -> Option<String> {
         match self.category {
             ErrorCategory::Credential => Some(not_available(provider)),
@@ -339,11 +338,11 @@ impl ProviderError {
     }
 }
 
-/// An error of a provider that came with the status 200, without our credentials.
+/// Masks Tyr's credentials in an error that a provider has sent with the status 200.
 pub(crate) fn masked(upstream: &Upstream, error: Bytes) -> Bytes {
     let secrets = upstream.secrets();
     let mut secrets = texts(&secrets);
-    // Output may stand beside the error, and a placeholder such as `none` may be one of its words.
+    // Skip short secrets, because a dummy credential such as `none` may also be a word in the output.
     secrets.retain(|secret| secret.len() >= SECRET_MIN);
     without(&secrets, error)
 }
@@ -353,7 +352,7 @@ fn texts(secrets: &[Secret]) -> Vec<&str> {
     secrets.filter(|secret| !secret.is_empty()).collect()
 }
 
-/// What clients read if a provider refuses our credential. It is no concern of theirs.
+/// Returns the message for clients when a provider refuses Tyr's credential. It reveals no details.
 pub(crate) fn not_available(provider: &str) -> String {
     format!(
         "provider '{provider}' is not available to this gateway; contact the operator of the \
@@ -361,13 +360,13 @@ pub(crate) fn not_available(provider: &str) -> String {
     )
 }
 
-/// Returns true for a text that can be no sentence, and so cannot quote a prompt.
+/// Returns true for a short identifier, which cannot quote a prompt and is safe to log.
 pub(crate) fn is_plain_code(code: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     code.len() <= 64 && code.bytes().all(is_plain)
 }
 
-/// Returns true if a service that is no provider may succeed at the next attempt.
+/// Returns true if a status from another service, such as an external guardrail, is worth a retry.
 pub(crate) fn is_transient(status: StatusCode) -> bool {
     let error = ProviderErrorBody::default().with_status(status);
     matches!(
@@ -376,12 +375,12 @@ pub(crate) fn is_transient(status: StatusCode) -> bool {
     )
 }
 
-/// `ours`: the request carried our own credential, not the client's.
+/// Classifies an error response. `ours` is true if the request had Tyr's credential and not the client's.
 fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorCategory {
     match status.as_u16() {
         ..=399 => ErrorCategory::Address,
         429 | 500.. if error.has(ErrorCause::Filtered) => ErrorCategory::Request,
-        // Waiting does not help, and smaller requests pass.
+        // The request alone exceeds the provider's rate limit, so waiting does not help.
         429 if error.has(ErrorCause::LargerThanRateLimit) => ErrorCategory::Request,
         429 => ErrorCategory::Limit,
         500.. => ErrorCategory::Provider,
@@ -391,8 +390,7 @@ fn category(status: StatusCode, error: &ProviderErrorBody, ours: bool) -> ErrorC
         401 | 407 => ErrorCategory::Credential,
         _ if error.has(ErrorCause::Caller) => ErrorCategory::Request,
         402 => ErrorCategory::Credential,
-        // Without a readable body, a proxy in front of the API refused the
-        // request.
+        // Without a readable body, a proxy in front of the API refused the request.
         403 if !error.is_readable => ErrorCategory::Credential,
         _ if error.is_about_account() => ErrorCategory::Credential,
         _ => ErrorCategory::Request,
@@ -420,7 +418,7 @@ fn passed_on(
     again: bool,
     length: usize,
 ) -> HeaderMap {
-    // The body was decoded, and the wait is written anew.
+    // Remove the headers that no longer apply: the body was decoded, and the retry headers are written below.
     for name in [
         header::CONTENT_ENCODING,
         header::RETRY_AFTER,
@@ -443,8 +441,7 @@ fn decoded(headers: &HeaderMap, body: &Bytes) -> Option<Bytes> {
     Coding::of(headers)?.decode(body, BODY_MAX as u64).ok()
 }
 
-/// The body with `***` in place of each secret, also where JSON spells one with
-/// escapes.
+/// The body with `***` in place of each secret, also where JSON spells one with escapes.
 fn without(secrets: &[&str], body: Bytes) -> Bytes {
     let quotes = |text: &[u8]| {
         let mut secrets = secrets.iter();
@@ -464,8 +461,7 @@ fn without(secrets: &[&str], body: Bytes) -> Bytes {
     mask_secrets(&text, secrets).into()
 }
 
-/// `retry-after` in seconds or as a date (RFC 9110, section 10.2.3), or
-/// OpenAI's `retry-after-ms`.
+/// `retry-after` in seconds or as a date (RFC 9110, section 10.2.3), or OpenAI's `retry-after-ms`.
 pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.trim());
     let date = |text: &str| {

@@ -35,10 +35,10 @@ use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::offload::Offload;
 
-/// Reads and writes large requests, which can take a second.
+/// Translates large requests, which can take a second, outside the threads that serve requests.
 static TRANSLATORS: Offload = Offload::new();
 
-/// A request in the neutral model, and what it has lost on the way there.
+/// A request in the protocol-neutral model, with notes on the fields that were dropped when it was read.
 #[derive(Debug)]
 struct NeutralRequest {
     request: Request,
@@ -48,10 +48,9 @@ struct NeutralRequest {
 /// The upstream choices of an admitted request.
 #[derive(Debug)]
 pub(crate) struct UpstreamPlan {
-    /// In order of preference.
+    /// The choices, in order of preference.
     pub choices: Vec<Choice>,
-    /// Index of the first choice with room; the limits of those before it are
-    /// used up.
+    /// The index of the first choice whose limits have room.
     pub first: usize,
     /// The output bounds that limits have set.
     pub clamp: Clamp,
@@ -62,28 +61,28 @@ pub(crate) struct OutgoingRequest<'a> {
     /// The endpoint that the client called.
     pub endpoint: ApiOperation,
     pub body: &'a Bytes,
-    /// The body before the guardrails, if they depend on the provider.
+    /// The body before any guardrail changed it. Set only if the guardrails depend on the provider.
     pub unchecked_body: Option<&'a Bytes>,
     pub facts: &'a RequestFacts,
     pub client_headers: &'a HeaderMap,
     pub query: Option<&'a str>,
     pub plan: &'a UpstreamPlan,
-    /// The provider's address that has the objects which the request refers to.
+    /// The id of the provider's endpoint that has the stored objects which the request refers to.
     pub held_at: Option<u64>,
     pub conversation: Option<crate::routing::affinity::Conversation>,
-    /// `server.max_json_values`.
+    /// The maximum number of JSON values in a body that is parsed (`server.max_json_values`).
     pub max_json_values: usize,
 }
 
 /// How an attempt gets the response to a request.
 pub(crate) enum Exchange {
-    /// It sends the body, and the provider's response is relayed.
+    /// The attempt sends the body, and the provider's response is relayed.
     Relayed,
-    /// It gets a token count from an API with another protocol.
+    /// The attempt gets a token count from an API with another protocol.
     Count(CountApi),
-    /// It sends nothing, because the provider cannot count tokens.
+    /// The attempt sends nothing and estimates the count, because the provider cannot count tokens.
     Estimate,
-    /// It sends these parts instead of the body.
+    /// The attempt sends a request for embeddings in several parts.
     Embeddings(Box<EmbeddingParts>),
 }
 
@@ -94,7 +93,7 @@ pub(crate) struct ProviderRequest {
     /// The protocol of the provider's API.
     pub(crate) dialect: Dialect,
     pub(crate) exchange: Exchange,
-    /// Relative to the provider's `base_url`.
+    /// The path, relative to the provider's `base_url`.
     pub(crate) path: Cow<'static, str>,
     pub(crate) query: Option<String>,
     /// The service tier, if it goes into Vertex AI's header.
@@ -102,11 +101,11 @@ pub(crate) struct ProviderRequest {
     pub(crate) body: Bytes,
     /// Set if a strict limit has changed the output bound in `body`.
     pub(crate) unbounded: Option<Box<UnboundedBody>>,
-    /// What the provider has refused.
+    /// The parameters and beta flags that are left out because the provider has refused them.
     pub(crate) omitted: Omissions,
     /// The fields that `parameters` or the profile have removed or replaced.
     pub(crate) ignored: Vec<String>,
-    /// The provider sends a usage chunk that the client did not ask for.
+    /// True if the provider will send a usage chunk that the client did not request, and must not get.
     pub(crate) hides_usage: bool,
     /// How to translate the response; `None` if it passes unmodified.
     pub(crate) translation: Option<Arc<ResponseTranslation>>,
@@ -181,7 +180,7 @@ impl ProviderRequest {
         }
     }
 
-    /// Returns what replaces `base_path`, the path of one of the provider's base URLs.
+    /// Returns the prefix that replaces `base_path`, if the model is served below another path.
     pub(crate) fn prefix_at(
         &self,
         profile: &Profile,
@@ -193,7 +192,7 @@ impl ProviderRequest {
         }
     }
 
-    /// Turns a translated conversation into a count of its prompt, for a client of `caller`.
+    /// Turns a translated request into a token count. `caller` is the client's endpoint.
     fn adapt_to_count(
         &mut self,
         caller: ApiOperation,
@@ -232,7 +231,7 @@ impl ProviderRequest {
         Ok(())
     }
 
-    /// Applies what Vertex AI needs for Claude.
+    /// Rewrites a request for Claude into the form of Vertex AI's `rawPredict`.
     fn adapt_to_raw_predict(
         &mut self,
         model: &str,
@@ -243,14 +242,14 @@ impl ProviderRequest {
             anthropic::vertex::raw_predict(self.endpoint, model, stream, version, &self.body)?;
         self.path = path.into();
         self.body = body.into();
-        // Anthropic's SDKs add `beta=true`, but not for Vertex AI.
+        // Drop the query. Anthropic's SDKs add `beta=true`, which they do not send to Vertex AI.
         self.query = None;
         Ok(())
     }
 
     /// Applies what Google needs in the query and the headers of `generateContent`.
     fn adapt_to_google(&mut self, upstream: &Upstream, stream: bool) {
-        // It streams an array of JSON documents unless it is asked for events.
+        // Without `alt=sse`, Google streams a JSON array instead of events.
         if stream {
             self.query = Some("alt=sse".to_owned());
         }
@@ -293,7 +292,7 @@ impl OutgoingRequest<'_> {
         if endpoint == ApiOperation::Realtime {
             return Ok(ProviderRequest::for_session(name, self.query));
         }
-        // A provider refuses the signatures of others from earlier in the conversation.
+        // A history with another provider's signatures would be refused, so it is always translated.
         let is_native = endpoint == self.endpoint.counted()
             && !(self.facts.may_have_marks
                 && translation::has_foreign_signature(self.endpoint, self.body));
@@ -319,7 +318,7 @@ impl OutgoingRequest<'_> {
         if let Some(changes) = destination.changes {
             request.apply(changes, self.endpoint)?;
         }
-        // The rules have not seen what `apply` adds, and a translator does not know the version of the API.
+        // Fit the parameters again: `apply` may have added some, and translators ignore the API version.
         if destination.changes.is_some() || !is_native && self.endpoint == endpoint {
             let no_headers = HeaderMap::new();
             let is_forwarded = self.endpoint.dialect() == endpoint.dialect();
@@ -375,7 +374,7 @@ impl OutgoingRequest<'_> {
         let parsed = self.parse().await?;
         let request = &parsed.request;
         check_capabilities(request, destination)?;
-        // The owners of files are checked only in OpenAI's protocols.
+        // Refuse stored files in other protocols, because Tyr checks the owners of files only in OpenAI's.
         if self.endpoint.dialect() != Dialect::OpenAi && request.has_stored_files() {
             let reason = "it has no access to files stored elsewhere";
             return Err(TranslationError::unsupported("messages", reason));
@@ -399,7 +398,7 @@ impl OutgoingRequest<'_> {
             .await
     }
 
-    /// What the response repeats of the request.
+    /// Returns the details of the client's request that are needed to translate the response back.
     fn caller(&self, ctx: &RequestContext, request: &Request) -> Caller {
         Caller {
             model: self.facts.model.clone(),
@@ -422,7 +421,7 @@ impl OutgoingRequest<'_> {
                 reason: "the prompt is too long".to_owned(),
             });
         }
-        // Most bodies need not be parsed: these words are in the names of such fields and types.
+        // Parse the body only if it contains a word that belongs to a capability which the model lacks.
         let may_lack = |(is_lacking, word): (bool, &str)| {
             is_lacking && memchr::memmem::find(self.body, word.as_bytes()).is_some()
         };
@@ -435,14 +434,15 @@ impl OutgoingRequest<'_> {
         if !self.endpoint.is_translated() || !words.into_iter().any(may_lack) {
             return Ok(());
         }
-        // The provider may understand what cannot be translated.
+        // Let a request pass that Tyr cannot parse, because the provider may still understand it.
         let Ok(parsed) = Box::pin(self.parse()).await else {
             return Ok(());
         };
         check_capabilities(&parsed.request, to)
     }
 
-    /// The changes of the parameters that a provider with the caller's protocol is known to refuse.
+    /// Returns the edits that remove or correct parameters which the model is known to refuse, for an
+    /// untranslated request.
     fn splices_for(&self, ctx: &RequestContext, to: Destination<'_>) -> Splices {
         let author = ctx
             .prompt
@@ -489,8 +489,8 @@ impl OutgoingRequest<'_> {
         Ok(adapted.map_or(body, Bytes::from))
     }
 
-    /// Reads the caller's request. Each attempt does, because it edits the result, and a copy would cost
-    /// nearly as much.
+    /// Parses the client's request into the neutral model. Each attempt parses it again, because it edits
+    /// the result, and a copy would cost nearly as much.
     async fn parse(&self) -> Result<NeutralRequest, TranslationError> {
         let endpoint = self.endpoint;
         let body = self.body.clone();

@@ -18,10 +18,10 @@ pub(crate) struct UpstreamResponse {
     pub parts: Parts,
     pub body: Body,
     pub upstream: Arc<Upstream>,
-    /// For a response that is not streamed: until when it may have only keep-alives.
+    /// For a response that is not streamed: the deadline for its first content other than keep-alives.
     pub content_by: Option<Instant>,
     pub hide_usage: bool,
-    /// The provider's endpoint.
+    /// The API in which the provider responds, which may differ from the client's.
     pub endpoint: ApiOperation,
     /// How to translate the response; `None` if it passes unmodified.
     pub translation: Option<Arc<ResponseTranslation>>,
@@ -42,13 +42,12 @@ pub(crate) enum Body {
         ahead: VecDeque<Result<Bytes, ResponseError>>,
         rest: ResponseBody,
     },
-    /// A short one that was read to its end first; `None` once it is returned.
+    /// A short body that was already read to its end; `None` after `frame` has returned it.
     Whole(Option<Bytes>),
 }
 
 impl Body {
-    /// Returns true if the last part is known to have been returned. Never
-    /// waits.
+    /// Returns true if `frame` is known to have no more data. Never waits.
     pub(crate) fn is_over(&self) -> bool {
         match self {
             Body::Flowing(body) => body.is_end_stream(),

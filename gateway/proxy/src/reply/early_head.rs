@@ -13,9 +13,8 @@ use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
 
-/// A comment that every client skips (WHATWG HTML, section 9.2.6). No blank
-/// line follows: it would end an event, and once a stream has had an `id`,
-/// some clients take that for an event without data.
+/// A comment that every client skips (WHATWG HTML, section 9.2.6). No blank line follows: it would end an
+/// event, and once a stream has had an `id`, some clients take that for an event without data.
 pub(crate) const KEEP_ALIVE: Bytes = Bytes::from_static(b": keep-alive\n");
 
 /// Google's SDKs take a comment for data. They skip blank lines.

@@ -27,7 +27,7 @@ const WAIT_OBSERVED: Duration = Duration::from_millis(59_999);
 /// until a yearly budget resets.
 const WAIT_STATED_MAX: Duration = Duration::from_secs(300);
 
-/// The wait for requests in flight, whose end is unknown.
+/// The `retry-after` for a limit that only requests in flight fill. They may end at any time.
 const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
 
 const JITTER_FROM: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ pub(crate) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-aft
 pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 
 /// Returns true if a retry may succeed, on this node or another one.
-fn is_passing(reason: ErrorReason) -> bool {
+fn is_transient(reason: ErrorReason) -> bool {
     match reason {
         ErrorReason::RequestTimeout
         | ErrorReason::RateLimited
@@ -50,8 +50,7 @@ fn is_passing(reason: ErrorReason) -> bool {
         | ErrorReason::GuardrailUnavailable
         | ErrorReason::NotReady
         | ErrorReason::Overloaded => true,
-        // After `UpstreamTimeout` the provider may still process the request, and would bill it
-        // twice.
+        // After `UpstreamTimeout` the provider may still process the request, and would bill it twice.
         _ => false,
     }
 }
@@ -59,25 +58,25 @@ fn is_passing(reason: ErrorReason) -> bool {
 /// An error that the gateway itself sends.
 #[derive(Debug, Clone)]
 pub(crate) struct ErrorReply {
-    /// What happened.
+    /// The class of the error, which selects the status and the error code.
     pub reason: ErrorReason,
-    /// For people; never contains a secret.
+    /// The text for the client. It never contains a secret.
     pub message: String,
     /// The body's field at fault, if one is.
     pub param: Option<String>,
     /// How long until the same request may succeed.
     pub retry_after: Option<Duration>,
-    /// Whether the official SDKs retry; `None` leaves it to the reason.
+    /// The value of `x-should-retry`, which the official SDKs obey; `None` selects the default for `reason`.
     pub should_retry: Option<bool>,
     /// `scope/name/unit/every` of the limit that refused.
     pub limit: Option<Box<str>>,
-    /// The same limit, for the log of refusals.
+    /// The id of the limit that refused, and the amount that was needed, for the log of refusals.
     pub refusing_limit: Option<Box<cluster_store::RefusingLimit>>,
     /// Further headers, such as those of rate limits.
     pub extra_headers: Vec<(HeaderName, String)>,
-    /// Overrides the status of the table.
+    /// Overrides the HTTP status that `reason` would select.
     pub status: Option<u16>,
-    /// The connection cannot be used again.
+    /// True if the connection must be closed after the reply.
     pub close: bool,
 }
 
@@ -147,11 +146,12 @@ impl ErrorReply {
         let is_too_large = matches!(rejection.kind, RejectionKind::TooLargeForLimit { .. });
         let mut wait = rejection.retry_after;
         if rejection.period.is_some_and(|it| it.longest() <= WAIT_MAX) {
-            // A sliding minute can take 62 s. The first retry then learns the rest of the wait.
+            // A sliding minute can need a wait of 62 s, which SDKs ignore. Cap it, and let the first retry
+            // learn the rest.
             wait = wait.min(WAIT_OBSERVED);
             should_retry = Some(!is_too_large && rejection.limit > 0);
         }
-        // Waiting neither shrinks a request nor refills prepaid credit.
+        // State no wait for a request larger than the limit, or for a budget that never resets.
         let has_end = !is_too_large && (rejection.resets() || wait <= WAIT_MAX);
         let mut reply = ErrorReply {
             retry_after: has_end.then_some(wait),
@@ -165,15 +165,15 @@ impl ErrorReply {
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
         };
-        // Under steady load, new requests take what ending ones release of an eventual rate limit.
-        // With a shorter time than the window's, SDKs would use up their retries.
+        // An eventual rate limit keeps the wait of its window. Under steady load, new requests take
+        // whatever ending ones release, so SDKs would use up their retries on a shorter wait.
         let is_estimate = !budget && rejection.enforcement == Enforcement::Eventual;
         if rejection.is_due_to_reservations() && (!is_estimate || wait > WAIT_MAX) {
             reply.retry_after = Some(WAIT_FOR_RESERVATIONS);
             reply.should_retry = Some(true);
             reply.message = format!("{rejection}; retry when requests in flight have ended");
         } else if has_end && wait > WAIT_STATED_MAX {
-            // The headers cannot state this time. The message has it already if the limit resets then.
+            // `retry-after` is capped below this wait, so the message must state the time.
             let retry_at = now.plus(wait).to_string();
             if !reply.message.contains(&retry_at) {
                 reply.message = format!("{rejection}; retry at {retry_at}");
@@ -182,8 +182,8 @@ impl ErrorReply {
         reply
     }
 
-    /// Delays a late retry by a random time. Usage leaves a window in steps, so clients would otherwise
-    /// return together, and most be refused again.
+    /// Adds up to 2 s at random to a long `retry-after`. Usage leaves a window in steps, so clients would
+    /// otherwise retry together, and most would be refused again.
     pub(crate) fn add_jitter(&mut self) {
         if let Some(wait) = &mut self.retry_after
             && (JITTER_FROM..WAIT_OBSERVED).contains(wait)
@@ -209,13 +209,15 @@ impl ErrorReply {
             code,
             request_id,
         });
-        // Faster than `to_string`, which counts under overload. It cannot fail.
+        // `to_vec` is faster than `to_string`, which matters under overload. It cannot fail.
         Bytes::from(serde_json::to_vec(&value).unwrap_or_default())
     }
 
     /// The headers about retries and limits.
     pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
-        let again = self.should_retry.unwrap_or_else(|| is_passing(self.reason));
+        let again = self
+            .should_retry
+            .unwrap_or_else(|| is_transient(self.reason));
         let mut headers = retry_headers(self.retry_after, again);
         if let Some(limit) = &self.limit {
             headers.push((limit_headers::LIMIT, header_text::encode(limit.to_string())));
@@ -228,9 +230,8 @@ impl ErrorReply {
     }
 }
 
-/// The headers that say when to retry, and whether SDKs may do so on their own.
-/// They may not after a wait longer than `WAIT_MAX`, which would look like a
-/// hang.
+/// Returns the headers that say when to retry, and whether SDKs may retry automatically. A wait above
+/// `WAIT_MAX` forbids that, because the application would seem to hang.
 pub(crate) fn retry_headers(wait: Option<Duration>, again: bool) -> Vec<(HeaderName, String)> {
     let mut headers = Vec::with_capacity(8);
     if let Some(wait) = wait {

@@ -47,7 +47,8 @@ async fn respond(
     request.ctx.release_bytes();
     match error {
         RequestError::Reply(reply) if reply.reason == ErrorReason::Overloaded => {
-            // Reporting is much of the cost of a refusal, so it counts towards their budget.
+            // Logging and recording are much of a refusal's cost, so they count towards the thread's time
+            // budget for refusals.
             overload::charged(pin!(async {
                 let is_sent = refuse(session, request, &reply).await;
                 request.finish();
@@ -87,18 +88,16 @@ async fn refuse(
     reply: &ErrorReply,
 ) -> bool {
     note_refusal(request, reply);
-    // A new connection for each refusal would add to the overload.
+    // Keep the connection reusable, because a new connection for each refusal would add to the overload.
     if reply.reason == ErrorReason::Overloaded && !reply.close {
         body::discard_if_small(session).await;
     }
-    // An unread body would be read as the next request.
-    if !session.is_body_done() {
+    // Close the connection if the body is unread, because its bytes would be read as the next request.
+    if !session.is_body_done() || reply.close {
         session.set_keepalive(None);
     }
-    if reply.close {
-        session.set_keepalive(None);
-    }
-    // The head shows the reservation, which must be gone before the client can retry.
+    // Build the head while the reservation still exists for the rate-limit headers. Then settle before the
+    // client can retry.
     let (head, error) = response::error_parts(&request.ctx, request.account.as_deref(), reply);
     request.settle();
     let sent = match request
@@ -115,7 +114,7 @@ async fn refuse(
         None => response::send_whole(session, head, error).await,
     };
     if sent.is_ok() && !session.is_body_done() {
-        // This may take seconds, which are not part of the request.
+        // Report the request first, because discarding its body must not count as its duration.
         request.finish();
         body::linger(session).await;
     }
@@ -155,7 +154,7 @@ fn note_refusal(request: &mut ProxyRequest, reply: &ErrorReply) {
         ErrorReason::Internal => EndReason::Panic,
         ErrorReason::GuardrailBlocked => EndReason::Refused,
         _ if !guard.is_admitted() => EndReason::Refused,
-        // It could not be translated.
+        // No attempt was sent, because the request could not be translated for any provider.
         ErrorReason::InvalidRequest if !is_sent => EndReason::Refused,
         _ => of_attempt
             .filter(|end| *end != EndReason::Success)

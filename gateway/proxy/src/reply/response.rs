@@ -26,9 +26,8 @@ pub(crate) const COST: HeaderName = HeaderName::from_static("x-tyr-cost-usd");
 
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Builds the head of a relayed response. Answers about stored objects have no account. The
-/// provider's head is not reused, because one received over HTTP/2 cannot be written to an HTTP/1
-/// client.
+/// Builds the head of a relayed response. `account` is `None` for requests about stored objects. The
+/// provider's head is not reused, because one received over HTTP/2 cannot be written to an HTTP/1 client.
 pub(crate) fn relayed_head(
     session: &ServerSession,
     account: Option<&RequestAccount>,
@@ -38,7 +37,7 @@ pub(crate) fn relayed_head(
     now: Timestamp,
 ) -> Option<ResponseHeader> {
     let mut head = HeaderMap::with_capacity(24);
-    // A clone shares the buffer of the provider's head, which a stream should not keep for minutes.
+    // Copy the values for a stream, because a clone would keep the provider's whole head in memory.
     let own = |value: &HeaderValue| {
         if events {
             HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
@@ -81,7 +80,7 @@ pub(crate) fn relayed_head(
     Some(with_status(parts.status, head))
 }
 
-/// A head without the map of spellings in which Pingora keeps the case of each name.
+/// Builds a response head without Pingora's map of header spellings, which saves an allocation.
 pub(crate) fn with_status(status: StatusCode, headers: HeaderMap) -> ResponseHeader {
     let (mut parts, ()) = http::Response::new(()).into_parts();
     parts.status = status;
@@ -89,7 +88,7 @@ pub(crate) fn with_status(status: StatusCode, headers: HeaderMap) -> ResponseHea
     parts.into()
 }
 
-/// What the client learns of its limits and of what was done to its request.
+/// Adds the headers that report rate limits, attempts, ignored fields, cost and a clamped output bound.
 fn account_headers(
     head: &mut HeaderMap,
     account: &RequestAccount,
@@ -125,7 +124,7 @@ fn frame(
     session: &ServerSession,
     length: Option<HeaderValue>,
 ) {
-    // RFC 9112, section 6.1: these have no body, so no transfer coding either.
+    // Responses with the status 204 or 304 have no body, and so no transfer coding (RFC 9112, section 6.1).
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         return;
     }
@@ -137,7 +136,7 @@ fn frame(
     }
 }
 
-/// The ids of the request and its prompt, what the cache did, and where the time has gone.
+/// Adds the headers with the request's ids, its timing, its cache status and its prompt version.
 fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     let request = HeaderValue::from_str(&ctx.origin.request_id).ok()?;
     head.insert(headers::REQUEST_ID, request.clone());
@@ -160,18 +159,17 @@ fn request_ids(head: &mut HeaderMap, ctx: &RequestContext) -> Option<()> {
     Some(())
 }
 
-/// Writes a head. `None` stands for one that could not be built; the connection
-/// is then closed.
+/// Writes a head. `None` stands for one that could not be built; the connection is then closed.
 pub(crate) async fn write_head(
     session: &mut ServerSession,
     head: Option<ResponseHeader>,
 ) -> Result<(), RequestError> {
     let head = head.ok_or(RequestError::Abort)?;
     let stall = session.get_write_timeout();
-    taken(stall, pin!(session.write_response_header(Box::new(head)))).await
+    with_write_timeout(stall, pin!(session.write_response_header(Box::new(head)))).await
 }
 
-/// Writes the head of a response to another request of this client.
+/// Writes a subrequest's response head to the client, with the framing that its connection needs.
 pub(crate) async fn pass_head(
     session: &mut ServerSession,
     head: ResponseHeader,
@@ -190,12 +188,12 @@ pub(crate) async fn write_body(
     end: bool,
 ) -> Result<(), RequestError> {
     let stall = session.get_write_timeout();
-    taken(stall, pin!(session.write_response_body(bytes, end))).await
+    with_write_timeout(stall, pin!(session.write_response_body(bytes, end))).await
 }
 
 /// Waits for a write for at most `stall`. Pingora limits only writes of body
 /// parts; writing a head or the end of a body could otherwise block forever.
-async fn taken(
+async fn with_write_timeout(
     stall: Option<Duration>,
     write: Pin<&mut impl Future<Output = pingora_core::Result<()>>>,
 ) -> Result<(), RequestError> {

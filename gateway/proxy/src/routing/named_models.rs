@@ -1,9 +1,8 @@
 //! The additional models that a request names: the key's access to them, and what they may need of
 //! its limits.
 //!
-//! The provider runs them with our credential and bills them, so the key's
-//! allow-list applies to them too. Only upstream choices that may serve the
-//! whole request are kept.
+//! The provider runs them with our credential and bills them, so the key's allow-list applies to them too.
+//! Only upstream choices that may serve the whole request are kept.
 //!
 //! A request is charged to the limits of one model. An additional model with
 //! limits of its own would escape them, so it is refused.
@@ -32,8 +31,8 @@ pub(crate) struct NamedModels<'a> {
     pub terms: &'a NamedTerms,
 }
 
-/// The price of a router's choice if nothing better is known: that of a large model, $5 per million
-/// tokens of input and $30 of output.
+/// The price assumed for the model that a router selects, if the provider has no priced model: $5 per
+/// million input tokens and $30 per million output tokens.
 static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
     let input = PerMillion(5_000_000_000);
     let output = PerMillion(30_000_000_000);
@@ -49,10 +48,10 @@ static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
     })
 });
 
-/// Forgets the values of unknown fields that name no configured or listed model.
+/// Keeps only the values of unknown `model` fields that name a configured or listed model.
 ///
 /// # Errors
-/// Too many are left.
+/// The request names too many models.
 pub(crate) fn drop_unknown(
     live: &LiveConfig,
     terms: &mut NamedTerms,
@@ -75,8 +74,8 @@ fn without_provider(name: &str) -> &str {
     name.split_once('/').map_or(name, |(_, model)| model)
 }
 
-/// Returns the additional models that a provider runs for a request. One without a price for the
-/// default of the image tool is taken not to have it.
+/// Returns the additional models that a provider runs for a request. The default model of the image tool
+/// counts only if the provider has a price for it.
 fn at_provider<'a>(
     live: &LiveConfig,
     provider: ProviderId,
@@ -158,8 +157,8 @@ fn charges_output(price: &Price) -> bool {
     price.standard.rates.output.0 > 0
 }
 
-/// Returns the price for an unknown choice of a router: the highest one among the entries of its
-/// provider that charge for output.
+/// Returns the price to assume for the model that a router selects: the highest price among its provider's
+/// models that charge for output.
 pub(crate) fn routed_price<'a>(
     live: &'a LiveConfig,
     router: &Model,
@@ -192,7 +191,7 @@ pub(crate) fn add_demand(
     let fees = model.price.cost(&searches, profile.terms.as_terms());
     demand.worst_cost = demand.worst_cost.saturating_add(fees);
     demand.strict_cost = demand.strict_cost.saturating_add(fees);
-    // A lower `max_tokens` does not lower them.
+    // Count the search fees as part of the prompt's cost, because a lower `max_tokens` does not reduce them.
     demand.prompt_cost = demand.prompt_cost.saturating_add(fees);
     let mut profile = profile.clone();
     if let Some(speed) = terms.speeds.iter().find_map(|(_, speed)| speed.as_ref()) {
@@ -215,7 +214,7 @@ pub(crate) fn add_demand(
         let likely = profile.most_demand(model.quota, &price, prompt, likely);
         demand.cost = demand.cost.max(likely.strict_cost);
     }
-    // A budget does not apply to a request that costs nothing.
+    // Budgets skip free requests, so make the likely cost nonzero if the request can cost anything.
     demand.cost = demand.cost.max(demand.strict_cost.min(NanoUsd(1)));
 }
 
@@ -237,7 +236,7 @@ pub(crate) fn has_own_limit(model: &Model, unit: Unit) -> bool {
     limits.any(|limit| limit.id.unit == unit && !limit.shadow)
 }
 
-/// Returns true if the named model has limits on usage that a request for `main` does not count in.
+/// Returns true if the model `name` has a budget or token limit that a request for `main` would bypass.
 fn escapes_limits(live: &LiveConfig, main: &Model, name: &str) -> bool {
     let is_named = |model: &&Model| is_same_model(&model.upstream_name, name);
     let is_limited = |model| has_own_limit(model, Unit::Usd) || has_own_limit(model, Unit::Tokens);
@@ -268,9 +267,8 @@ pub(crate) fn escapes_limit_by_model(
         })
 }
 
-/// Returns true if the key may use the named model. A configured model must be
-/// granted. For any other, all models of the provider must be granted and the
-/// price must be known.
+/// Returns true if the key may use the named model. A configured model must be granted. For any other, all
+/// models of the provider must be granted and the price must be known.
 pub(crate) fn is_allowed(
     live: &LiveConfig,
     key: &VirtualKey,

@@ -11,7 +11,8 @@ use crate::state::context::CallContext;
 const NOT_SERVING: &str = "its provider does not serve this endpoint";
 const NOT_AT_SITE: &str = "this node cannot use its provider";
 
-/// With `is_translated`, providers with another protocol are choices too.
+/// Returns the upstream choices for a model, and records the matched rules and skipped choices. With
+/// `is_translated`, providers with another protocol are choices too.
 pub(crate) fn find_route(
     call: &CallContext,
     input: &RuleInput<'_>,
@@ -33,7 +34,7 @@ pub(crate) fn find_route(
     let mut routed = routed.into_decision().map_err(|refusal| {
         let mut reply = route_error_reply(refusal, model);
         if is_redirected {
-            reply.message.push_str(", as a routing rule routes it");
+            reply.message.push_str(", at a routing rule's target");
         }
         reply
     })?;
@@ -50,7 +51,8 @@ pub(crate) fn find_route(
     Ok(routed)
 }
 
-/// Returns the choices of a request with a fixed draw of the weights. It reports nothing.
+/// Returns the choices of a request in a reproducible order, by drawing weights with a fixed seed. It
+/// updates no metrics or logs.
 pub(crate) fn configured_order(
     call: &CallContext,
     input: &RuleInput<'_>,
@@ -101,7 +103,7 @@ fn route(
     policy::route_with_reasons(&call.live.policy, &call.caller.key, &request)
 }
 
-/// What routing reads of a request without headers, parameters, tokens or an end user.
+/// Returns a routing input with only the model and the endpoint. Callers add the other fields.
 pub(crate) fn route_request(
     model: &str,
     endpoint: ApiOperation,

@@ -8,10 +8,10 @@ use policy::{DemandEstimator, Snapshot};
 
 use crate::intake::auth::is_key_header;
 
-/// Most parameters of a query that are read.
+/// The maximum number of query parameters that are read.
 const PARAMS_MAX: usize = 100;
 
-/// The head of one request, and its size.
+/// What routing rules can read of a request: its headers, its query and its estimated demand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RuleInput<'a> {
     pub headers: &'a HeaderMap,
@@ -19,18 +19,17 @@ pub(crate) struct RuleInput<'a> {
     pub demand: DemandEstimator<'a>,
 }
 
-/// The fields that the rules use; empty by default.
+/// The headers and query parameters that rules use. Each list is empty if no rule needs it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleFields<'a> {
-    /// Names in lower case, in the order in which they came.
+    /// The headers in the order of the request, with lower-case names.
     pub headers: Vec<(&'a str, &'a str)>,
-    /// Decoded, in the order in which they came.
+    /// The decoded query parameters, in the order of the request.
     params: Vec<(String, String)>,
 }
 
 impl<'a> RuleInput<'a> {
-    /// Collects the headers and query parameters that the rules of `snapshot`
-    /// use.
+    /// Collects the headers and query parameters that the rules of `snapshot` use.
     pub(crate) fn rule_fields(&self, snapshot: &Snapshot) -> RuleFields<'a> {
         let rules = snapshot.rules();
         let mut rule_fields = RuleFields::default();
@@ -60,7 +59,7 @@ impl RuleFields<'_> {
     }
 }
 
-/// The pairs of a query as forms write them (WHATWG URL, section 5.1).
+/// Decodes a query into name-value pairs, as `application/x-www-form-urlencoded` (WHATWG URL, section 5.1).
 pub(crate) fn params(query: &str) -> Vec<(String, String)> {
     let pairs = form_urlencoded::parse(query.as_bytes());
     pairs.into_owned().take(PARAMS_MAX).collect()

@@ -1,10 +1,13 @@
 //! Settles and reports a request, exactly once.
 //!
-//! Every type of request ends here, whether it was admitted or refused. [`RequestGuard::settle`]
-//! charges the limits, updates the metrics and writes the usage record. It runs before the end of the
-//! response, because the client may send its next request at once. [`RequestGuard::finish`] then
-//! writes the access log and the trace. A dropped guard does both: Pingora skips its `logging` phase
-//! for a task that is cancelled.
+//! Every type of request ends here, whether it was admitted or refused. [`RequestGuard::settle`] charges the
+//! limits, updates the metrics and writes the usage record. It runs before the end of the response, because
+//! the client may send its next request at once. [`RequestGuard::finish`] then writes the access log and the
+//! trace. A dropped guard does both: Pingora skips its `logging` phase for a task that is cancelled.
+//!
+//! Example: a request has reserved 1,500 tokens, and uses 700. `settle` replaces the 1,500 with 700 before
+//! the last byte is sent, so the client's next request finds the 800 free. A later call of `settle`, or
+//! the drop of the guard, charges nothing more.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,7 +60,7 @@ pub(crate) struct Outcome {
     /// The limit that refused the request.
     pub limit: Option<String>,
     pub refusing_limit: Option<Box<RefusingLimit>>,
-    /// What replaces the reservation.
+    /// The actual usage that is charged to the limits in place of the reservation.
     pub charge: ActualUsage,
     /// The usage and cost of the last attempt.
     pub usage: Usage,
@@ -70,14 +73,14 @@ pub(crate) struct Outcome {
     /// The stored objects that the request has created or changed.
     pub objects: Vec<StoredObject>,
     pub first_byte: Option<Duration>,
-    /// Until the client got the first output of a stream.
+    /// The time from the start of the request until the client got the first output of a stream.
     pub first_token: Option<Duration>,
-    /// Whom the fault concerns with which the last attempt has ended.
+    /// Who is at fault if the last attempt has failed, such as the request, the credential or the provider.
     pub concern: Option<Concern>,
-    /// True for a request to a model, whose time in the gateway is a metric.
+    /// True for a request to a model. Only these are counted in `tyr_overhead_seconds`.
     pub has_overhead: bool,
     pub trace: TraceDetails,
-    /// For the trace and the content log.
+    /// The request and response bodies, if the trace or the content log needs them.
     pub content: Option<Box<otlp::Content>>,
     pub guardrails: Option<Arc<crate::content::guardrails::Guardrails>>,
 }
@@ -106,12 +109,13 @@ pub(crate) struct RequestGuard {
     is_admitted: bool,
     /// The status that the client gets; 0 before there is one.
     pub status: u16,
-    /// `Shutdown` until a step sets it, because only a shutdown drops the task of a request.
+    /// How the request has ended. It starts as `Shutdown`, because only a shutdown drops a request before
+    /// a step sets it.
     pub end: EndReason,
     pub outcome: Outcome,
-    /// Set by the settlement.
+    /// The duration of the request; `None` until it is settled.
     duration: Option<Duration>,
-    /// Set by the settlement, unless the usage record implies it.
+    /// The steps of the request, set at settlement. Empty if the other fields of the usage record imply them.
     timeline: Vec<TimelineStep>,
     is_finished: bool,
 }
@@ -139,7 +143,7 @@ impl RequestGuard {
         }
     }
 
-    /// The same for a request that may lack a valid key or path.
+    /// Creates the guard of a request that may lack a valid key or path, and has reserved nothing.
     pub(crate) fn for_request(ctx: &RequestContext) -> Self {
         RequestGuard {
             services: ctx.services.clone(),
@@ -198,7 +202,7 @@ impl RequestGuard {
         self.duration.is_some()
     }
 
-    /// Has no effect after the settlement, because the log must agree with the usage record.
+    /// Sets the end reason, unless the request is settled: the log must agree with the usage record.
     pub(crate) fn set_end(&mut self, end: EndReason) {
         if !self.is_settled() {
             self.end = end;
@@ -256,7 +260,7 @@ impl RequestGuard {
         self.outcome.content = content.map(Box::new);
     }
 
-    /// Returns true if the content log has taken the content.
+    /// Adds the bodies to the content log if the key has one. Returns true if the log has accepted them.
     fn log_content(&self) -> bool {
         let (Some(content), Some(endpoint)) = (&self.outcome.content, self.endpoint) else {
             return false;
@@ -308,7 +312,7 @@ impl RequestGuard {
             "a request has ended"
         );
         if let Some(pinned) = &self.origin.pinned {
-            // The test may have stopped waiting.
+            // Ignore a failure, because the model test may have stopped waiting.
             let _ = pinned
                 .settlements
                 .try_send((self.record(), self.total_cost()));
@@ -342,7 +346,7 @@ impl RequestGuard {
         }
     }
 
-    /// Fixes the duration and the timeline, and returns the part that was Tyr's.
+    /// Fixes the duration and the timeline, and returns the time that was spent in Tyr itself.
     fn stop_clock(&mut self) -> Duration {
         let now = clock::monotonic();
         let duration = *self.duration.insert(now - self.started);
@@ -419,7 +423,8 @@ impl RequestGuard {
         }
     }
 
-    /// A site's first requests wait for the hub, whose response may correct the clock.
+    /// Returns when the request began. At an edge site, the hub may correct the clock while a first
+    /// request waits, and the start time then follows that correction.
     fn start_time(&self) -> Timestamp {
         if self.services.site.is_none() {
             return self.started_at;
@@ -480,7 +485,7 @@ impl RequestGuard {
         let provider = outcome.provider.as_deref().unwrap_or_default();
         let metrics = &self.services.metrics;
         let series = match &outcome.served_model {
-            // Tools are no models, and a batch may have several.
+            // Use no model label for MCP tools, or for stored objects, which may involve several models.
             _ if endpoint == ApiOperation::Mcp || outcome.object_kind.is_some() => {
                 metrics.series(provider, "")
             }

@@ -17,7 +17,7 @@ use policy::Timestamp;
 
 use crate::intake::auth::CallerIdentity;
 
-/// How long an owner is remembered after the last use: the 30 days of the providers, and one more.
+/// How long an owner is remembered after an object's last use: the providers' 30 days, plus one.
 const REMEMBERED_FOR: Duration = Duration::from_secs(31 * 86_400);
 
 /// Where and by whom objects were used.
@@ -26,7 +26,7 @@ pub(crate) struct ObjectUse<'a> {
     pub(crate) caller: &'a CallerIdentity,
     pub(crate) provider: &'a str,
     pub(crate) at: Timestamp,
-    /// The items of a conversation last until somebody deletes it.
+    /// True if the request uses a conversation. Its items never expire, so their owner is kept forever.
     pub(crate) is_in_conversation: bool,
 }
 
@@ -56,7 +56,7 @@ impl ObjectUse<'_> {
 
 pub(crate) fn owner(caller: &CallerIdentity, kind: ReferenceKind) -> Cow<'_, str> {
     match (kind, &caller.key.team) {
-        // No name of a key begins with a control character.
+        // The tab separates team owners from key owners, whose names never begin with one.
         (ReferenceKind::VectorStore, Some(team)) => format!("\t{team}").into(),
         _ => Cow::Borrowed(caller.owner()),
     }

@@ -1,4 +1,12 @@
 //! The background responses and batches that this node watches, with their reservations.
+//!
+//! A job outlives its request, so this table keeps its reservation until a poll finds its cost. `take`
+//! returns the reservation only once, so a node settles a job at most once. `compare` adopts the jobs that
+//! the store assigns to this node, and drops the jobs that another node has taken over.
+//!
+//! Example: a batch is first polled after 1 s. Each pause is half as long again, 1.5 s, 2.25 s and so on,
+//! up to 30 s. After its settlement it is remembered for 10 minutes, so that a stale row in the store
+//! cannot bring it back.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,10 +20,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 
-/// A node that watches so many jobs admits no new ones, and takes none from the store.
+/// The maximum number of jobs that a node watches. At this number it admits no new ones, and adopts none
+/// from the store.
 pub(crate) const WATCHED_MAX: usize = 10_000;
 
-/// Pauses between two polls: the first one, and the longest.
+/// The pause before the first poll of a job. Later pauses grow up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
@@ -27,21 +36,21 @@ const SETTLED_KEPT: Duration = Duration::from_secs(600);
 /// fields with a default, never rename them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JobDetails {
-    /// The record of the request that started it.
+    /// The usage record of the request that started the job.
     pub(crate) record: UsageRecord,
-    /// The models that its image tool may run. Earlier versions store all additional models.
+    /// The models that the job's image tool may run. Earlier versions store all additional models.
     #[serde(default, rename = "named_models")]
     pub(crate) image_models: Vec<Box<str>>,
     /// The tier that applies if the response reports the standard one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) completion_window: Option<Box<str>>,
-    /// The tokens that it is expected to use. They are charged if the provider does not say.
+    /// The expected prompt tokens. They and `output_tokens` are charged if no usage is reported.
     pub(crate) prompt_tokens: u64,
     pub(crate) output_tokens: u64,
-    /// What these cost, in nano-dollars. It is charged if the model is not configured any more.
+    /// The cost of the expected tokens, in nano-dollars. It is charged if the model is no longer configured.
     #[serde(default)]
     pub(crate) cost: u64,
-    /// What a batch is expected to need, which replaces the tokens.
+    /// The estimate of a batch, which is used instead of the token fields; `None` for a background response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batch: Option<BatchEstimate>,
 }
@@ -49,7 +58,6 @@ pub(crate) struct JobDetails {
 /// The jobs that this node watches.
 #[derive(Debug, Default)]
 pub struct PendingJobs {
-    /// Each change is one insertion or removal.
     table: Mutex<JobTable>,
 }
 
@@ -81,7 +89,7 @@ pub(crate) struct Job {
 }
 
 impl JobDetails {
-    /// The usage that is expected of it.
+    /// Returns the usage that the job is expected to have.
     pub(crate) fn estimate(&self) -> Usage {
         Usage {
             input: self.prompt_tokens,
@@ -183,7 +191,7 @@ impl PendingJobs {
         self.table.lock().is_handed_over = true;
     }
 
-    /// Ends the watch of a job, to settle it. Returns its reservation once.
+    /// Stops watching a job, and returns its reservation. `None` if already taken or handed over.
     pub(crate) fn take(&self, job: &Job) -> Option<Reservation> {
         let mut table = self.table.lock();
         if table.is_handed_over {
@@ -198,8 +206,8 @@ impl PendingJobs {
         Some(watched.reservation)
     }
 
-    /// Returns the jobs among `claimed` that this node does not watch yet, and drops those that
-    /// another node has taken over. `claimed`: up to [`WATCHED_MAX`] of this node's jobs in the store.
+    /// Reconciles the table with `claimed`, up to [`WATCHED_MAX`] jobs that the store assigns to this node.
+    /// Drops the jobs that another node has taken over, and returns the jobs that are not watched yet.
     pub(crate) fn compare(&self, claimed: Vec<StoredObject>) -> Vec<Job> {
         let now = Instant::now();
         let mut table = self.table.lock();
@@ -210,9 +218,9 @@ impl PendingJobs {
             .into_iter()
             .map(|object| ((object.id.clone(), object.owner.clone()), object))
             .collect();
-        // A full list may omit jobs that are still this node's, and these must keep their reservations.
+        // Drop jobs only if the list is complete. A truncated list may omit jobs that this node still owns.
         if claimed.len() < WATCHED_MAX {
-            // The store gets to know new jobs within a second.
+            // Keep recently added jobs too, because they take about a second to reach the store.
             watched.retain(|key, job| {
                 claimed.contains_key(key) || job.added + LONGEST_PAUSE > now || job.is_polled
             });
@@ -229,27 +237,27 @@ impl PendingJobs {
 /// What a batch will need. Part of the store's format: add fields with a default, never rename them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BatchEstimate {
-    /// Its models, by the names that they have in Tyr. The first one costs most.
+    /// The batch's models by their names in Tyr, with the most expensive one first.
     pub(crate) models: Vec<Box<str>>,
-    /// The models that the image tools of its requests may run.
+    /// The models that the image tools in the batch's requests may run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) image_models: Vec<Box<str>>,
-    /// The path that its requests call, if all call the same one.
+    /// The path that the batch's requests call; `None` if they call different paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) path: Option<Box<str>>,
     pub(crate) requests: u64,
-    /// What it will probably cost, in nano-dollars.
+    /// The likely cost of the batch, in nano-dollars.
     pub(crate) cost: u64,
-    /// Its worst case on eventual budgets.
+    /// The worst-case cost that eventual budgets assume, in nano-dollars.
     #[serde(default)]
     pub(crate) worst_cost: u64,
-    /// The most that it can cost.
+    /// The highest possible cost, which strict budgets reserve, in nano-dollars.
     pub(crate) strict_cost: u64,
 }
 
 impl BatchEstimate {
-    /// What it needs of budgets. The provider has other limits of requests and tokens for batches,
-    /// so those of Tyr do not apply before it has ended.
+    /// Returns what the batch needs of budgets. It reserves no requests or tokens, because providers have
+    /// separate rate limits for batches.
     pub(crate) fn demand(&self) -> Demand {
         Demand {
             requests: 0,

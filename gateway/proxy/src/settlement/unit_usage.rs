@@ -1,8 +1,7 @@
 //! What is billed for images, audio and rankings.
 //!
-//! If the provider reports tokens and they have a price, they count. Else the images, seconds,
-//! characters or searches count. If the model has a price for tokens only and none are reported,
-//! they are estimated.
+//! If the provider reports tokens and they have a price, they count. Else the images, seconds, characters or
+//! searches count. If the model has a price for tokens only and none are reported, they are estimated.
 
 use cluster_store::Basis;
 use gateway_protocol::openai::tokens_per_image;
@@ -22,8 +21,7 @@ const SPEECH_BYTES: u64 = 4_000;
 const SECONDS_UNKNOWN: u64 = 60;
 
 impl RequestProfile {
-    /// The same for a request whose body is not known. `bytes` is the length of its text, or of
-    /// its audio.
+    /// The same for a request whose body is not known. `bytes` is the length of its text, or of its audio.
     pub(crate) fn with_units(mut self, bytes: u64) -> Self {
         match self.endpoint.unit() {
             BillingUnit::Token => {}

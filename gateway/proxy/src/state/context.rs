@@ -31,14 +31,14 @@ pub(crate) struct RequestContext {
     pub(crate) caller: Option<CallerIdentity>,
     /// The version of the prompt that the request uses, as `greeting@3`.
     pub(crate) prompt: Option<Arc<str>>,
-    /// Those that were chosen for this request.
+    /// The guardrails that were chosen for this request; `None` if there are none.
     pub(crate) guardrails: Option<Arc<crate::content::guardrails::Guardrails>>,
     /// The value of the header `Cache-Status`.
     pub(crate) cache_status: Option<&'static str>,
     pub(crate) protocol: ClientProtocol,
     /// Whether a web page may read the response.
     pub(crate) cross_origin: CrossOrigin,
-    /// Bytes of the body that count as held.
+    /// The bytes of the request body that count against `server.max_held_bodies`.
     held_bytes: HeldBytes,
     /// Counts the request as in flight until its account is settled.
     in_flight: Option<GaugeGuard>,
@@ -46,7 +46,7 @@ pub(crate) struct RequestContext {
     pub(crate) is_child: bool,
     /// True for a round of a tool loop, which must not get the tools a second time.
     pub(crate) is_round: bool,
-    /// The key of a request of the playground, which has no credential.
+    /// For a request from the playground, which sends no secret: the hash of the virtual key that it acts as.
     pub(crate) on_behalf_of: Option<Box<policy::KeyHash>>,
 }
 
@@ -73,8 +73,8 @@ impl RequestContext {
         }
     }
 
-    /// The context of a subrequest, with the request id, client and trace of its parent. It presents
-    /// the parent's headers again, because a WebSocket may outlast the token of its end user.
+    /// Creates the context of a subrequest, with the request id, client and trace of its parent. The
+    /// caller is authenticated again, because a WebSocket may outlast the token of its end user.
     pub(crate) fn child(services: &Arc<Services>, parent: &Origin) -> Self {
         RequestContext {
             origin: Arc::new(Origin {
@@ -92,7 +92,8 @@ impl RequestContext {
         round.is_round = true;
         round.caller.clone_from(&self.caller);
         if is_first {
-            // The loop has no usage record of its own, and its id must lead to one.
+            // The first round takes the loop's record id. The client sees that id, and the loop itself has
+            // no usage record.
             Arc::make_mut(&mut round.origin)
                 .record_id
                 .clone_from(&self.origin.record_id);
@@ -119,7 +120,7 @@ impl RequestContext {
         })
     }
 
-    /// Ends the count of this request as in flight. It stays open as long as its client likes.
+    /// Stops counting this request as in flight, for a connection that may stay open indefinitely.
     pub(crate) fn stop_counting(&mut self) {
         self.in_flight = None;
     }
@@ -134,7 +135,8 @@ impl RequestContext {
         }
     }
 
-    /// The same for a body that is being read, with all its bytes.
+    /// Sets the held bytes to the total for a body that is being read. Refuses the request if all requests
+    /// together would exceed `max_held_bodies`.
     pub(crate) fn hold_body(&mut self, bytes: u64) -> Result<(), ErrorReply> {
         if self.held_bytes.resize(bytes as usize) {
             Ok(())
@@ -143,7 +145,7 @@ impl RequestContext {
         }
     }
 
-    /// Ends the count of the body as held.
+    /// Stops counting the request body against `server.max_held_bodies`.
     pub(crate) fn release_bytes(&mut self) {
         self.held_bytes.release();
     }

@@ -38,7 +38,7 @@ impl Offload {
         }
     }
 
-    /// The same for work on a body of `size` bytes. That on a small one runs in place.
+    /// Runs `work` on another thread if its input of `size` bytes is large, and otherwise in place.
     pub(crate) async fn run_if_large<T: Send + 'static>(
         &'static self,
         size: usize,

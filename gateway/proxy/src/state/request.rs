@@ -23,9 +23,9 @@ pub struct ProxyRequest {
     pub(crate) ctx: RequestContext,
     pub(crate) target: RequestTarget,
     pub(crate) model: ModelRequest,
-    /// Open from the admission of a request to a model.
+    /// The account of a request to a model; `None` until it is admitted.
     pub(crate) account: Option<Box<RequestAccount>>,
-    /// The guard of any other request that is reported.
+    /// Settles and reports a request that has no `account`, such as a refused request or a cache hit.
     pub(crate) guard: Option<Box<RequestGuard>>,
 }
 
@@ -35,7 +35,7 @@ pub struct ProxyRequest {
 pub(crate) struct ModelRequest {
     pub path_model: Option<PathModel>,
     pub body: Bytes,
-    /// The body before the guardrails, if they depend on the provider.
+    /// The body before any guardrail changed it. Set only if the guardrails depend on the provider.
     pub unchecked_body: Option<Bytes>,
     /// The headers and the query for routing rules and providers.
     pub headers: HeaderMap,
@@ -43,7 +43,8 @@ pub(crate) struct ModelRequest {
     pub facts: Option<RequestFacts>,
     /// The provider account that has the stored objects which the request refers to.
     pub holder: Option<ObjectHolder>,
-    /// Set by routing if there is a choice of targets. `None` inside: they are drawn at random.
+    /// The conversation that keeps the request at one target. It is computed only if there are several
+    /// targets; an inner `None` means that the target is drawn at random.
     pub affinity: OnceLock<Option<Conversation>>,
     pub route: Option<RouteDecision>,
     pub plan: Option<UpstreamPlan>,
@@ -92,13 +93,13 @@ impl ProxyRequest {
 }
 
 impl ModelRequest {
-    /// Returns a number that all requests of its conversation share.
+    /// Returns a hash that all requests of this request's conversation share.
     pub(crate) fn conversation(&self, live: &LiveConfig) -> Option<u64> {
         let session = affinity::session(live, &self.headers);
         affinity::conversation(&self.body, &self.facts.as_ref()?.index, session)
     }
 
-    /// Returns the conversation that decides among targets. The first call counts the request.
+    /// Returns the conversation that selects a target. Only the first call counts the request.
     pub(crate) fn find_affinity(&self, call: &CallContext) -> Option<Conversation> {
         *self.affinity.get_or_init(|| {
             let mut upstreams = call.live.upstreams.iter();
@@ -115,7 +116,7 @@ impl ModelRequest {
         })
     }
 
-    /// Fails only for a hook that is listed before the one that parses the body.
+    /// Returns what parsing has found in the body. Fails only in a hook that runs before the body is parsed.
     pub(crate) fn facts(&self) -> Result<&RequestFacts, ErrorReply> {
         self.facts.as_ref().ok_or_else(ErrorReply::internal)
     }
@@ -123,7 +124,7 @@ impl ModelRequest {
 
 impl std::fmt::Debug for ProxyRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Without the body and the headers, which have prompts and keys.
+        // Omit the body and the headers, which contain prompts and keys.
         f.debug_struct("ProxyRequest")
             .field("origin", &self.ctx.origin)
             .finish_non_exhaustive()

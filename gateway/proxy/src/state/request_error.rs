@@ -18,8 +18,7 @@ pub(crate) enum RequestError {
     Reply(Box<ErrorReply>),
     /// The client has disconnected.
     ClientGone,
-    /// The response has begun and cannot be completed: the connection is
-    /// closed.
+    /// The response has begun and cannot be completed: the connection is closed.
     Abort,
 }
 
@@ -29,8 +28,7 @@ impl From<ErrorReply> for RequestError {
     }
 }
 
-/// Waits for `future`, unless the client disconnects first. The request's body
-/// must have been read.
+/// Waits for `future`, unless the client disconnects first. The request's body must have been read.
 pub(crate) async fn until_disconnect<F: Future>(
     session: &mut ServerSession,
     future: F,
@@ -65,7 +63,7 @@ pub(crate) async fn client_disconnected(session: &mut ServerSession) {
     std::future::pending().await
 }
 
-/// What follows a hook or a phase.
+/// Whether a request continues after a hook or a phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
     Continue,

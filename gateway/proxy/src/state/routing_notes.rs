@@ -7,7 +7,7 @@ use cluster_store::SkippedChoice;
 use parking_lot::Mutex;
 use policy::{ModelId, Snapshot};
 
-/// Further skipped choices are only logged.
+/// The maximum number of skipped choices in a usage record. Further ones appear only in the debug log.
 const MAX_SKIPPED: usize = 16;
 
 /// The notes of one request. Only its own task uses them, so the lock is never contended.
@@ -16,7 +16,7 @@ pub(crate) struct RoutingNotes(Mutex<Routing>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
-    /// The rule that decided.
+    /// The routing rule that selected the request's choices.
     pub(crate) rule: Option<Arc<str>>,
     pub(crate) skipped: Vec<SkippedChoice>,
 }
@@ -26,7 +26,7 @@ impl RoutingNotes {
         self.0.lock().rule = rule;
     }
 
-    /// `why` must not quote the request.
+    /// Notes that a choice was skipped. `why` must not quote the request, because it is logged and stored.
     pub(crate) fn skip(&self, request_id: &str, choice: String, why: impl Display) {
         let why = why.to_string();
         tracing::debug!(request_id, choice, why, "a choice is skipped");
@@ -43,7 +43,7 @@ impl RoutingNotes {
 }
 
 impl Clone for RoutingNotes {
-    /// A further call of a request is routed anew.
+    /// Returns empty notes, because each further call of a request is routed separately.
     fn clone(&self) -> Self {
         Self::default()
     }

@@ -35,11 +35,11 @@ pub struct Services {
     pub metrics: Arc<Metrics>,
     /// Whether the node is ready, catching up or draining.
     pub readiness: Arc<Readiness>,
-    /// Present in broker mode.
+    /// Makes requests wait after the process was frozen. Present only in broker mode.
     pub freezes: Option<Arc<crate::FreezeDetector>>,
     /// Predicts the usage of requests from earlier ones.
     pub predictor: Arc<UsagePredictor>,
-    /// Tells conversations from jobs, for balancing.
+    /// Distinguishes conversations from bulk jobs that share a prompt, for load balancing.
     pub conversations: crate::ConversationRates,
     /// Counts the tokens of prompts when a strict limit is nearly used up.
     pub tokens: TokenCounter,
@@ -59,14 +59,14 @@ pub struct Services {
     pub jobs: PendingJobs,
     /// The connections to MCP servers.
     pub mcp: Arc<McpServerPool>,
-    /// Writes their calls to the audit log.
+    /// Writes calls of MCP tools to the audit log.
     pub tool_audit: ToolCallAudit,
     pub cache: crate::ResponseCache,
     pub verdicts: crate::VerdictCache,
     pub clean_messages: Arc<gateway_content::body::CleanMessages>,
     pub refused_parameters: crate::RefusedParameters,
     pub content_log: crate::content::content_log::ContentLog,
-    /// What shows an overload.
+    /// Bounds the number of requests that continue after their clients have disconnected.
     pub overload: Overload,
     /// Proxies that may report the address of a client.
     pub trusted_proxies: TrustedProxies,

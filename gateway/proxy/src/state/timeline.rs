@@ -1,11 +1,14 @@
 //! Records where the time of a request goes.
 //!
-//! A request is in exactly one phase at a time, like a stopwatch with laps, so the steps always add up
-//! to its duration. The header `server-timing`, the usage record, the access log and the trace all
-//! read these steps.
+//! A request is in exactly one phase at a time, like a stopwatch with laps, so the steps always add up to its
+//! duration. The header `server-timing`, the usage record, the access log and the trace all read these steps.
 //!
 //! A stream may change between two phases with every event. So the time of a phase is added to its
 //! earlier step since the latest attempt began, which bounds the number of steps.
+//!
+//! Example: a request spends 2 ms in processing, waits 300 ms for the provider, and then alternates
+//! between 900 ms of generation and 40 ms of guardrails over 100 events. That makes 4 steps, and they add
+//! up to 1,242 ms.
 
 use std::fmt::{self, Write};
 use std::time::{Duration, Instant};
@@ -14,10 +17,10 @@ use cluster_store::{Phase, TimelineStep};
 use gateway_net::clock;
 use parking_lot::Mutex;
 
-/// Further attempts share the steps of the last of these. A usage record lists as many.
+/// The most attempts with their own steps, as in a usage record. Later ones add to the last.
 const MAX_ATTEMPTS: usize = 16;
 
-/// The steps of a request that has one attempt and no waits.
+/// The initial capacity: the number of steps of a request with one attempt and no waits.
 const USUAL_STEPS: usize = 4;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -28,9 +31,9 @@ pub(crate) struct Timeline(Mutex<Laps>);
 
 #[derive(Debug, Default)]
 struct Laps {
-    /// In nanoseconds.
+    /// Each step's phase, and its duration in nanoseconds.
     steps: Vec<(Phase, u64)>,
-    /// The sum of the steps that are Tyr's.
+    /// The nanoseconds spent in the phases that count as Tyr's own time.
     overhead: u64,
     current: Phase,
     /// When `current` began; `None` if the timeline belongs to no request.
@@ -72,7 +75,7 @@ impl Timeline {
         }
     }
 
-    /// Assigns the time since `began` to a phase that turns out only afterwards.
+    /// Assigns the time since `began` to `phase` retroactively, and then returns to the current phase.
     pub(crate) fn assign(&self, phase: Phase, began: Instant) {
         let mut laps = self.0.lock();
         let previous = laps.enter(phase, began);
@@ -115,7 +118,8 @@ impl Timeline {
         for &(phase, _) in &laps.steps {
             let time = totals[phase as usize];
             totals[phase as usize] = 0;
-            // Every request has a little of these, and `tyr` may already say it all.
+            // Show `processing` and `read` only from 1 ms, because every request has some. Omit
+            // `processing` if it equals `tyr`.
             let is_shown = match phase {
                 Phase::Processing => time >= MILLISECOND && time != laps.overhead,
                 Phase::Read => time >= MILLISECOND,
@@ -128,8 +132,8 @@ impl Timeline {
         text
     }
 
-    /// Returns the steps until the last call of [`Self::overhead`]. Those under a millisecond are left out,
-    /// and the longest gets what rounding has lost of `duration_ms`.
+    /// Returns the steps up to the last call of [`Self::overhead`], without most steps under a
+    /// millisecond. The longest step absorbs the rounding, so that they add up to `duration_ms`.
     pub(crate) fn steps(&self, duration_ms: u64) -> Vec<TimelineStep> {
         let laps = self.0.lock();
         let mut steps = Vec::with_capacity(laps.steps.len());
@@ -201,7 +205,7 @@ impl Laps {
 }
 
 impl Clone for Timeline {
-    /// A further call of a request begins now.
+    /// Returns an empty timeline that starts now, because each further call of a request is timed separately.
     fn clone(&self) -> Self {
         Self::new(clock::monotonic())
     }

@@ -12,7 +12,7 @@ use super::Guardrails;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::held_bytes::{self, HeldBytes};
 
-/// The values of one guardrail.
+/// The values that one guardrail has masked in a request.
 #[derive(Clone, Debug)]
 pub(crate) struct MaskedValues {
     pub(crate) guardrail: Arc<Guardrail>,

@@ -114,11 +114,7 @@ fn read(bytes: Bytes) -> Result<Body, TooLarge> {
     let has_events = ["data:", "event:", "id:", "retry:", ":"]
         .iter()
         .any(|field| start.starts_with(field.as_bytes()));
-    let mut body = Body::new(if has_events {
-        Format::Events
-    } else {
-        Format::Document
-    });
+    let mut body = Body::new(Format::new(has_events));
     body.push(bytes, true)?;
     Ok(body)
 }

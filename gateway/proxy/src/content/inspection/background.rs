@@ -61,11 +61,7 @@ impl Observation {
         has_events: bool,
     ) -> Option<Box<Self>> {
         let owner = ctx.guardrails.as_ref().filter(|_| status.is_success())?;
-        let format = if has_events {
-            Format::Events
-        } else {
-            Format::Document
-        };
+        let format = Format::new(has_events);
         Self::begin(owner, Direction::Response, &format)
     }
 

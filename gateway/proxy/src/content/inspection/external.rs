@@ -1,10 +1,13 @@
-//! Has a body checked by the service of an external guardrail.
+//! Checks a body with the service of an external guardrail.
 //!
 //! The body becomes a `Submission`, whose entries are spread over calls that run side by side. A
 //! block cancels the other calls, and so does a failure that refuses the request.
 //!
-//! Agents resend their whole history, so the verdict on
-//! each entry is remembered. A client that retries after a timeout thus continues where it stopped.
+//! Agents resend their whole history, so the verdict on each entry that passes is cached for an hour. A
+//! client that retries after a timeout thus continues where it stopped.
+//!
+//! Example: turn 1 has 10 entries, and all pass. Turn 2 repeats them and adds 2. Only these 2 lack a
+//! verdict, and the first 10 are masked exactly as before, so the provider's prompt cache stays valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,19 +29,19 @@ use super::service_call::{CheckError, ServiceCall};
 use crate::content::cache::{Digest, digest};
 use crate::state::offload::Offload;
 
-/// A change of the service's own rules applies after this time at the latest.
+/// How long a verdict is cached. A change of the service's own rules takes effect within this time.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
 /// The most calls of one check that run at the same time.
 const CONCURRENCY: usize = 8;
 
 static READERS: Offload = Offload::new();
 
-/// What services have changed in each entry that they have let pass.
+/// Caches, for each entry that an external guardrail has passed, the changes that it made to the entry.
 #[derive(Debug)]
 pub struct VerdictCache(Cache<Digest, Arc<[Change]>>);
 
 impl VerdictCache {
-    /// Creates a cache of this size.
+    /// Creates a cache that holds about `bytes` bytes.
     pub fn new(bytes: u64) -> Self {
         let weigh = |_: &Digest, changes: &Arc<[Change]>| {
             crate::content::cache::weight(
@@ -73,7 +76,7 @@ pub(super) enum Intervention {
 }
 
 impl ExternalCheck<'_> {
-    /// Notes the placeholders that the service writes in `irreversible`.
+    /// Checks a body and applies the service's changes. Its placeholders go into `irreversible`.
     pub(super) async fn run(
         &self,
         body: &mut Body,
@@ -98,7 +101,8 @@ impl ExternalCheck<'_> {
         if let Ok(Some(reason)) = result {
             return Ok(Some(Intervention::Block(reason)));
         }
-        // A service that masks all `texts` alike would garble the instructions of an agent's tools.
+        // Keep tool definitions unless the service changes tools explicitly. Masking them like ordinary
+        // text would garble an agent's tool instructions.
         let keeps_definitions =
             self.guardrail.action == GuardrailAction::Mask && !submission.changes_tools();
         let changed = match READERS
@@ -108,7 +112,7 @@ impl ExternalCheck<'_> {
             Ok(changed) => changed,
             Err(error) => return Ok(Some(Intervention::Block(error.to_string()))),
         };
-        // What is known applies even if the guardrail fails open.
+        // Apply the verdicts that did arrive, even if a call has failed and the guardrail fails open.
         let mut is_changed = false;
         for (text, replacement) in content_of(body).zip(changed) {
             let Some(replacement) = replacement else {
@@ -189,7 +193,8 @@ impl ExternalCheck<'_> {
                     .ok_or(CheckError::Invalid)
             });
             let changes = match verdict {
-                // The content passes, so the calls that are under way still matter.
+                // With `fail_open` the content passes anyway, so start no more calls but use the verdicts
+                // of running ones.
                 Err(error) if self.checker.fail_open => {
                     outcome = Err(error);
                     waiting = Vec::new().into_iter();
@@ -197,7 +202,7 @@ impl ExternalCheck<'_> {
                 }
                 Err(error) => return Err(error),
                 Ok(Verdict::Pass(changes)) => changes,
-                // It is not known which entry is at fault, so none is remembered.
+                // The service does not say which entry it blocks, so no verdict of this call is cached.
                 Ok(Verdict::Block(reason)) if self.guardrail.action != GuardrailAction::Log => {
                     return Ok(Some(reason));
                 }
@@ -208,7 +213,8 @@ impl ExternalCheck<'_> {
             };
             for (index, changes) in indexes.into_iter().zip(changes) {
                 let entry = &mut submission.entries[index];
-                // Context keeps its earlier changes, so that the provider's prompt cache stays valid.
+                // An entry that was resent as context keeps its earlier changes, so the provider's prompt
+                // cache stays valid.
                 if entry
                     .changes
                     .as_ref()
@@ -237,7 +243,7 @@ fn content_of(body: &mut Body) -> impl Iterator<Item = &mut Text> {
         .filter(|text| text.is_content && !text.value.trim().is_empty())
 }
 
-/// Returns the values that the built-in ones of these guardrails find in a body.
+/// Returns the values that the built-in guardrails among `guardrails` find in a body.
 fn withheld_values(
     guardrails: &[Arc<Guardrail>],
     format: &Format,
@@ -259,8 +265,8 @@ fn withheld_values(
     WithheldValues::new(values)
 }
 
-/// Returns true if the key, its team and its customer all name the provider. It may still be closed to the
-/// key's own requests, as at an edge site that has it only for guardrails.
+/// Returns true if the key, its team and its customer all allow the provider. The provider may still be
+/// unavailable for model requests, as at an edge site that has it only for guardrails.
 fn is_granted(policy: &policy::Snapshot, key: &policy::VirtualKey, provider: &str) -> bool {
     let mut restrictions = policy.restrictions(key.team.as_deref(), key.customer.as_deref());
     key.grants.iter().any(|grant| *grant.provider == *provider)

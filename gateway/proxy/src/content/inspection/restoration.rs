@@ -25,7 +25,7 @@ static RESTORERS: Offload = Offload::new();
 pub(crate) struct Restoration {
     owner: Arc<Guardrails>,
     restorer: Restorer<MaskedValues>,
-    /// Counts what waits in `restorer`.
+    /// Counts the bytes that `restorer` holds back against `server.max_held_bodies`.
     held: HeldBytes,
 }
 
@@ -35,7 +35,7 @@ impl Guardrails {
             .then(|| Box::new(Restoration::new(self, format.clone())))
     }
 
-    /// Returns a whole response as the client gets it.
+    /// Returns a whole response with its placeholders replaced by the masked values.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         format: &Format,
@@ -49,7 +49,7 @@ impl Guardrails {
             .await
     }
 
-    /// The same for a result of MCP.
+    /// Replaces the placeholders in an MCP result with the masked values.
     pub(crate) async fn restore_value<T: Serialize + DeserializeOwned>(
         self: &Arc<Self>,
         value: T,
@@ -61,8 +61,8 @@ impl Guardrails {
         }
     }
 
-    /// The values of a batch are gone when its results arrive. A result whose tool call needs one
-    /// becomes an error, so that the other results can still be read.
+    /// Turns each batch result whose tool call has a placeholder into an error, and keeps the other
+    /// results. Masked values are not stored, so they cannot be restored when a batch ends.
     pub(crate) async fn fail_unrestorable_results(
         self: &Arc<Self>,
         results: Bytes,
@@ -89,7 +89,7 @@ impl Guardrails {
     }
 }
 
-/// Writes a result of OpenAI or Anthropic as failed; `None` for any other line.
+/// Rewrites a line of OpenAI's or Anthropic's batch results as an error; `None` for any other line.
 fn failed_result(line: &[u8], reply: &ErrorReply) -> Option<String> {
     let mut entry: Value = serde_json::from_slice(line).ok()?;
     entry.get("custom_id")?;

@@ -32,7 +32,7 @@ pub(super) enum CheckError {
     },
     #[error("the response broke off")]
     Truncated,
-    #[error("the response is no valid verdict for these texts")]
+    #[error("the response is not a valid verdict for these texts")]
     Invalid,
     #[error("it calls the provider '{0}', which this key may not use")]
     Forbidden(String),
@@ -45,7 +45,7 @@ pub(super) enum CheckError {
 }
 
 impl CheckError {
-    /// Returns `None` if another attempt would fail alike.
+    /// Returns the delay before a retry, or `None` if a retry would fail in the same way.
     fn retry_delay(&self, backoff: Duration) -> Option<Duration> {
         let backoff = backoff.mul_f64(rand::random_range(0.5..=1.0));
         match self {
@@ -130,7 +130,7 @@ impl<'a> ServiceCall<'a> {
                 ),
             });
         }
-        // Texts may return with an escape for each character.
+        // The service may repeat the texts with a six-byte JSON escape for each character.
         let limit = 6 * self.body.len() + 1024 * 1024;
         match Limited::new(response.into_body(), limit).collect().await {
             Ok(body) => Ok(body.to_bytes()),

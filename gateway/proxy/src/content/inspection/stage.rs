@@ -1,4 +1,4 @@
-//! One guardrail at work on one body or stream.
+//! Applies one guardrail to one body or stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use crate::state::offload::Offload;
 
 static SCANNERS: Offload = Offload::new();
 
-/// A scan of this size takes about a millisecond.
+/// Larger inputs, in bytes, are scanned on another thread. A scan of this size takes about a millisecond.
 const INLINE_MAX: usize = 256 * 1024;
 
-/// Reports its outcome when it is dropped.
+/// The check of one body or stream by one guardrail. It reports its outcome when it is dropped.
 #[derive(Debug)]
 pub(super) struct Stage {
     owner: Arc<Guardrails>,
     guardrail: Arc<Guardrail>,
     direction: Direction,
-    /// `None` after a failure.
+    /// The content that is being checked; `None` after a check has failed.
     body: Option<Body>,
-    /// Counts what waits in `body`.
+    /// Counts the bytes that `body` holds back against `server.max_held_bodies`.
     held: HeldBytes,
-    /// `None` until it gets any input.
+    /// The outcome label for metrics; `None` until the stage gets input.
     outcome: Option<&'static str>,
     found: BTreeSet<Arc<str>>,
 }
@@ -133,13 +133,13 @@ impl Stage {
             self.on_finding(kind, is_masked)?;
         }
         if let (Checker::External(checker), true) = (&self.guardrail.clone().checker, is_last) {
-            Box::pin(self.ask(checker, &mut body, &mut irreversible)).await?;
+            Box::pin(self.check_with_service(checker, &mut body, &mut irreversible)).await?;
         }
         if is_request && masker.is_none() && irreversible.has_irreversible() {
             self.owner
                 .keep_values(self.guardrail.clone(), irreversible)?;
         }
-        // A service changes nothing before it has all of a stream.
+        // An external service changes nothing before the stream ends, so its changes are adopted only then.
         if let Some(masker) = masker
             && (is_last || matches!(self.guardrail.checker, Checker::Builtin(_)))
         {
@@ -191,7 +191,7 @@ impl Stage {
         Ok(body)
     }
 
-    async fn ask(
+    async fn check_with_service(
         &mut self,
         checker: &ExternalChecker,
         body: &mut Body,
@@ -206,7 +206,7 @@ impl Stage {
         let (name, action) = (&self.guardrail.name, self.guardrail.action);
         match check.run(body, irreversible).await {
             Ok(None) => Ok(()),
-            // The reason may quote the text, so only the sender of that text gets it.
+            // The reason may quote the text, so the client gets it only for its own request.
             Ok(Some(Intervention::Block(reason))) if action != GuardrailAction::Log => {
                 self.found.insert("flagged content".into());
                 Err(self.refusal(if self.direction == Direction::Request {
@@ -274,7 +274,7 @@ impl Drop for Stage {
     }
 }
 
-/// Returns the kinds that a built-in guardrail finds, and whether it has masked them.
+/// Scans a body with a built-in guardrail. Returns each kind of finding, and whether it was masked.
 fn scan(
     guardrail: &Guardrail,
     body: &mut Body,

@@ -60,7 +60,7 @@ pub(super) async fn serve(
         &estimate,
     );
     let cost = until_disconnect(session, cost).await??;
-    // Even if the client leaves, because the provider may have started the batch.
+    // Wait for the response even if the client disconnects, because the provider may have started the batch.
     let sent = exchange(ctx, &targets, &client, request, body).await?;
     let (account, response) = sent.record(guard);
     guard.outcome.charge.requests = 1;
@@ -93,7 +93,7 @@ pub(super) async fn serve(
     reply(session, ctx, &account, response).await
 }
 
-/// Anthropic's requests are in the body.
+/// Plans an Anthropic message batch, whose requests are in the request body.
 async fn plan_messages(
     ctx: &mut RequestContext,
     planner: Planner,
@@ -107,20 +107,20 @@ async fn plan_messages(
     });
     let planned = planning.await?;
     if planned.body.as_ptr() as usize != received {
-        // The copy with other names of the models.
+        // Planning has copied the body to rename the models, and the copy counts as held memory too.
         ctx.hold_bytes(planned.body.len())?;
     }
     Ok(planned)
 }
 
-/// OpenAI's requests are in a file, which was planned when it was uploaded.
+/// Looks up the plan of an OpenAI batch. Its requests are in a file, which was planned at its upload.
 async fn from_file(
     ctx: &RequestContext,
     caller: &CallerIdentity,
     body: Bytes,
 ) -> Result<PlannedBatch, ErrorReply> {
     let field = Some("input_file_id");
-    // The parser would quote all of a string.
+    // Refuse a JSON string here, because the parser's error would quote all of it.
     if body.trim_ascii_start().starts_with(b"\"") {
         return Err(invalid_body(RequestBodyError::NotAnObject));
     }
@@ -191,7 +191,8 @@ async fn admit(
         };
         let reserved = reserve(Demand::default()).and_then(|request| {
             let mut cost = reserve(estimate.demand())?;
-            // A budget sees only the cost, and other limits only the request.
+            // Collect the shadow refusals: budgets apply to the batch's cost, and other limits to the
+            // creating request.
             cost.shadowed.retain(|it| it.unit == Unit::Usd);
             cost.shadowed.extend(
                 request
@@ -213,7 +214,8 @@ async fn admit(
     }
 }
 
-/// The model that costs most.
+/// Returns the model whose limits are charged: the most expensive one of the batch. Fails if another model
+/// of the batch would thereby escape a limit.
 fn charged_model(
     policy: &Snapshot,
     key: &VirtualKey,
@@ -223,7 +225,10 @@ fn charged_model(
     let main = estimate.models.first();
     let model = main.and_then(|name| policy.model_of(provider, name));
     let model = model.ok_or_else(|| {
-        ErrorReply::new(ErrorReason::ModelNotFound, "the model of the batch is gone")
+        ErrorReply::new(
+            ErrorReason::ModelNotFound,
+            "the model of the batch is no longer configured",
+        )
     })?;
     // A batch is charged to the limits of one model.
     let has_budget = |name: &&str| {
@@ -260,7 +265,7 @@ fn explain(mut refusal: Refusal) -> ErrorReply {
     {
         refusal.reply.message = format!(
             "this batch may cost {}, more than the whole budget {}; send fewer requests, or set the \
-             most tokens of each response",
+             maximum output tokens of each request",
             NanoUsd(rejection.requested),
             rejection.limit_label(),
         );

@@ -14,7 +14,7 @@ use crate::state::held_bytes::{self, HeldBytes};
 use crate::state::request_error::RequestError;
 use gateway_net::encoding::Coding;
 
-/// Longest document, in bytes. A batch may list an error for each of its requests.
+/// The maximum size of a response, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;
 
 /// Sends a request to one of the targets and reads the response, which may be an error for the client.
@@ -58,7 +58,8 @@ pub(crate) async fn read_whole(
         let frame = frame.map_err(|_| lost("the response broke off"))?;
         let data = frame.into_data().unwrap_or_default();
         document.extend_from_slice(&data);
-        // A short response is always read: it may be the only record of a new batch.
+        // Refuse for lack of memory only above `DOCUMENT_MAX`. A shorter response may be the only record
+        // of a new batch.
         if document.len() > DOCUMENT_MAX && !held.add(data.len()) {
             return Err(held_bytes::refusal());
         }

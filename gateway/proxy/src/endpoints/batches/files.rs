@@ -15,7 +15,7 @@ use crate::intake::route::ObjectKind;
 use crate::settlement::pending_jobs::BatchEstimate;
 use crate::state::services::Services;
 
-/// How long the description of a file is waited for.
+/// The timeout for fetching a file's description from its provider.
 const DESCRIPTION_WAIT: Duration = Duration::from_secs(5);
 
 /// How long a file keeps its owner after it has expired. The provider may remove it later.
@@ -25,9 +25,9 @@ const OWNED_AFTER_EXPIRY: Duration = Duration::from_secs(86_400);
 /// default, never rename them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoredFile {
-    /// As the provider describes it.
+    /// The file object as the provider returned it.
     pub(super) file: Box<RawValue>,
-    /// What a batch with its requests will need.
+    /// For a batch input file: the estimated demand of a batch that runs its requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) batch: Option<BatchEstimate>,
 }
@@ -38,8 +38,7 @@ impl StoredFile {
         serde_json::from_str(object.body.as_deref()?).ok()
     }
 
-    /// Writes the body of a stored object; `None` if the provider's description is no JSON or
-    /// absurdly long.
+    /// Writes the body of a stored object; `None` if the description is not JSON or is too long.
     fn write(description: &[u8], batch: Option<BatchEstimate>) -> Option<String> {
         let file = serde_json::from_slice(description).ok()?;
         let text = serde_json::to_string(&Self { file, batch }).ok()?;
@@ -68,8 +67,8 @@ pub(super) fn with_description(
     }
 }
 
-/// Returns a file that the provider has created, with its description for lists if the provider
-/// gives it. `endpoint`: that of the account, with connections for the present runtime.
+/// Returns the stored object for a file that the provider has created, such as the output of a batch. It
+/// includes the provider's description if that can be fetched.
 pub(crate) async fn described_file(
     services: &Services,
     account: &ObjectAccount,

@@ -1,7 +1,7 @@
 //! `GET /v1/files`, `/v1/batches` and `/v1/messages/batches`: the caller's own objects.
 //!
-//! A provider would list those of all virtual keys, so the list comes from the store. Batches that
-//! still ran when the store last heard of them are asked for.
+//! A provider would list the objects of all virtual keys, so the list comes from the store. For batches
+//! that the store shows as running, the current state is fetched from the provider.
 
 use bytes::Bytes;
 use cluster_store::{ObjectQuery, StoredObject};
@@ -25,27 +25,27 @@ use crate::routing::rule_input;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
 
-/// Objects of a page without `limit`, and the most.
+/// The default number of batches in a page. `PAGE_MAX` bounds `limit`.
 const PAGE: usize = 20;
 const PAGE_MAX: usize = 100;
 
 /// Maximum number of files in a page. OpenAI allows 10,000.
 const FILES_MAX: usize = 1_000;
 
-/// Most reads of the store for one page, if few files are shown.
+/// The maximum number of store reads for one page. A filter that matches few files needs several.
 const READS_MAX: usize = 20;
 
-/// Most batches of one page that are asked for at the same time.
-const ASKED_MAX: usize = 8;
+/// The maximum number of batches whose state is fetched from providers concurrently.
+const CONCURRENT_FETCHES_MAX: usize = 8;
 
-/// What a request asks for.
+/// The paging parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 struct Page {
     limit: usize,
-    /// The id that the page comes after.
+    /// The cursor: reading starts after the object with this id.
     after: Option<String>,
     oldest_first: bool,
-    /// The page comes before the id, so it is read backwards.
+    /// True if the client requests the page before the cursor. It is read backwards, and then reversed.
     is_reversed: bool,
     purpose: Option<String>,
 }
@@ -57,7 +57,7 @@ impl Page {
             let found = found.find(|(name, value)| names.contains(&&**name) && !value.is_empty());
             found.map(|(_, value)| value.clone())
         };
-        let (unasked, most) = match kind {
+        let (default, most) = match kind {
             ObjectKind::File => (FILES_MAX, FILES_MAX),
             _ => (PAGE, PAGE_MAX),
         };
@@ -65,7 +65,7 @@ impl Page {
         let before = named(["before", "before_id"]);
         let ascending = named(["order", ""]).as_deref() == Some("asc");
         Page {
-            limit: limit.map_or(unasked, |limit| limit.clamp(1, most)),
+            limit: limit.map_or(default, |limit| limit.clamp(1, most)),
             is_reversed: before.is_some(),
             oldest_first: ascending != before.is_some(),
             after: before.or_else(|| named(["after", "after_id"])),
@@ -85,7 +85,7 @@ pub(super) async fn serve(
     let page = Page::read(request.kind, &params);
     let (found, has_more) = read(ctx, caller.owner(), request.kind, &page).await?;
     let mut data = Vec::with_capacity(found.len());
-    for objects in found.chunks(ASKED_MAX) {
+    for objects in found.chunks(CONCURRENT_FETCHES_MAX) {
         let objects = objects.iter();
         let shown = objects.map(|object| shown(ctx, &client, request.kind, caller, object));
         data.extend(until_disconnect(session, join_all(shown)).await?);
@@ -103,7 +103,7 @@ pub(super) async fn serve(
     response::send_json(session, ctx, list.to_string().into()).await
 }
 
-/// Reads a page from the store. Returns also if there are more objects.
+/// Reads a page from the store. The flag is true if more objects follow.
 async fn read(
     ctx: &RequestContext,
     owner: &str,
@@ -117,7 +117,7 @@ async fn read(
         let owner = owner.to_owned();
         let after_id = after.clone();
         let oldest_first = page.oldest_first;
-        // One more shows if there is another page.
+        // Read one extra object to learn whether another page follows.
         let limit = page.limit + 1;
         let reading = ctx.services.objects.read(move |stored| {
             stored.list(ObjectQuery {

@@ -29,11 +29,10 @@ use crate::settlement::pending_jobs::BatchEstimate;
 use crate::state::context::CallContext;
 use crate::state::offload::Offload;
 
-/// Most models of a batch. The store keeps their names.
+/// The maximum number of distinct models in a batch. It bounds the names that the store keeps.
 const MODELS_MAX: usize = 32;
 
-/// Plans a batch. Large ones take too long for the threads that serve requests, so it has all that
-/// it needs.
+/// Plans a batch. It owns all its inputs, so that a large batch can be planned on another thread.
 pub(super) struct Planner {
     call: CallContext,
     headers: HeaderMap,
@@ -61,12 +60,12 @@ impl Planner {
         }
     }
 
-    /// The name of the virtual key.
+    /// Returns the owner name under which the caller's objects are stored.
     pub(super) fn owner(&self) -> &str {
         self.call.caller.owner()
     }
 
-    /// Plans the batch with these requests, which are in `body`.
+    /// Plans a batch. `requests` were parsed from `body`.
     ///
     /// # Errors
     /// The virtual key may not use a model, or no provider has all of them.
@@ -186,7 +185,7 @@ impl Planner {
         Some(if fits { preferred } else { free })
     }
 
-    /// Like `choose`, but passes over the choices for which a budget with `models` has no room.
+    /// Like `choose`, but skips the choices for which a budget that names `models` has no room.
     fn choose_within_model_budgets(
         &self,
         requests: &BatchRequests,
@@ -214,9 +213,9 @@ impl Planner {
         }
     }
 
-    /// The upstream choices for each kind of requests.
+    /// Returns the upstream choices for each group of similar requests.
     fn routes(&self, requests: &BatchRequests) -> Result<Vec<Vec<Choice>>, ErrorReply> {
-        // Many kinds may name one model, and each estimate reads the whole batch.
+        // Cache the estimates: many groups may name one model, and each estimate reads the whole batch.
         let known = RefCell::new(BTreeMap::new());
         let routes = requests.groups.iter().map(|group| {
             let name = &*group.facts.model;
@@ -232,7 +231,7 @@ impl Planner {
         routes.collect()
     }
 
-    /// What all requests that ask for `name` need of budgets, if they go to `model`.
+    /// Returns the total cost of the batch's requests for the model `name`, if they are routed to `model`.
     fn demand_of(&self, requests: &BatchRequests, name: &str, model: ModelId) -> Demand {
         let mut total = BatchEstimate::default().demand();
         for item in &requests.items {
@@ -247,7 +246,7 @@ impl Planner {
         total
     }
 
-    /// The upstream choices for one kind of requests.
+    /// Returns the upstream choices for one group of similar requests.
     fn route(
         &self,
         group: &BatchGroup,
@@ -281,8 +280,8 @@ impl Planner {
         Ok(routed.choices)
     }
 
-    /// Returns the targets at the first provider that has a model for each of `routes` and a
-    /// credential for all of them, and these models.
+    /// Finds the first provider that has a model for each of `routes`, and one credential for all these
+    /// models. Returns its targets and the models.
     fn choose(&self, routes: &[Vec<Choice>]) -> Option<(SideTargets, Vec<ModelId>)> {
         let policy = &self.call.live.policy;
         let provider_of = |choice: &Choice| policy.model(choice.model).provider;
@@ -310,7 +309,7 @@ impl Planner {
         })
     }
 
-    /// `models`: one for each group of requests.
+    /// Estimates the cost of a batch. `models` has the chosen model for each group of requests.
     fn estimate(&self, requests: &BatchRequests, models: &[ModelId]) -> BatchEstimate {
         let policy = &self.call.live.policy;
         let key = &self.call.caller.key.name;
@@ -345,8 +344,8 @@ impl Planner {
             named_models::add_demand(&self.call.live, model, named, &profile, &mut demand);
             costs[group] = costs[group].saturating_add(demand.cost);
             estimate.cost = estimate.cost.saturating_add(demand.cost.0);
-            // Thousands of responses without a bound are not all long ones, and a batch keeps its
-            // reservation for hours.
+            // Without an output bound, take the likely cost as the worst case. Thousands of responses are
+            // never all long, and a batch keeps its reservation for hours.
             let worst = profile
                 .max_output_tokens
                 .map_or(demand.cost, |_| demand.worst_cost);
@@ -379,5 +378,5 @@ fn profile(requests: &BatchRequests, item: &BatchItem) -> RequestProfile {
     }
 }
 
-/// Reads the requests of large batches.
+/// Parses and plans large batches outside the threads that serve requests.
 pub(super) static READERS: Offload = Offload::new();

@@ -56,7 +56,7 @@ pub(super) async fn serve(
         }
     };
     if body.as_ptr() as usize != received {
-        // The copy with other names of the models.
+        // Planning has copied the file to rename the models, and the copy counts as held memory too.
         ctx.hold_bytes(body.len())?;
     }
     let sending = exchange(ctx, &targets, &client, request, body);

@@ -1,4 +1,4 @@
-//! Errors of calls in the protocol's form.
+//! Converts refusals and failures of MCP calls to JSON-RPC errors.
 
 use gateway_mcp::McpError;
 use rmcp::ErrorData;
@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 
 use crate::reply::error_reply::{ErrorReason, ErrorReply, stated_millis};
 
-/// A limit, a missing right or an MCP server refuses the call. `data.reason` says which, as in
-/// other error replies. The protocol leaves codes from -32019 to -32000 to implementations.
+/// The JSON-RPC code for a call refused by a limit, a missing permission or an MCP server; `data.reason`
+/// says which. The protocol leaves codes from -32019 to -32000 to implementations.
 const REFUSED: ErrorCode = ErrorCode(-32_010);
 
 /// Returns the error for a refusal of the gateway.
@@ -29,7 +29,7 @@ pub(super) fn of_reply(reply: &ErrorReply) -> ErrorData {
     ErrorData::new(code, reply.message.clone(), Some(Value::Object(data)))
 }
 
-/// Adds to the refusal of a call what an operator has to approve.
+/// Adds `data.approval` to a refusal: the key, tool and arguments that an operator has to approve.
 pub(super) fn with_wanted_approval(
     mut refused: ErrorData,
     virtual_key: &str,
@@ -44,7 +44,7 @@ pub(super) fn with_wanted_approval(
     refused
 }
 
-/// Returns the error for a failed call to a server, whose own errors are passed on.
+/// Returns the error for a failed call to an MCP server. An error that the server itself sent is unchanged.
 pub(super) fn of_server(server: &str, error: McpError) -> ErrorData {
     if let McpError::Refused(error) = error {
         return error;

@@ -29,10 +29,10 @@ use crate::content::guardrails;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::state::context::CallContext;
 
-/// The most bytes of instructions. Those of further servers are left out.
+/// The maximum total size of the servers' instructions, in bytes. Instructions beyond it are omitted.
 const INSTRUCTIONS_MAX: usize = 64 * 1024;
 
-/// See the module.
+/// Serves one MCP request with the tools, prompts and resources that the caller's key may use.
 #[derive(Clone, Debug)]
 pub(super) struct GatewayServer {
     pub(super) call: CallContext,
@@ -43,28 +43,25 @@ pub(super) struct GatewayServer {
     instructions: Option<String>,
 }
 
-/// A server with what it offers.
+/// The name of an MCP server, and its lists of tools, prompts and resources.
 type Offer = (Arc<str>, Arc<ServerLists>);
 
 impl GatewayServer {
-    pub(super) fn new(call: CallContext, headers: HeaderMap) -> Self {
+    pub(super) fn new(call: CallContext, headers: HeaderMap, only: Option<Box<str>>) -> Self {
         GatewayServer {
             call,
             headers: Arc::new(headers),
-            only: None,
+            only,
             instructions: None,
         }
-    }
-
-    pub(super) fn restricted_to(self, only: Option<Box<str>>) -> Self {
-        GatewayServer { only, ..self }
     }
 
     fn shows(&self, server: &str) -> bool {
         self.only.as_deref().is_none_or(|only| only == server)
     }
 
-    /// The same for a further request to a server. `None` if the virtual key is gone.
+    /// Returns a copy with its own usage record, for another call to an MCP server. `None` if the virtual
+    /// key is no longer valid.
     pub(super) fn as_new_request(&self) -> Option<Self> {
         let mut call = self.call.next();
         call.reauthenticate().ok()?;
@@ -74,7 +71,7 @@ impl GatewayServer {
         })
     }
 
-    /// Collects the instructions of the servers that the key may use, as the guardrails let them pass.
+    /// Collects the instructions of the servers that the key may use, and checks them with the guardrails.
     pub(super) async fn read_instructions(&mut self, method: &str) -> Result<(), ErrorReply> {
         let has_tools = self.call.caller.key.tools.is_some();
         let (mut sections, mut size) = (Vec::new(), 0);
@@ -102,8 +99,8 @@ impl GatewayServer {
         Ok(())
     }
 
-    /// Whom calls to a server are made for. A client sends its own token for a server in a header
-    /// `x-mcp-SERVER-authorization`.
+    /// Returns the identity with which `server` is called. A client can send its own token for a server in
+    /// the header `x-mcp-SERVER-authorization`.
     fn caller(&self, server: &str, options: CallOptions) -> McpCaller {
         let token = self.headers.get(caller_token_header(server));
         let token = token.and_then(|token| token.to_str().ok()).map(|token| {
@@ -133,7 +130,7 @@ impl GatewayServer {
         self.shows(server) && policy.may_use_tool_server(key, server)
     }
 
-    /// What the servers offer, by their names. Those that are unavailable are left out.
+    /// Fetches the lists of the `wanted` servers. Unavailable servers are omitted.
     async fn offers(&self, scope: ListScope, wanted: impl Fn(&str) -> bool) -> Vec<Offer> {
         let pool = &self.call.services.mcp;
         let servers = self.call.live.policy.tool_servers();
@@ -150,7 +147,7 @@ impl GatewayServer {
     }
 
     /// The lists of the servers that the key may use without restriction.
-    async fn whole_offers(&self) -> Vec<Offer> {
+    async fn unrestricted_offers(&self) -> Vec<Offer> {
         self.offers(ListScope::All, |server| self.may_use_all(server))
             .await
     }
@@ -172,7 +169,7 @@ impl GatewayServer {
         all
     }
 
-    /// Returns the requested page as the guardrails let it pass, and the next cursor.
+    /// Returns the requested page after the guardrails have checked it, and the next cursor.
     async fn page<T: Clone + Serialize + DeserializeOwned>(
         &self,
         method: &str,
@@ -187,8 +184,8 @@ impl GatewayServer {
         ))
     }
 
-    /// Finds the server and its own name for a tool or prompt. `list`: the names in the lists of a
-    /// server.
+    /// Resolves the client-facing name of a tool or prompt to its server and its name there. `list`
+    /// extracts the names from a server's lists.
     async fn find(
         &self,
         exposed: &str,
@@ -213,7 +210,7 @@ impl GatewayServer {
     /// with the same beginning. A tool may link to a resource that is in no list; it is read from the
     /// only server, or the only one with its scheme. Other servers must not learn its URI.
     async fn server_of(&self, uri: &str) -> Result<Arc<str>, ErrorData> {
-        let offers = self.whole_offers().await;
+        let offers = self.unrestricted_offers().await;
         let lists_it = |(_, lists): &&Offer| lists.resources.iter().any(|it| it.uri == uri);
         let fits = |(_, lists): &&Offer| {
             let templates = lists.resource_templates.iter();
@@ -347,7 +344,7 @@ impl Backend for GatewayServer {
 
     async fn list_resources(&self, page: Page) -> Reply<ListResourcesResult> {
         let mut all = MergedList::new();
-        for (_, lists) in self.whole_offers().await {
+        for (_, lists) in self.unrestricted_offers().await {
             let resources = lists.resources.iter();
             resources.for_each(|it| all.add(it.uri.clone(), it.clone()));
         }
@@ -360,7 +357,7 @@ impl Backend for GatewayServer {
 
     async fn list_resource_templates(&self, page: Page) -> Reply<ListResourceTemplatesResult> {
         let mut all = MergedList::new();
-        for (_, lists) in self.whole_offers().await {
+        for (_, lists) in self.unrestricted_offers().await {
             let templates = lists.resource_templates.iter();
             templates.for_each(|it| all.add(it.uri_template.clone(), it.clone()));
         }
@@ -373,7 +370,7 @@ impl Backend for GatewayServer {
 
     async fn list_prompts(&self, page: Page) -> Reply<ListPromptsResult> {
         let mut all = MergedList::new();
-        for (server, lists) in self.whole_offers().await {
+        for (server, lists) in self.unrestricted_offers().await {
             for prompt in lists.prompts.iter() {
                 let mut prompt = prompt.clone();
                 prompt.name = names::exposed(&server, &prompt.name);
@@ -418,7 +415,7 @@ impl Backend for GatewayServer {
     ) -> Reply<GetPromptResponse> {
         let (server, prompt) = self.find_prompt(&params.name).await?;
         let mut call = self.admit(&server, "prompts/get").await?;
-        params = call.check_params(params).await?;
+        params = call.check(Direction::Request, params).await?;
         params.name = prompt;
         let pool = &self.call.services.mcp;
         let result = pool
@@ -435,7 +432,7 @@ impl Backend for GatewayServer {
     ) -> Reply<ReadResourceResponse> {
         let server = self.server_of(&params.uri).await?;
         let mut call = self.admit(&server, "resources/read").await?;
-        params = call.check_params(params).await?;
+        params = call.check(Direction::Request, params).await?;
         let pool = &self.call.services.mcp;
         let result = pool
             .read_resource(&self.caller(&server, options), &server, params)
@@ -455,7 +452,7 @@ impl Backend for GatewayServer {
             _ => return Err(ErrorData::invalid_params("unknown kind of reference", None)),
         };
         let mut call = self.admit(&server, "completion/complete").await?;
-        params = call.check_params(params).await?;
+        params = call.check(Direction::Request, params).await?;
         let pool = &self.call.services.mcp;
         let caller = self.caller(&server, CallOptions::default());
         let result = pool.complete(&caller, &server, params).await;

@@ -58,7 +58,7 @@ impl KeyTools {
             protocol: ClientProtocol::OpenAi,
             ..ctx.call().ok()?
         };
-        let server = Box::new(GatewayServer::new(call, headers.clone()));
+        let server = Box::new(GatewayServer::new(call, headers.clone(), None));
         let tools = Box::pin(server.tools()).await.into_values();
         let tools: Vec<Tool> = tools.into_iter().map(tool).collect();
         (!tools.is_empty()).then_some(KeyTools {

@@ -35,7 +35,7 @@ use self::gateway_server::GatewayServer;
 pub(crate) use self::key_tools::{KeyTools, ToolRunner};
 use crate::intake::body;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
-use crate::reply::relay::cut_off;
+use crate::reply::relay::until_true;
 use crate::reply::response;
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::RequestContext;
@@ -96,7 +96,7 @@ pub(crate) async fn serve(
         body
     };
     let request = request(session, body);
-    let mut server = GatewayServer::new(ctx.call()?, request.headers().clone()).restricted_to(only);
+    let mut server = GatewayServer::new(ctx.call()?, request.headers().clone(), only);
     if HANDSHAKES.contains(&method.as_str()) {
         Box::pin(server.read_instructions(&method)).await?;
     }
@@ -107,7 +107,7 @@ pub(crate) async fn serve(
         biased;
         response = response => response,
         () = client_disconnected(session) => return Err(RequestError::ClientGone),
-        () = cut_off(&mut cut) => return Err(RequestError::Abort),
+        () = until_true(&mut cut) => return Err(RequestError::Abort),
     };
     let status = response.status().as_u16();
     relay(session, ctx, response).await?;
@@ -169,7 +169,7 @@ async fn relay(
             biased;
             frame = body.frame() => frame,
             () = client_disconnected(session) => return Err(RequestError::ClientGone),
-            () = cut_off(&mut cut) => return Err(RequestError::Abort),
+            () = until_true(&mut cut) => return Err(RequestError::Abort),
         };
         let Some(Ok(frame)) = frame else { break };
         if let Ok(data) = frame.into_data()

@@ -26,7 +26,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::CallContext;
 
-/// The largest arguments and the largest result that are exported.
+/// The maximum size, in bytes, of arguments or of a result in traces and the content log.
 const CONTENT_MAX: usize = 256 * 1024;
 
 /// An admitted call.
@@ -36,7 +36,7 @@ pub(super) struct ServerCall {
     /// The name of the virtual key.
     owner: Arc<str>,
     server: Arc<str>,
-    /// The tool, or the method of another request.
+    /// The name of the tool or, for a request that calls no tool, its MCP method.
     name: String,
     /// All guardrails of the caller, even those that trust the tool.
     guardrails: Vec<Arc<str>>,
@@ -49,11 +49,11 @@ pub(super) struct ServerCall {
 #[derive(Clone, Copy, Debug)]
 struct CallEnd {
     end: EndReason,
-    /// Why it failed.
+    /// The reason label of a failed call; `None` after a success.
     reason: Option<&'static str>,
-    /// The server may have received it.
+    /// True if the MCP server may have received the call.
     is_sent: bool,
-    /// It costs its price.
+    /// True if the caller is charged the price of the tool.
     is_charged: bool,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn refuse(call: &CallContext, name: &str, reply: &ErrorReply) -> Erro
 
 fn open_guard(call: CallContext, name: String) -> RequestGuard {
     let mut guard = RequestGuard::new(call);
-    // JSON-RPC has its errors in the body.
+    // JSON-RPC reports errors in the body, so the HTTP status is always 200.
     guard.status = 200;
     guard.outcome.model = Some(name);
     guard
@@ -84,9 +84,9 @@ fn reserve(call: &CallContext, server: &str, price: NanoUsd, admission: &Admissi
 }
 
 impl ServerCall {
-    /// Reserves what the call needs on all limits. Waits for its turn if a full limit has a queue.
-    /// `authorize` returns the price of a call that the key may make. It is asked before each attempt,
-    /// because the configuration can change during a wait.
+    /// Reserves what the call needs on all limits, and waits if a full limit has a queue. `authorize`
+    /// checks that the key may make the call, and returns its price. It runs before each attempt, because
+    /// the configuration can change during a wait.
     ///
     /// # Errors
     /// `authorize` or a limit refuses, or the virtual key is not valid any more.
@@ -130,20 +130,13 @@ impl ServerCall {
         })
     }
 
-    /// Returns the parameters of the call as its guardrails let them pass.
-    pub(super) async fn check_params<T: Serialize + DeserializeOwned>(
-        &mut self,
-        params: T,
-    ) -> Result<T, ErrorData> {
-        self.check(Direction::Request, params).await
-    }
-
-    /// The same for a tool, which gets the real values or does not run.
+    /// Checks the arguments of a tool with the guardrails. Fails if the tool would get a placeholder
+    /// instead of a real value.
     pub(super) async fn check_arguments<T: Serialize + DeserializeOwned>(
         &mut self,
         params: T,
     ) -> Result<T, ErrorData> {
-        let params = self.check_params(params).await?;
+        let params = self.check(Direction::Request, params).await?;
         let tool = names::exposed(&self.server, &self.name);
         let applied = self.guard.outcome.guardrails.as_ref();
         let unmasked = applied.map_or(Ok(()), |it| it.refuse_masked_arguments(&tool));
@@ -155,7 +148,7 @@ impl ServerCall {
         }
     }
 
-    /// The same for what the server has returned, including its errors.
+    /// Checks the result or error that an MCP server has returned with the guardrails.
     pub(super) async fn check_result<T: CheckedResult>(
         &mut self,
         result: Result<T, McpError>,
@@ -170,6 +163,7 @@ impl ServerCall {
         })
     }
 
+    /// Checks parameters or a result with the guardrails, and returns them with any masking applied.
     pub(super) async fn check<T: Serialize + DeserializeOwned>(
         &mut self,
         direction: Direction,
@@ -219,7 +213,7 @@ impl ServerCall {
         self.finish_with(result, end, None)
     }
 
-    /// The same for a tool, whose result may be exported.
+    /// Settles a tool call, redacts secrets in its result, and keeps it for traces and the content log.
     pub(super) fn finish_tool(
         self,
         result: Result<CallToolResponse, McpError>,
@@ -237,7 +231,7 @@ impl ServerCall {
             result => result,
         };
         let mut end = CallEnd::of(result.as_ref().err());
-        // The client answers the server's questions and repeats the call.
+        // A call that needs more input is free, because the client repeats it with that input.
         end.is_charged &= !matches!(result, Ok(CallToolResponse::InputRequired(_)));
         let exported = match &result {
             Ok(CallToolResponse::Complete(result)) if self.arguments.is_some() => {
@@ -316,7 +310,7 @@ impl Drop for ServerCall {
             true => EndReason::Shutdown,
             false => EndReason::ClientGone,
         };
-        // The server may complete the call nevertheless.
+        // Charge a dropped call, because the MCP server may still complete it.
         let ended = CallEnd {
             end,
             reason: None,

@@ -1,9 +1,13 @@
-//! Finds the objects that providers keep for virtual keys: whose they are, and which account has
-//! them.
+//! Finds the files, batches and responses that providers keep: their owner, and the provider account that
+//! has them.
 //!
 //! Recent objects are in memory. For any other the store is read, on threads of its own, so that
 //! only requests that name such an object wait. Other nodes upload their objects within about a
 //! second, so an unknown one is looked for several times.
+//!
+//! Example: a client uploads a file at node A, and names it at node B 300 ms later. B reads the store at
+//! once, and again after 50, 150, 350, 750 and 1,550 ms until it finds the file. Another key's file takes
+//! just as long as an unknown id, so the delay does not reveal that it exists.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Threads that read the store, and the most reads that wait for them.
+/// The number of threads that read the store. At most `QUEUE` reads wait for them.
 const THREADS: usize = 2;
 const QUEUE: usize = 256;
 
@@ -28,24 +32,24 @@ const READ_WAIT: Duration = Duration::from_secs(2);
 /// The most objects that a node keeps in memory. It reads others from the store.
 const RECENT_MAX: u64 = 65_536;
 
-/// How long an unknown object is looked for, and the first pause between two reads.
+/// How long the store is polled for an unknown object, which another node may have just created.
 const LOOK_FOR: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 type Job = Box<dyn FnOnce(&StoredObjects) + Send>;
 
-/// Where an object is.
+/// The result of looking up an object for one owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FoundObject {
-    /// It belongs to the caller.
+    /// The object belongs to the caller.
     Own(Arc<StoredObject>),
     /// Only other virtual keys have an object with this id.
     Foreign,
-    /// Tyr does not know it.
+    /// No object has this id, or the caller has deleted it.
     Unknown,
 }
 
-/// The store did not answer.
+/// Why the store could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LookupError {
     #[error("too many requests wait for the store")]
@@ -54,19 +58,19 @@ pub enum LookupError {
     Unavailable,
 }
 
-/// See the module.
+/// Finds the owner and the provider account of a stored object, in memory or else in the store.
 #[derive(Debug)]
 pub struct ObjectDirectory {
     /// The objects that this node has seen lately, by id. If two owners have the same id, only the
     /// later one is here, and the store has both.
     recent: Cache<String, Arc<StoredObject>>,
     reads: SyncSender<Job>,
-    /// Other nodes write objects too.
+    /// True if other nodes write to the same store, so that an unknown object may appear shortly.
     is_shared: bool,
 }
 
 impl ObjectDirectory {
-    /// Starts the threads.
+    /// Starts the threads that read the store.
     ///
     /// # Errors
     /// A thread could not be started.
@@ -90,8 +94,7 @@ impl ObjectDirectory {
         })
     }
 
-    /// Applies the new state of an object on this node. The usage record that has it brings it to
-    /// the store.
+    /// Updates an object in this node's memory. The request's usage record updates the store.
     pub fn note(&self, object: StoredObject) {
         self.recent.insert(object.id.clone(), Arc::new(object));
     }
@@ -108,13 +111,13 @@ impl ObjectDirectory {
     /// Finds an object by its id.
     ///
     /// # Errors
-    /// It is not in memory, and the store does not answer.
+    /// The object is not in memory, and the store does not respond.
     pub async fn find(&self, owner: &str, id: &str) -> Result<FoundObject, LookupError> {
         let until = Instant::now() + LOOK_FOR;
         let mut pause = FIRST_PAUSE;
         loop {
             let found = self.find_now(owner, &[id]).await?.pop();
-            // Another key's object takes as long as an unknown one, so that nobody learns of it.
+            // Poll for another key's object as for an unknown one, so that timing reveals nothing.
             let is_known = matches!(found, Some(FoundObject::Own(_))) || self.is_recent(owner, id);
             if is_known || !self.is_shared || Instant::now() + pause > until {
                 return Ok(found.unwrap_or(FoundObject::Unknown));
@@ -128,7 +131,7 @@ impl ObjectDirectory {
     /// It does not wait for objects that another node has just created.
     ///
     /// # Errors
-    /// One is not in memory, and the store does not answer.
+    /// An object is not in memory, and the store does not respond.
     pub(crate) async fn find_now(
         &self,
         owner: &str,
@@ -157,7 +160,7 @@ impl ObjectDirectory {
                     self.recent.insert(own.id.clone(), Arc::clone(own));
                     FoundObject::Own(Arc::clone(own))
                 }
-                // The store learns of a new object a little later than this node.
+                // Check the memory too, because a new object reaches the store with a delay.
                 (None, other)
                     if other.is_some()
                         || self.recent.get(*id).is_some_and(|it| it.owner != owner) =>
@@ -202,12 +205,12 @@ impl ObjectDirectory {
 
 fn work(queue: &Mutex<Receiver<Job>>, stored: &StoredObjects) {
     loop {
-        // Only these threads share the lock; a panic cannot spoil a receiver.
+        // The lock is released before the job runs, so the other threads can take jobs meanwhile.
         let next = queue.lock().recv();
         let Ok(job) = next else {
             return;
         };
-        // Its request sees that the response is gone.
+        // If the job panics, its channel closes and the waiting request gets an error.
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| job(stored)));
     }
 }

@@ -78,11 +78,7 @@ pub(crate) async fn check_response(
         crate::endpoints::batches::read_whole(ctx, account, response, DOWNLOAD_MAX)
             .await?
             .into_parts();
-    let format = if event_stream::is_labelled(&parts.headers) {
-        Format::Events
-    } else {
-        Format::Document
-    };
+    let format = Format::new(event_stream::is_labelled(&parts.headers));
     let body = guardrails.check(Direction::Response, &format, body).await?;
     let body = match request.kind {
         _ if !guardrails.restores() => body,

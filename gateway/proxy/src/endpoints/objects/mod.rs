@@ -1,8 +1,8 @@
 //! Requests about objects that providers keep: stored responses and conversations. `batches` uses the
 //! same steps for files and batches.
 //!
-//! The store knows whose an object is and which account has it (`crate::endpoints::object_directory`). A request that
-//! names one goes to that account. Another virtual key's object does not exist for the caller.
+//! The store has the owner and the provider account of each object (`object_directory`). A request that
+//! names an object goes to that account. Another virtual key's object does not exist for the caller.
 //!
 //! To add a kind of object:
 //! - Add it to `ObjectKind`, and its paths to `route::object`.
@@ -44,7 +44,7 @@ use crate::settlement::jobs;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
 
-/// Retry delay while the store does not answer.
+/// The `retry-after` that clients get while the store does not respond.
 const STORE_RETRY: Duration = Duration::from_secs(1);
 
 /// The head of a client's request.
@@ -112,7 +112,7 @@ pub(crate) async fn serve(
     let client = ClientHead::of(session);
     let pending = object.as_ref().filter(|object| object.job.is_some());
     if let (ObjectEffect::Delete, Some(object)) = (request.effect, pending) {
-        // Afterwards nobody can learn what it has cost.
+        // Poll the pending job first, because its cost cannot be read after the object is deleted.
         until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
     }
     let sending = send(ctx, &targets, &client, request, body);
@@ -125,7 +125,7 @@ pub(crate) async fn serve(
             job: None,
             ..StoredObject::clone(object)
         };
-        // The provider has removed the file by itself, and the key's list must not keep it.
+        // The provider has already removed the file, so remove it from the key's list too.
         if request.kind == ObjectKind::File && response.status() == StatusCode::NOT_FOUND {
             note(guard, vec![gone.clone()]);
         }
@@ -167,7 +167,7 @@ pub(crate) async fn serve(
 /// Returns the caller's object.
 ///
 /// # Errors
-/// There is none with this id, or the store does not answer.
+/// The caller has no object with this id, or the store does not respond.
 pub(crate) async fn find(
     ctx: &RequestContext,
     owner: &str,
@@ -228,7 +228,7 @@ pub(crate) async fn send(
         Ok(response) => response.map(Body::Flowing),
         Err(mut error) => {
             crate::content::inspection::errors::check(ctx, &mut error).await;
-            // The provider's error as it came, unless it is about our account.
+            // The client gets the provider's error unchanged, unless the error is about Tyr's account.
             let (parts, body) = error
                 .into_response(provider, true)
                 .map_err(|reply| *reply)?;

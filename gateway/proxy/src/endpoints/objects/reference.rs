@@ -12,19 +12,19 @@ use crate::endpoints::object_directory::FoundObject;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::state::context::RequestContext;
 
-/// The field that names a response only to compare its prompt. The request may go to any account.
+/// The field that names an earlier response only to compare prompts. It pins no account.
 const COMPARED: &str = "prompt_cache_options";
 
-/// The object that decides where a request goes.
+/// A stored object that pins a request to the provider account that has it.
 #[derive(Debug)]
 pub(crate) struct ObjectHolder {
     pub(crate) object: Arc<StoredObject>,
-    /// The field that names it.
+    /// The request field that names the object, for error messages.
     field: &'static str,
 }
 
-/// Finds the objects that a request refers to. An unknown one decides nothing: it may be older than
-/// the store.
+/// Finds the stored object that pins a request to an account. Unknown ids pin nothing, because their
+/// objects may predate Tyr's records.
 ///
 /// # Errors
 /// An object belongs to another virtual key, two are in different accounts, or the store does not
@@ -49,7 +49,7 @@ pub(crate) async fn holder(
         }
     }
     if !state.files.is_empty() || state.compared_response.is_some() {
-        // Many of these ids are unknown to Tyr, and their requests should not wait.
+        // Read the store only once: many file ids are unknown, and polling would delay their requests.
         let files = state.files.iter().map(|id| ("file_id", &**id));
         let compared = state.compared_response.iter().map(|id| (COMPARED, &**id));
         let (fields, ids): (Vec<_>, Vec<_>) = files.chain(compared).unzip();
@@ -83,7 +83,7 @@ impl ObjectHolder {
     /// Keeps only choices at the account that has the object.
     ///
     /// # Errors
-    /// There is none: the model is not served there.
+    /// No choice is left, because that account does not serve the model.
     pub(crate) fn keep_account(
         &self,
         live: &LiveConfig,

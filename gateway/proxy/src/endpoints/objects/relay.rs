@@ -9,7 +9,7 @@ use pingora_core::protocols::http::ServerSession;
 use super::ObjectAccount;
 use crate::content::inspection::Observation;
 use crate::provider::upstream_response::Body;
-use crate::reply::relay::cut_off;
+use crate::reply::relay::until_true;
 use crate::reply::response;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, client_disconnected};
@@ -54,12 +54,12 @@ pub(crate) async fn relay(
             biased;
             frame = tokio::time::timeout(idle, body.frame()) => frame,
             () = client_disconnected(session) => return Err(RequestError::ClientGone),
-            () = cut_off(&mut cut) => return Err(RequestError::Abort),
+            () = until_true(&mut cut) => return Err(RequestError::Abort),
         };
         let data = match frame {
             Ok(None) => break,
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            // The client's SDK sees a closed connection, and can ask again.
+            // Close the client's connection, so that its SDK sees the failure and can retry.
             Ok(Some(Err(_))) | Err(_) => return Err(RequestError::Abort),
         };
         if let Some(meter) = &mut meter {

@@ -21,7 +21,7 @@ use crate::state::request_error::{RequestError, until_disconnect};
 
 /// The response to the client.
 pub(super) struct Reply {
-    endpoint: ApiOperation,
+    pub(super) endpoint: ApiOperation,
     request_id: String,
     hidden: HiddenTools,
     merger: Box<dyn ResponseMerger>,
@@ -34,10 +34,12 @@ pub(super) struct Reply {
     document: Bytes,
     /// Events that wait to be sent.
     pending: String,
-    prompt: Option<HeaderValue>,
+    /// The version of the prompt that the first round used.
+    pub(super) prompt: Option<HeaderValue>,
     /// The stream has begun.
-    has_begun: bool,
-    has_run_tools: bool,
+    pub(super) has_begun: bool,
+    /// True if a retry by the client would run tools a second time.
+    pub(super) has_run_tools: bool,
     keep_alive: Duration,
     last_sent: Instant,
     started: Instant,
@@ -78,25 +80,6 @@ impl Reply {
             usage: Value::Null,
             cost: Some(NanoUsd::ZERO),
         }
-    }
-
-    pub(super) fn endpoint(&self) -> ApiOperation {
-        self.endpoint
-    }
-
-    /// Returns true if the stream has begun.
-    pub(super) fn has_begun(&self) -> bool {
-        self.has_begun
-    }
-
-    /// Returns true if a retry by the client would run tools a second time.
-    pub(super) fn has_run_tools(&self) -> bool {
-        self.has_run_tools
-    }
-
-    /// The version of the prompt that the first round used.
-    pub(super) fn prompt(&self) -> Option<&HeaderValue> {
-        self.prompt.as_ref()
     }
 
     /// Keeps the head of a response for the client's. Returns true if it is that of a stream.

@@ -30,8 +30,8 @@ pub(super) async fn run(
     conversation: &Conversation,
 ) -> Result<Option<Response>, RequestError> {
     let body = Bytes::copy_from_slice(conversation.body().as_bytes());
-    let round = ctx.round(!reply.has_run_tools());
-    let (request, handle) = begin(session, round, reply.prompt(), body.len()).await?;
+    let round = ctx.round(!reply.has_run_tools);
+    let (request, handle) = begin(session, round, reply.prompt.as_ref(), body.len()).await?;
     let ((), response) = tokio::join!(request, receive(session, handle, body, reply));
     response
 }
@@ -145,7 +145,7 @@ async fn receive(
         }
         Body::Document(document) => {
             let document = document.freeze();
-            let response = translation::read_response(reply.endpoint(), &document);
+            let response = translation::read_response(reply.endpoint, &document);
             reply.read_document(document);
             match response {
                 Some(response) => Ok(Some(response)),
@@ -200,18 +200,18 @@ async fn open(
 ) -> Result<Body, RequestError> {
     if head.status.is_success() {
         if reply.set_head(head) {
-            return Ok(Body::Events(EventReader::new(reply.endpoint())));
+            return Ok(Body::Events(EventReader::new(reply.endpoint)));
         }
-        if !reply.has_begun() {
+        if !reply.has_begun {
             return Ok(Body::Document(BytesMut::new()));
         }
         let why = "the response to the results of tools is not a stream";
         return reply.fail(session, why).await.map(|()| Body::Ended);
     }
-    if reply.has_begun() {
+    if reply.has_begun {
         return Ok(Body::Error(head.status, BytesMut::new()));
     }
-    if reply.has_run_tools() {
+    if reply.has_run_tools {
         let inserted = head.insert_header(SHOULD_RETRY, "false");
         inserted.map_err(|_| RequestError::Abort)?;
     }

@@ -35,7 +35,7 @@ use pingora_core::protocols::http::ServerSession;
 pub(crate) use realtime::{move_key, read_handshake, serve_session};
 use response::Recipient;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -45,6 +45,7 @@ use uuid::Uuid;
 
 use crate::intake::origin::Origin;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
+use crate::reply::relay::until_true;
 use crate::state::context::RequestContext;
 use crate::state::held_bytes::HeldBytes;
 use crate::state::services::Services;
@@ -238,7 +239,7 @@ impl Connection {
                 }
                 Some(stream_id) = self.running.next() => self.finish(&stream_id),
                 () = self.outbox.closed() => return None,
-                () = is_true(&mut leaving), if is_idle => {
+                () = until_true(&mut leaving), if is_idle => {
                     return Some((CloseCode::Away, "the gateway is shutting down"));
                 }
                 () = tokio::time::sleep_until(start + LIFE_MAX), if is_idle => {
@@ -414,12 +415,5 @@ fn reason_to_close(error: &Error) -> Option<(CloseCode, &'static str)> {
         Error::Utf8(_) => Some((CloseCode::Invalid, "the message is not UTF-8")),
         Error::Protocol(_) => Some((CloseCode::Protocol, "the message is not valid")),
         _ => None,
-    }
-}
-
-/// Waits until the value is true; forever if it cannot change any more.
-async fn is_true(value: &mut watch::Receiver<bool>) {
-    if value.wait_for(|value| *value).await.is_err() {
-        std::future::pending::<()>().await;
     }
 }

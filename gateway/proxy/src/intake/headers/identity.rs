@@ -39,7 +39,7 @@ const IDENTITY_PREFIXES: &[&str] = &[
     "x-webauth-",
 ];
 
-/// Operators choose the header names of many front ends, such as `x-user-email` or `x-acme-user`.
+/// Words that mark a header as identifying a person, as in `x-user-email` or `x-acme-user`.
 const IDENTITY_WORDS: &[&str] = &[
     "email", "groups", "upn", "user", "userid", "userinfo", "username",
 ];
@@ -55,7 +55,7 @@ pub(super) fn describes_person(name: &str) -> bool {
     has_identity_word || IDENTITY_PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
-/// Returns true if such a header is a credential that lets its holder act as the person.
+/// Returns true if an identity header is a credential, which would let its holder act as the person.
 pub(super) fn is_token(name: &str) -> bool {
     TOKEN_WORDS.iter().any(|word| name.contains(word))
 }

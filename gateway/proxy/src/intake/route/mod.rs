@@ -46,7 +46,7 @@ pub(crate) enum RequestTarget {
     },
 }
 
-/// What a request line stands for.
+/// The result of matching a request line: its target, and the protocol for error replies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RouteMatch {
     pub target: RequestTarget,
@@ -74,7 +74,7 @@ pub(crate) fn route(method: &Method, path: &str, headers: &HeaderMap) -> RouteMa
     {
         target = mcp(method, Some(server));
     }
-    // The SDKs expect the version in the base URL, where other gateways do not need it.
+    // Also try the path below `/v1`. Clients that come from other gateways may have a base URL without it.
     if matches!(target, RequestTarget::Unknown { .. }) {
         let versioned = format!("/v1{rest}");
         match self::target(method, &versioned) {
@@ -130,7 +130,7 @@ fn route_by_model(method: &Method, prefix: ClientProtocol, path: &str) -> Option
     })
 }
 
-/// The other paths of Google's API.
+/// Matches the paths of Google's API that call no model, such as the list of models.
 fn route_google(path: &str) -> RouteMatch {
     let target = match model_path::below_version(path) {
         Some("") => RequestTarget::Models,
@@ -165,7 +165,7 @@ pub(crate) fn client_protocol(endpoint: ApiOperation) -> ClientProtocol {
 fn mcp_server(path: &str) -> Option<&str> {
     let path = path.strip_suffix('/').unwrap_or(path);
     match path.strip_prefix('/')?.split_once('/')? {
-        // Tyr's own base paths lead to all servers.
+        // These segments are Tyr's own base paths and not server names, so they select all MCP servers.
         ("openai" | "anthropic" | "v1", _) => None,
         ("mcp", server) | (server, "mcp") => {
             Some(server).filter(|it| !it.is_empty() && !it.contains('/'))
@@ -214,7 +214,7 @@ fn target(method: &Method, path: &str) -> RequestTarget {
     if let Some(found) = object::target(method, path) {
         return found;
     }
-    // Many MCP servers have the slash, so people write it.
+    // Accept a trailing slash, because many MCP servers have one and users copy it.
     if path == "/mcp" || path == "/mcp/" {
         return mcp(method, None);
     }
@@ -240,13 +240,12 @@ fn target(method: &Method, path: &str) -> RequestTarget {
     }
 }
 
-/// Percent-decodes a model id (RFC 3986, section 2.1); `None` if it is empty,
-/// broken or not UTF-8.
+/// Percent-decodes a model id (RFC 3986, section 2.1); `None` if it is empty, broken or not UTF-8.
 pub(crate) fn percent_decoded(id: &str) -> Option<String> {
     let decoded = percent_encoding::percent_decode_str(id)
         .decode_utf8()
         .ok()?;
-    // The library keeps malformed escapes as they are.
+    // `percent_decode_str` keeps malformed escapes, so compare the lengths to detect them.
     let is_valid = decoded.len() + 2 * id.matches('%').count() == id.len();
     (is_valid && !id.is_empty()).then(|| decoded.into_owned())
 }

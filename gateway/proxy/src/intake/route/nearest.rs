@@ -1,6 +1,5 @@
-//! Suggests the path that was probably meant by one that does not exist:
-//! with the version twice, below an unknown prefix,
-//! with a slash at its end, or misspelled.
+//! Suggests the path that was probably meant by one that does not exist: with the version twice, below an
+//! unknown prefix, with a slash at its end, or misspelled.
 
 /// Endings of the existing paths, and what each stands for below `/v1/`.
 /// Whatever comes before the ending is ignored.
@@ -38,8 +37,7 @@ const SEGMENT_MAX: usize = 32;
 /// Largest edit distance between a segment and the correct one.
 const TYPOS_MAX: usize = 2;
 
-/// The existing path that is most similar to `path`, which must not have a
-/// protocol's prefix.
+/// The existing path that is most similar to `path`, which must not have a protocol's prefix.
 pub(super) fn nearest(path: &str) -> Option<String> {
     let mut segments: Vec<&str> = path.rsplit('/').filter(|one| !one.is_empty()).collect();
     segments.truncate(2);

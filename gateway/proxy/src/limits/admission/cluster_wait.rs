@@ -1,5 +1,12 @@
 //! Lets a request wait for the cluster: for the leases of its strict limits, and then for its claim to
 //! the eventual ones.
+//!
+//! A rejection is provisional while the node only lacks a lease or a confirmed claim. The request waits
+//! for it, and then tries to reserve again. All waits for leases share one deadline, and so do all waits
+//! for claims, so a request cannot wait longer by needing several.
+//!
+//! Example: a request needs 500 tokens of a strict limit, and this node's lease has 200 left. The request
+//! waits while the lease is raised, and then reserves. If the raise is denied, the next rejection is final.
 
 use cluster::{ClaimTicket, LeaseTicket};
 use cluster_store::Phase;
@@ -11,12 +18,12 @@ use tokio::time::Instant;
 use crate::state::services::Services;
 use crate::state::timeline::Timeline;
 
-/// The waiting of one admission. Drop it right after the reservation, because it keeps leases and
-/// claimed amounts from other nodes.
+/// The state of one admission's waits for leases and claims. Drop it right after the reservation, because
+/// it withholds leases and claimed amounts from other nodes.
 pub(crate) struct ClusterWait<'a> {
     services: &'a Services,
     pub(super) state: AdmissionState,
-    /// What earlier rejections have lacked. The next attempt needs that too.
+    /// The leases that earlier rejections have lacked. The next attempt to reserve needs them too.
     lease_needs: Vec<LeaseNeed>,
     lease_ticket: Option<LeaseTicket<'a>>,
     lease_deadline: Option<Instant>,

@@ -19,7 +19,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::state::context::CallContext;
 use crate::state::services::Services;
 
-/// The longest that a conversation waits for the account with its cache while another may have room.
+/// How long a request waits for the account that has its prompt cached, before it tries other choices.
 const MAX_WAIT_FOR_CACHE: Duration = Duration::from_secs(5);
 
 /// The result of one attempt to reserve.
@@ -30,7 +30,7 @@ pub(crate) type Reserved = Result<Admitted, Box<Rejection>>;
 pub(crate) struct Admission<'a> {
     cluster: ClusterWait<'a>,
     waiter: Waiter<'a>,
-    /// When the call stops waiting for the account with its cache.
+    /// When the call stops waiting for the provider account that has its prompt cached.
     moves_at: Option<Instant>,
 }
 
@@ -51,12 +51,13 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// What the next attempt to reserve must know of the earlier ones.
+    /// Returns the results of earlier waits, which the next attempt to reserve takes as input.
     pub(crate) fn state(&self) -> &AdmissionState {
         &self.cluster.state
     }
 
-    /// Lets the call wait briefly for its first choice if only reservations fill that.
+    /// Lets the call wait briefly for its first choice, which has its prompt cached, if only reservations
+    /// of running requests fill that choice's limit.
     pub(crate) fn stay_with_cache(&mut self) {
         self.cluster.state.stays_with_cache = true;
     }
@@ -76,7 +77,7 @@ impl<'a> Admission<'a> {
         tracing::debug!(request_id = %call.origin.request_id, limit = %rejection.limit_label(),
             "a limit has no room for the request now");
         if self.cluster.wait(rejection, &call.origin.timeline).await {
-            // The lease or the claim has been decided.
+            // The wait for a lease or claim has ended, so the caller tries to reserve again.
         } else if rejection.has_other_choices {
             let moves_at = *self.moves_at.get_or_insert(began + MAX_WAIT_FOR_CACHE);
             let waited = self.waiter.wait(call, rejection).await;
@@ -93,15 +94,15 @@ impl<'a> Admission<'a> {
             rejection: None,
         })?;
         if !Arc::ptr_eq(&before, &call.live) {
-            // The limits that it has waited for may no longer apply.
+            // The configuration has changed, so the leases and claims may be for limits that no longer apply.
             self.cluster.reset();
         }
         Ok(None)
     }
 }
 
-/// Takes an attempt to reserve as final. Realtime responses call this directly: the provider has
-/// already started them, so they cannot wait in a queue.
+/// Turns the result of a reservation into the final admission or refusal, and counts it. Realtime
+/// responses call this directly: the provider has already started them, so they cannot wait in a queue.
 pub(crate) fn conclude(call: &CallContext, reserved: Reserved) -> Result<Admitted, Box<Refusal>> {
     let metrics = call.services.metrics.governance();
     let admitted = reserved.map_err(|rejection| {

@@ -1,14 +1,13 @@
 //! Counts the tokens of prompts exactly, for requests close to a strict limit.
 //!
-//! The tokenizer runs on [`THREADS`] threads of its own, never on one that
-//! serves requests. A request waits at most [`WAIT`] for its count, behind at
-//! most [`QUEUE`] others, and at most [`TEXT_MAX`] bytes are read. After a
-//! [`CountError`] the estimate by bytes is used.
+//! The tokenizer runs on [`THREADS`] threads of its own, never on one that serves requests. A request waits
+//! at most [`WAIT`] for its count, behind at most [`QUEUE`] others, and at most [`TEXT_MAX`] bytes are read.
+//! After a [`CountError`] the estimate by bytes is used.
 
 mod text;
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -86,21 +85,15 @@ impl TokenCounter {
         Ok(TokenCounter { jobs })
     }
 
-    /// Counts the tokens of a body's prompt in the vocabulary `o200k`: the text
-    /// of all its strings. The names of fields are included; they stand for
-    /// what the provider adds around the messages.
+    /// Counts the tokens of a body's prompt in the vocabulary `o200k`: the text of all its strings. The names
+    /// of fields are included; they stand for what the provider adds around the messages.
     pub(crate) async fn count(&self, body: &Bytes) -> Result<PromptCount, CountError> {
         let (answer, counted) = oneshot::channel();
         let job = Job {
             body: body.clone(),
             answer,
         };
-        match self.jobs.try_send(job) {
-            Ok(()) => {}
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {
-                return Err(CountError::Full);
-            }
-        }
+        self.jobs.try_send(job).map_err(|_| CountError::Full)?;
         match tokio::time::timeout(WAIT, counted).await {
             Ok(Ok(count)) => count.ok_or(CountError::Unreadable),
             Ok(Err(_)) | Err(_) => Err(CountError::Late),

@@ -13,8 +13,7 @@ pub(super) struct Text {
     pub scalars: u64,
 }
 
-/// Reads at most `most` bytes of text; `None` for a body that is nested too
-/// deep for this reader.
+/// Reads at most `most` bytes of text; `None` for a body that is nested too deep for this reader.
 pub(super) fn read(body: &[u8], most: usize) -> Option<Text> {
     let mut text = Text::default();
     let mut json = serde_json::Deserializer::from_slice(body);

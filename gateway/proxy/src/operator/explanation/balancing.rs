@@ -25,7 +25,7 @@ pub(crate) fn conversation(live: &LiveConfig, question: &ExplainRequest) -> Opti
     Some(hash_of([session]))
 }
 
-/// Returns one sentence for each selection that leads to `choices[chosen]`.
+/// Returns sentences that explain why `choices[chosen]`, its credential and its endpoint are selected.
 pub(crate) fn reasons(
     live: &LiveConfig,
     explanation: &ExplainResponse,

@@ -82,7 +82,8 @@ pub(crate) fn changes(live: &LiveConfig, model: ModelId, endpoint: ApiOperation)
         .collect()
 }
 
-/// An explanation has no body, so the rules are applied to a chat request with the same numbers.
+/// Returns the request's profile after the `parameters` of each choice. An explanation has no body, so the
+/// rules are applied to a synthetic chat request.
 pub(crate) fn changed_profiles(
     live: &LiveConfig,
     profile: &RequestProfile,

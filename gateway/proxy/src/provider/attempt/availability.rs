@@ -14,15 +14,15 @@ use crate::state::context::RequestContext;
 /// The credentials that a request may use at one endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct UsableCredentials {
-    /// The part of its share that each gets, in thousandths, by place; 0 = not used.
-    /// Empty if all are well.
+    /// For each credential, by index: the thousandths of its normal traffic that it gets, or 0 if it is
+    /// unusable. Empty if all credentials are healthy.
     pub(crate) health: Vec<u16>,
-    /// When the first of them can be used again, if the provider asked for a pause.
+    /// When the earliest pause ends that the provider has requested for a credential.
     pub(crate) resumes_at: Option<Instant>,
 }
 
 impl UsableCredentials {
-    /// `is_last_resort`: only those are left out whose provider asked for a pause.
+    /// Finds the usable credentials. With `is_last_resort`, only paused credentials are excluded.
     pub(crate) fn new(query: &TargetQuery<'_>, endpoint: &Endpoint, is_last_resort: bool) -> Self {
         let upstream = query.upstream;
         let now = clock::monotonic();
@@ -53,8 +53,8 @@ impl UsableCredentials {
         usable
     }
 
-    /// Whether one of the allowed credentials is left.
-    pub(crate) fn leave_any(&self, query: &TargetQuery<'_>) -> bool {
+    /// Returns true if at least one credential is both usable and allowed for the request.
+    pub(crate) fn has_allowed(&self, query: &TargetQuery<'_>) -> bool {
         self.health.is_empty() || query.credential(|_| 0, &self.health, 0).is_some()
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn record_quota<B>(
     if let Some(levels) = levels.as_ref().filter(|_| is_served) {
         active.note_rate_limit(levels);
     }
-    // A success without headers shows that the source has room. An error without them shows nothing.
+    // Without rate-limit headers, a success shows that the quota has room, and an error shows nothing.
     if let Some((model, target)) = shared.filter(|_| is_served || levels.is_some()) {
         let source = QuotaSource {
             model,

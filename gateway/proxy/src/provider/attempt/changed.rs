@@ -37,7 +37,6 @@ pub(super) async fn try_choice(
             &OutgoingRequest {
                 body: &it.body,
                 facts: &it.facts,
-                max_json_values: ctx.live.bounds.max_json_values,
                 ..*outgoing
             }
         }

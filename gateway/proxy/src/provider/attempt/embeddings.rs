@@ -37,10 +37,10 @@ use crate::state::request_error::RequestError;
 /// The most parts of one request that are in flight.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// The most bytes of a response for each text. Google needs about 70 KB for 3,072 dimensions.
+/// The maximum size of a response per text, in bytes. Google needs about 70 KB for 3,072 dimensions.
 const VECTOR_BYTES_MAX: usize = 256 * 1024;
 
-/// Reads and writes large responses.
+/// Converts large embedding responses outside the threads that serve requests.
 pub(crate) static CONVERTERS: Offload = Offload::new();
 
 /// Sends the parts of one attempt.
@@ -48,7 +48,7 @@ pub(super) struct PartSender<'a> {
     pub ctx: &'a RequestContext,
     pub choice: &'a ChoiceTarget<'a>,
     pub endpoint: &'a Endpoint,
-    /// Each part is this request with another body.
+    /// The method and headers for all parts. Each part replaces the body.
     pub template: Request<Full<Bytes>>,
     pub prefix: Option<Cow<'static, str>>,
     pub path: &'a str,
@@ -59,7 +59,7 @@ pub(super) struct PartSender<'a> {
 #[derive(Default)]
 struct BilledTokens {
     reported: u64,
-    /// Of the parts that are in flight, were lost, or have no usage in their response.
+    /// The estimated tokens of the parts that are in flight, were lost, or have no usage in their response.
     estimated: u64,
 }
 
@@ -147,7 +147,8 @@ impl PartSender<'_> {
                         billed.reported += tokens;
                     }
                     parts.tokens += response.tokens.unwrap_or(estimate);
-                    // All vectors have about one size, and are in memory twice when the response is written.
+                    // Reserve for all vectors now. They have similar sizes, and exist twice while the
+                    // response is written.
                     let size = response.vectors.first().map_or(0, String::len);
                     if parts.memory.grow_to((2 * size * texts) as u64).is_err() {
                         first_failure.get_or_insert(AttemptError::NoMemory);
@@ -166,7 +167,7 @@ impl PartSender<'_> {
         }
     }
 
-    /// Each part has its own `first_byte` timeout, and all share the total one.
+    /// Sends one part. Each part has its own `first_byte` timeout, and all share the `total` one.
     async fn send_part(
         &self,
         part: &Part,
@@ -209,7 +210,7 @@ impl PartSender<'_> {
             );
         }
         let (head, body) = response.into_parts();
-        // Cohere repeats the texts, and may escape them.
+        // Allow six bytes per byte of text, because Cohere repeats the texts and may escape every character.
         let limit = part.text_count * VECTOR_BYTES_MAX + 6 * part.text_bytes;
         let body = document::read(&head.headers, Body::Flowing(body), limit).await?;
         Ok((head, body))

@@ -57,13 +57,13 @@ pub(crate) async fn final_response(
     } = last;
     let outcome = failure.outcome();
     account.set_final_outcome(outcome);
-    // A later choice may have been considered, and then not tried.
+    // Point the guardrails back at the failed provider, because a later choice may have been checked.
     if let Some(guardrails) = &ctx.guardrails {
         guardrails.set_destination(&upstream.config.name);
     }
     let endpoint = outgoing.endpoint;
     let is_translated = outgoing.is_translated_for(ctx.live.destination(model));
-    // The relay checks a stream that is passed on.
+    // Run the guardrails on the error, unless the relay will do so for an untranslated stream.
     if let AttemptError::ErrorResponse(error) = &mut failure
         && (is_translated || error.stream.is_none())
     {
@@ -93,7 +93,7 @@ pub(crate) async fn final_response(
     }
     let error = match failure {
         AttemptError::ErrorResponse(mut error) => match error.stream.take() {
-            // The client finds the error in the stream.
+            // The error came inside a stream, so relay that stream unchanged.
             Some(stream) => return Ok(as_it_is(stream)),
             None => error,
         },

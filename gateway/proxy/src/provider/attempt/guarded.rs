@@ -70,7 +70,6 @@ pub(super) async fn try_choice(
             &OutgoingRequest {
                 body,
                 facts: &facts,
-                max_json_values: ctx.live.bounds.max_json_values,
                 ..*outgoing
             }
         }

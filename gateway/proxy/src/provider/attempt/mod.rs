@@ -1,9 +1,12 @@
-//! The loop over upstream choices: retries and failover.
+//! Tries the upstream choices of a request in turn, with retries and failover.
 //!
-//! After a failure before the first byte to the client, the original body is
-//! sent again, with the next credential or to the next choice; the outcome of the attempt
-//! decides. The loop returns the response to relay, which may be the last
-//! provider's error, or a reply that describes the last failure.
+//! After a failure before the first byte to the client, the original body is sent again, with the next
+//! credential or to the next choice; the outcome of the attempt decides. The loop returns the response to
+//! relay, which may be the last provider's error, or a reply that describes the last failure.
+//!
+//! Example: the choices are A, B and C, and A is in a cooldown, so the order becomes B, C, A. With
+//! `retries.max: 1`, B gets up to 2 attempts. If both fail, the reservation moves to the limits of C, and
+//! C is tried. Once the client has output, no other attempt follows.
 
 mod amend;
 mod availability;
@@ -56,19 +59,19 @@ struct ChoiceTarget<'a> {
     upstream: &'a Arc<Upstream>,
     time_limits: TimeLimits,
     is_last_resort: bool,
-    /// Another choice is left, so a slow one can be given up.
+    /// True if another choice is left, so that a slow or unsuitable one can be abandoned.
     has_alternative: bool,
-    /// A timeout would lead to another attempt.
+    /// True if a timeout would lead to another attempt instead of ending the request.
     outlasts_timeout: bool,
-    /// The client's stream may begin before the provider's.
+    /// True if Tyr may start the client's stream with keep-alives before the provider responds.
     may_begin_early: bool,
-    /// Shared by its attempts, so that a retry takes another address.
+    /// The connection progress, shared by all attempts at this choice so that a retry uses another address.
     progress: SendProgress,
 }
 
 const CLOSED: &str = "its provider may still process the request, or wants no retry";
 
-/// What an attempt leads to.
+/// The response to relay, or the reason why an attempt failed.
 type AttemptResult = Result<UpstreamResponse, AttemptError>;
 
 /// Sends the request to one upstream choice after another until one responds.
@@ -84,7 +87,7 @@ pub(crate) async fn send_with_failover(
     let may_begin_early = is_stream && early_head::suits(outgoing.endpoint);
     let mut last = None;
     let mut attempts = account.next_attempt();
-    // The choice that the reservation is for.
+    // The index of the choice whose limits the reservation currently holds.
     let mut reserved = Some(outgoing.plan.first);
     let choices = &outgoing.plan.choices;
     let model_of = |index: usize| live.policy.model(choices[index].model);
@@ -111,8 +114,7 @@ pub(crate) async fn send_with_failover(
             queue.defer(index, lower);
             continue;
         }
-        // The reservation moves along; a choice whose limits are used up is
-        // skipped.
+        // Move the reservation to this choice's limits. Skip the choice if one of them has no room.
         if reserved != Some(index) {
             reserved = account.move_to(index).await.then_some(index);
             if reserved.is_none() {
@@ -120,7 +122,7 @@ pub(crate) async fn send_with_failover(
             }
         }
         let config = &upstream.config;
-        // A timeout rules out the other models of the same provider.
+        // A timeout rules out the provider's other models, so only another provider is a fallback.
         let after_timeout = action_after_timeout(&config.retries.policy);
         let has_fallback = after_timeout != RetryAction::Stop
             && queue.has_promising(|other| provider_of(other) != provider);
@@ -134,7 +136,8 @@ pub(crate) async fn send_with_failover(
             has_alternative: !queue.is_empty(),
             outlasts_timeout: has_fallback
                 || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey),
-            // The errors of hosted providers must keep their status.
+            // Begin early only if all remaining choices are self-hosted. An early 200 would hide a hosted
+            // provider's error status.
             may_begin_early: may_begin_early && queue.indexes().chain([index]).all(is_own),
             progress: SendProgress::for_model(model_of(index).upstream_name.clone()),
         };
@@ -167,7 +170,7 @@ pub(crate) async fn send_with_failover(
             queue.remove(is_closed);
         }
         let ends = failure.action(&upstream.config.retries.policy) == RetryAction::Stop;
-        // The response of a provider says more than a choice that was not tried.
+        // Keep an earlier provider's error rather than report a choice that was never tried.
         if last.is_none() || !is_untried(&failure) {
             last = Some(FailedChoice {
                 model: choice.model,
@@ -186,7 +189,7 @@ pub(crate) async fn send_with_failover(
 
 fn why_deferred(priority: Priority) -> &'static str {
     match priority {
-        Priority::Recovering => "it recovers, and gets only a part of the requests",
+        Priority::Recovering => "it is recovering, and gets only a part of the requests",
         _ => LIKELY_TO_FAIL,
     }
 }
@@ -224,7 +227,7 @@ async fn try_choice(
     } = target;
     let live = ctx.live.clone();
     let destination = live.destination(choice.model);
-    // The price list may be wrong, so the provider of the last choice decides itself.
+    // Skip a model that seems unsuitable only if another choice is left, because the price list may be wrong.
     if has_alternative && let Err(error) = outgoing.check_model(destination).await {
         return Ok(Err(AttemptError::Untranslatable(error)));
     }
@@ -280,7 +283,7 @@ async fn try_choice(
         };
         let delay = match attempt {
             0 => Some(Duration::ZERO),
-            // The account also knows what the attempt has generated.
+            // The failed attempt may forbid a repeat at its target, for example after output.
             _ if !next.is_new && !account.outcome().may_repeat => None,
             _ => last.retry_delay(&upstream.config.retries, attempt, &next),
         };
@@ -306,7 +309,7 @@ async fn try_choice(
                 return Ok(Ok(response));
             }
             Err(AttemptError::BadHeader) => return Ok(Err(AttemptError::BadHeader)),
-            // No client waits for another attempt.
+            // The client has disconnected, so a retry would be wasted.
             Err(_) if account.is_client_gone => return Err(RequestError::ClientGone),
             Err(failure) => {
                 targets.note_failure(next.target, &failure.outcome());
@@ -317,7 +320,8 @@ async fn try_choice(
     Ok(Err(last))
 }
 
-/// Sends a request with one credential to one endpoint, and again if it can be amended.
+/// Sends a request with one credential to one endpoint. If the provider refuses a part that Tyr can remove
+/// or correct, it is sent again.
 async fn try_target(
     session: &mut ServerSession,
     ctx: &mut RequestContext,

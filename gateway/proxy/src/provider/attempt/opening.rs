@@ -3,6 +3,12 @@
 //! The status 200 does not show that a provider serves a request. It may report an overload in its
 //! first events, send only keep-alives, or be a proxy with a note of its own. Until the client has
 //! output, the request can still be sent elsewhere.
+//!
+//! So the response is held back until it has output, for at most 64 KiB and normally 2 s. Nothing that was
+//! read is lost: the returned body replays it.
+//!
+//! Example: a stream begins with the status 200, and reports an overload after 300 ms. The attempt fails,
+//! and the next choice is tried. With a token in place of that error, the stream is relayed after 300 ms.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -24,16 +30,16 @@ use crate::provider::provider_error::{self, ErrorSource, ProviderError};
 use crate::provider::upstream_response::Body;
 use gateway_net::encoding::Coding;
 
-/// Most bytes that are held back.
+/// The maximum number of bytes that are held back from the client while the response is judged.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// Longest time for which a response is held back once the model has begun it.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// For how long the rate of the output is measured.
+/// How long the output rate of a stream is measured for `min_tokens_per_second`.
 const MEASURED: Duration = Duration::from_secs(1);
 
-/// How long the reason or the usage of a failed stream may take.
+/// How long to wait for the error details or the usage of a stream that has failed.
 const EXPLANATION_WAIT: Duration = Duration::from_secs(1);
 
 /// What the request expects of the response.
@@ -41,19 +47,18 @@ pub(super) struct Expected<'a> {
     pub source: ErrorSource<'a>,
     pub endpoint: ApiOperation,
     pub is_stream: bool,
-    /// The output is held back until it is known if it has so many tokens per second.
+    /// The minimum tokens per second. Output is held back until the stream is known to reach it.
     pub min_rate: Option<NonZeroU32>,
-    /// If a timeout would lead to another attempt: until when the response is held back while it has
-    /// only keep-alives.
+    /// The deadline for content other than keep-alives, if a timeout would lead to another attempt.
     pub content_by: Option<Instant>,
 }
 
 /// The beginning of a response.
 pub(super) struct Opening {
     pub result: Result<(Parts, Body), AttemptError>,
-    /// The response has more than keep-alives.
+    /// True if the response has sent anything other than keep-alives.
     pub has_content: bool,
-    /// What was read of a failed response, or all of a document.
+    /// The meter that has read a whole document, or the beginning of a failed response.
     pub meter: Option<Box<Meter>>,
 }
 
@@ -63,7 +68,7 @@ struct Reader<'a> {
     ahead: VecDeque<Result<Bytes, ResponseError>>,
     held: usize,
     has_content: bool,
-    /// When the response is relayed as it is.
+    /// When holding back ends, and the response is relayed without a verdict.
     release_at: Instant,
     meter: Option<Box<Meter>>,
 }
@@ -75,12 +80,12 @@ enum Next {
     Release,
 }
 
-/// Reads a successful response until it is known how it begins. The returned body has all of it.
+/// Reads the beginning of a response to detect an early failure. The returned body has every byte.
 pub(super) async fn read(parts: Parts, body: ResponseBody, expected: Expected<'_>) -> Opening {
     let endpoint = expected.endpoint;
     let is_identity = Coding::of(&parts.headers) == Some(Coding::Identity);
     let has_events = is_identity && event_stream::is_labelled(&parts.headers);
-    // Audio is played while it arrives.
+    // Treat speech like a stream, because clients play audio while it arrives.
     let flows = expected.is_stream || endpoint == ApiOperation::Speech;
     let is_readable = has_events || is_identity && endpoint.has_fixed_form();
     if flows && !is_readable && !body.is_end_stream() {
@@ -100,7 +105,7 @@ pub(super) async fn read(parts: Parts, body: ResponseBody, expected: Expected<'_
         meter: None,
     };
     let document = if has_events {
-        // Boxed: large beside what a response in one piece needs.
+        // Boxed, so that the future of a response that is not streamed stays small.
         Box::pin(reader.events()).await.map(|()| None)
     } else {
         reader.document(&parts, is_identity).await
@@ -113,7 +118,7 @@ pub(super) async fn read(parts: Parts, body: ResponseBody, expected: Expected<'_
         Ok(Some(document)) => Ok((parts, Body::Whole(Some(document)))),
         Ok(None) => Ok((parts, rest)),
         Err(mut failure) => {
-            // If no other attempt follows, the client finds the failure in the response.
+            // Keep the response with the failure. If no other attempt follows, it is relayed to the client.
             match &mut failure {
                 AttemptError::Broken(broken) => broken.unsent = Some((parts, rest)),
                 AttemptError::ErrorResponse(error)
@@ -133,7 +138,7 @@ pub(super) async fn read(parts: Parts, body: ResponseBody, expected: Expected<'_
     }
 }
 
-/// A document that was read to its end has left nothing.
+/// Returns true if a failed response has buffered bytes to relay. They are cleared for an error document.
 fn has_stream(rest: &Body) -> bool {
     matches!(rest, Body::Opened { ahead, .. } if !ahead.is_empty())
 }
@@ -168,7 +173,7 @@ impl Reader<'_> {
         Ok(Next::Data(data))
     }
 
-    /// Returns a document that is short and complete in time.
+    /// Reads a response that is not labelled as a stream. Returns `None` if it is long or slow.
     async fn document(
         &mut self,
         parts: &Parts,
@@ -234,7 +239,8 @@ impl Reader<'_> {
             Ending::Error(_) => {
                 self.ahead.clear();
                 let mut error = ProviderError::in_body(document, source);
-                // A response of this API that has failed is still one. Any other error gets its status.
+                // A Responses object with the status `failed` is valid, so it keeps the status 200. Other
+                // errors get an error status.
                 if endpoint == ApiOperation::Responses && meter.finish_reason() == Some("failed") {
                     let document = provider_error::masked(source.upstream, document.clone());
                     let mut parts = parts.clone();
@@ -249,7 +255,7 @@ impl Reader<'_> {
 
     /// Reads a stream until it has output.
     async fn events(&mut self) -> Result<(), AttemptError> {
-        // With a rate, the tokens of one second must be there before it is over.
+        // To meet a minimum rate, this many tokens must arrive within the first second of output.
         let least = self.expected.min_rate.map_or(0, |rate| rate.get().into());
         let has_failed = |meter: &Meter| {
             !meter.output_seen() && matches!(meter.ending(), Ending::Error(_) | Ending::Stopped(_))
@@ -300,7 +306,7 @@ impl Reader<'_> {
                 Err(failure) => break Err(failure),
             }
         };
-        // The relay judges a stream with output, so that the client gets what is billed.
+        // Leave failures after the first output to the relay, so that the client gets the billed output.
         let stated = if meter.output_seen() {
             Ok(())
         } else {
@@ -311,7 +317,7 @@ impl Reader<'_> {
             .inspect_err(|_| self.meter = Some(Box::new(meter)))
     }
 
-    /// Most short bodies arrive in one part, which is not copied.
+    /// Returns all bytes read so far. A body that arrived in one chunk, as most short ones do, is not copied.
     fn joined(&self) -> Bytes {
         if let (1, Some(Ok(only))) = (self.ahead.len(), self.ahead.front()) {
             return only.clone();
@@ -323,7 +329,8 @@ impl Reader<'_> {
 
 const NO_API: AttemptError = AttemptError::Invalid("it is empty or a web page; check `base_url`");
 
-/// Fails unless the client should get the response. Its protocol has words for bad output.
+/// Returns the failure that an ending shows. Bad model output is no failure here, because the client's
+/// protocol can report it.
 fn failure_of(ending: Ending<'_>, source: ErrorSource<'_>) -> Result<(), AttemptError> {
     match AttemptError::of_ending(ending, source) {
         None | Some(AttemptError::BadOutput(_)) => Ok(()),

@@ -10,7 +10,7 @@ use super::target::NextAttempt;
 use crate::provider::outcome::error::AttemptError;
 
 impl AttemptError {
-    /// What the retry policy says about the failure.
+    /// Returns the retry policy's action for this failure, such as a retry or a failover.
     pub(crate) fn action(&self, policy: &RetryPolicy) -> RetryAction {
         let outcome = self.outcome();
         let Some(fault) = outcome.fault else {
@@ -31,8 +31,7 @@ impl AttemptError {
             .unwrap_or_else(|| policy.default_action(fault))
     }
 
-    /// How long to wait before attempt `number` at the same provider; `None` if
-    /// there must be none.
+    /// How long to wait before attempt `number` at the same provider; `None` if there must be none.
     pub(crate) fn retry_delay(
         &self,
         retries: &Retries,

@@ -112,7 +112,8 @@ pub(super) async fn send_once(
                 {
                     ctx.origin.timeline.assign(Phase::Node, arrived);
                 }
-                // A client's own credential has another account, and token counts have another quota.
+                // Fair limits ignore the quota headers for a client's own credential and for token counts,
+                // which have other quotas.
                 let is_shared = has_own_credential && !outgoing.endpoint.counts_tokens();
                 if let Some(active) = &account.active {
                     let shared = is_shared.then_some((choice.choice.model, target));
@@ -184,7 +185,8 @@ pub(super) async fn error_response(
     ))
 }
 
-/// Returns the failure of an attempt whose time is over. Its connection may be broken, like the others.
+/// Returns the failure for an attempt that has timed out. Also drains the endpoint's silent connections,
+/// which may be broken too.
 pub(crate) fn on_timeout(
     endpoint: &Endpoint,
     send: &SendProgress,
@@ -206,7 +208,8 @@ fn is_response(status: StatusCode, endpoint: ApiOperation) -> bool {
     upgrades || status.is_success()
 }
 
-/// Reads the beginning of a response, which may be an error or break off. `meter` gets what it shows.
+/// Reads the beginning of a successful response, which may still turn out to be an error. Stores the meter
+/// that has read it in `meter`.
 async fn open(
     session: &mut ServerSession,
     ctx: &RequestContext,
@@ -256,7 +259,7 @@ async fn open(
     match &opening.result {
         Ok(_) if opening.has_content => account.note_first_event(),
         Ok(_) => account.note_long_wait(),
-        // The client for providers has taken the status for a success of this address.
+        // The HTTP client has counted the status 200 as a success of this address, so correct that.
         Err(failure) if failure.outcome().blames_server() => choice.progress.note_failure(),
         Err(_) => {}
     }

@@ -1,4 +1,12 @@
 //! Chooses the endpoint and the credential of each attempt at an upstream choice.
+//!
+//! The selector remembers what this request has tried. A retry prefers an endpoint at which the request
+//! has not failed, and then a credential that it has not tried there. Endpoints in a cooldown are a last
+//! resort. A retry that adds load to a failing target must fit into the provider's retry budget.
+//!
+//! Example: a provider has endpoints 0 and 1, and credentials 0 and 1, all with positive weights. Attempt
+//! 1 uses endpoint 0 with credential 0, and gets a 500. Either may be at fault, so attempt 2 uses endpoint
+//! 1 with credential 1.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +22,10 @@ use crate::provider::attempt::choice_queue::Priority;
 use crate::provider::attempt::target_query::TargetQuery;
 use crate::provider::outcome::{AttemptOutcome, Progress};
 
-/// After so many attempts, a request without another choice also uses endpoints in a cooldown.
+/// After this many attempts, a request without another choice also uses endpoints in a cooldown.
 const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
 
-/// Where an attempt goes: places among the endpoints and credentials of a provider.
+/// Where an attempt goes, as indexes into a provider's endpoints and credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) endpoint: usize,
@@ -28,9 +36,9 @@ pub(crate) struct Target {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NextAttempt {
     pub(crate) target: Target,
-    /// The credential was not tried at this endpoint.
+    /// True if this request has not yet tried this credential at this endpoint.
     pub(crate) is_new: bool,
-    /// No credential was.
+    /// True if this request has not yet tried this endpoint with any credential.
     pub(crate) is_new_endpoint: bool,
 }
 
@@ -43,9 +51,9 @@ pub(crate) struct PlannedAttempt<'a> {
 
 /// What to do next at an upstream choice.
 pub(crate) enum NextTarget {
-    /// An attempt.
+    /// Send an attempt to this target.
     Attempt(NextAttempt),
-    /// The provider wants no request before this time has passed.
+    /// The provider has requested a pause, of which this much is left.
     Paused(Duration),
     /// The endpoints are likely to fail; another upstream choice comes first.
     Avoided,
@@ -55,19 +63,19 @@ pub(crate) enum NextTarget {
     None,
 }
 
-/// The attempts of one request at one upstream choice.
+/// Selects the endpoint and the credential for each attempt of one request at one upstream choice.
 pub(crate) struct TargetSelector<'a> {
     query: TargetQuery<'a>,
-    /// Targets that are likely to fail are used, because there is nothing else.
+    /// True if no better choice is left, so that targets which are likely to fail are used too.
     is_last_resort: bool,
-    /// A requested pause was waited for.
+    /// True once the request has waited for the end of a pause that the provider requested.
     has_waited: bool,
     tried: Vec<Target>,
     failed_endpoints: Vec<usize>,
-    /// They were not tried, because they are in a cooldown.
+    /// The indexes of the endpoints that were skipped because they are in a cooldown.
     avoided_endpoints: Vec<usize>,
     refused_credentials: Vec<usize>,
-    /// One for each failure that may be due to the credential as well as to the endpoint.
+    /// The credential's index for each failure that either the credential or the endpoint may have caused.
     failed_credentials: Vec<usize>,
 }
 
@@ -85,13 +93,13 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// Returns `None` if an endpoint with a usable credential is likely to respond, so that the
-    /// choice keeps its place. A provider that recovers keeps it for only a part of the requests.
+    /// Returns a lower priority if this choice is likely to fail, or `None` if it keeps its place in the
+    /// order. A recovering provider keeps its place for only a fraction of the requests.
     pub(crate) fn lowered_priority(&self) -> Option<Priority> {
         let now = clock::monotonic();
         let endpoints = self.query.upstream.endpoints.iter().enumerate();
         let available = endpoints.filter(|(place, endpoint)| {
-            endpoint.state.health.weight_permille() > 0 && self.have_credential(*place)
+            endpoint.state.health.weight_permille() > 0 && self.has_usable_credential(*place)
         });
         let best = available
             .map(|(_, endpoint)| self.status(endpoint, now).availability)
@@ -107,7 +115,7 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// `has_alternative`: another upstream choice is left.
+    /// Selects the target of the next attempt. `has_alternative` is true if another upstream choice is left.
     pub(crate) fn next(&mut self, has_alternative: bool) -> NextTarget {
         let uses_avoided = !has_alternative && self.tried.len() >= ATTEMPTS_BEFORE_AVOIDED;
         if uses_avoided {
@@ -119,7 +127,7 @@ impl<'a> TargetSelector<'a> {
             if candidates.is_empty() && !self.failed_endpoints.is_empty() {
                 (candidates, resumes_at) = self.candidates(&[], now);
             }
-            if self.query.needs_slot && !self.remove_full(&mut candidates) {
+            if self.query.needs_slot && !self.retain_with_room(&mut candidates) {
                 return NextTarget::Full;
             }
             self.prefer_zone(&mut candidates);
@@ -131,14 +139,15 @@ impl<'a> TargetSelector<'a> {
             let Some(place) = policy::endpoint(&candidates, affinity, random) else {
                 return match resumes_at {
                     Some(at) => NextTarget::Paused(at.saturating_duration_since(now)),
-                    // Another request may have taken the probe since `lowered_priority`.
+                    // Another request may have taken the circuit's only probe attempt since
+                    // `lowered_priority` was called.
                     None if !self.is_last_resort && self.has_failures() => NextTarget::Avoided,
                     None => NextTarget::None,
                 };
             };
             let endpoint = &self.query.upstream.endpoints[place];
             let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
-            // If this request has failed there, its failure decides whether it may be repeated.
+            // Circuits apply only to untried endpoints. Otherwise the retry policy decides.
             let obeys_circuit = is_new_endpoint && !self.is_last_resort && !uses_avoided;
             if obeys_circuit && self.status(endpoint, now).availability >= Availability::LastResort
             {
@@ -233,7 +242,7 @@ impl<'a> TargetSelector<'a> {
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
         let skipped: Vec<usize> = self.skipped_credentials().collect();
         let rank = |credential: usize| {
-            // One failure may be the endpoint's, which is no reason to use a credential with weight 0.
+            // A standby credential (weight 0) needs two failures: one may be the endpoint's fault.
             let is_due = self.query.provider.credentials[credential].weight > 0
                 || self.failed_credentials.len() > 1;
             if tried.contains(&credential) {
@@ -259,12 +268,12 @@ impl<'a> TargetSelector<'a> {
         })
     }
 
-    /// The provider's pause is over.
+    /// Notes that the provider's pause is over, so that paused credentials are usable again.
     pub(crate) fn note_waited(&mut self) {
         self.has_waited = true;
     }
 
-    /// Excludes what another attempt should not use again.
+    /// Records a failed attempt, so that later attempts avoid its endpoint or its credential.
     pub(crate) fn note_failure(&mut self, target: Target, outcome: &AttemptOutcome) {
         let lacks_credential =
             outcome.refuses_credential() && outcome.progress == Progress::NotSent;
@@ -279,8 +288,7 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// The endpoints that the next attempt may use, and when the first paused credential
-    /// can be used again.
+    /// The endpoints that the next attempt may use, and when the first paused credential can be used again.
     fn candidates(
         &self,
         left_out: &[usize],
@@ -293,11 +301,11 @@ impl<'a> TargetSelector<'a> {
             if left_out.contains(&place) {
                 continue;
             }
-            if self.avoided_endpoints.contains(&place) || self.held_elsewhere(endpoint.id) {
+            if self.avoided_endpoints.contains(&place) || self.is_pinned_elsewhere(endpoint.id) {
                 continue;
             }
             let credentials = self.credentials(place);
-            if !credentials.leave_any(&self.query) {
+            if !credentials.has_allowed(&self.query) {
                 resumes_at = resumes_at.into_iter().chain(credentials.resumes_at).min();
                 continue;
             }
@@ -317,7 +325,7 @@ impl<'a> TargetSelector<'a> {
     }
 
     /// Returns true if another endpoint has the objects that the request refers to.
-    fn held_elsewhere(&self, endpoint: u64) -> bool {
+    fn is_pinned_elsewhere(&self, endpoint: u64) -> bool {
         let Some(held_at) = self.query.pinned_endpoint else {
             return false;
         };
@@ -325,7 +333,7 @@ impl<'a> TargetSelector<'a> {
         endpoint != held_at && endpoints.any(|known| known.id == held_at)
     }
 
-    /// Leaves out endpoints that are as good as one in the node's zone but for the zone.
+    /// If one of the best endpoints is in this node's zone, removes its equals in other zones.
     fn prefer_zone(&self, candidates: &mut Vec<EndpointCandidate>) {
         let is_near =
             |one: &EndpointCandidate| self.query.upstream.endpoints[one.place].config.is_in_zone;
@@ -343,13 +351,13 @@ impl<'a> TargetSelector<'a> {
     }
 
     fn credentials(&self, place: usize) -> UsableCredentials {
-        // What is known of ours does not apply to the client's.
+        // Ignore credential health if the client sends its own credential, or has waited out a pause.
         if self.query.has_client_credential || self.has_waited {
             return UsableCredentials::default();
         }
         let endpoint = &self.query.upstream.endpoints[place];
         let mut usable = UsableCredentials::new(&self.query, endpoint, self.is_last_resort);
-        // If one that has failed for this request may be tried again, the failure says so.
+        // Keep tried credentials selectable. The retry policy decides whether they are repeated.
         for tried in self.tried.iter().filter(|tried| tried.endpoint == place) {
             if let Some(health) = usable.health.get_mut(tried.credential) {
                 *health = (*health).max(1);
@@ -358,25 +366,27 @@ impl<'a> TargetSelector<'a> {
         usable
     }
 
-    fn have_credential(&self, place: usize) -> bool {
+    fn has_usable_credential(&self, place: usize) -> bool {
         let usable = self.credentials(place);
-        usable.leave_any(&self.query)
+        usable.has_allowed(&self.query)
     }
 
-    /// Returns false if the request has to wait, because only failed endpoints or none have room.
-    fn remove_full(&self, candidates: &mut Vec<EndpointCandidate>) -> bool {
+    /// Removes the endpoints that are at capacity. Returns false if the request must wait, because no
+    /// working endpoint has room.
+    fn retain_with_room(&self, candidates: &mut Vec<EndpointCandidate>) -> bool {
         let works = |one: &EndpointCandidate| one.weight > 0 && one.health > 0;
         let (before, any_works) = (candidates.len(), candidates.iter().any(works));
         candidates.retain(|one| !self.query.upstream.endpoints[one.place].is_full());
         candidates.len() == before || candidates.iter().any(|one| works(one) || !any_works)
     }
 
-    /// Another request has taken the last slot of the endpoint that `next` returned.
+    /// Undoes the last call of `next`, because another request has taken the endpoint's last slot.
     pub(crate) fn note_not_sent(&mut self) {
         self.tried.pop();
     }
 
-    /// A hosted endpoint is never busy, so the hash alone decides there, which is the same on all nodes.
+    /// Returns the conversation's preference among endpoints. For a hosted provider it is only a hash, so
+    /// all nodes agree. For a self-hosted one, it also names the endpoint that served the last turn.
     fn affinity(&self) -> Option<Affinity> {
         let mut affinity = Affinity::from(self.conversation_hash()?);
         if self.query.upstream.config.is_self_hosted

@@ -1,5 +1,4 @@
-//! What a caller asks of `TargetSelector`: which endpoints and credentials of a provider may serve
-//! a call.
+//! What a caller asks of `TargetSelector`: which endpoints and credentials of a provider may serve a call.
 //!
 //! A client's request names a model, which decides about the credentials. A side call, such as an
 //! upload or a guardrail's check, may have no model or several, so it lists its credentials itself.

@@ -3,6 +3,9 @@
 //! A configured `total` covers all choices, and ends the request. The default starts again with each
 //! choice, so a provider that hangs cannot use up the time of the next one. The default wait for a
 //! response is also shorter while a fallback is left, because the client has a timeout of its own.
+//!
+//! Example: `total` is 600 s, and the second choice begins after 100 s. If `total` is configured, that
+//! choice must finish at 600 s. If it is the default, the choice has until 700 s.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +17,13 @@ pub(super) struct TimeLimits {
     /// When the response must be complete.
     pub(super) deadline: Instant,
     first_byte: Duration,
-    /// No other choice is tried after the deadline.
+    /// True if no other choice is tried after the deadline.
     is_deadline_final: bool,
 }
 
 impl TimeLimits {
-    /// `has_fallback` is true if a timeout would lead to another choice.
+    /// Computes the limits for a choice that begins `now`. `has_fallback` is true if a timeout would lead
+    /// to another choice.
     pub(super) fn new(
         timeouts: &Timeouts,
         is_stream: bool,

@@ -18,11 +18,11 @@ use crate::provider::translate::{Exchange, ProviderRequest};
 use crate::provider::upstream_response::{Body, UpstreamResponse};
 use crate::settlement::account::RequestAccount;
 
-/// The largest response with a count, and the longest wait for the rest of one.
+/// The maximum size of a provider's response to a token count, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the response for a provider that has no API for counts.
+/// Returns a response with an estimated count, for a provider that cannot count tokens.
 pub(super) fn without_provider(
     account: &mut RequestAccount,
     choice: &ChoiceTarget<'_>,
@@ -42,7 +42,7 @@ pub(super) fn without_provider(
     }
 }
 
-/// Turns the result of a provider's count into that for the client.
+/// Converts a provider's token count to the client's format, or estimates it if the provider cannot count.
 pub(super) async fn for_client(
     account: &mut RequestAccount,
     written: &ProviderRequest,
@@ -53,7 +53,7 @@ pub(super) async fn for_client(
             let reading = document::read(&head.headers, body, RESPONSE_BYTES_MAX);
             let body = tokio::time::timeout(RESPONSE_TIME_MAX, reading)
                 .await
-                .map_err(|_| AttemptError::Invalid("it does not end"))??;
+                .map_err(|_| AttemptError::Invalid("its body did not arrive in time"))??;
             Ok(match api.read_response(&body) {
                 Some(tokens) => document::response(write_response(written.endpoint, tokens)),
                 None => estimate(account),
@@ -69,7 +69,7 @@ pub(super) async fn for_client(
 fn cannot_count(error: &ProviderError, exchange: &Exchange) -> bool {
     match error.status.as_u16() {
         405 | 501 => true,
-        // The client has not written this request, so it could not correct it.
+        // Tyr has translated this request, so the client could not correct the error and gets an estimate.
         400 | 403 | 404 | 422 if matches!(exchange, Exchange::Count(_)) => true,
         404 => !error.needs_other_account(),
         _ => false,

@@ -40,7 +40,7 @@ pub(super) async fn check(
         let loading = load(upstream, truncation, &model.upstream_name);
         match tokio::time::timeout(LOAD_TIMEOUT, loading).await {
             Ok(Loaded::Context(tokens)) => context = tokens,
-            // The attempt fails in the same way, and reports the real cause.
+            // Let the attempt go ahead. It will not reach the server either, and reports the real cause.
             Ok(Loaded::Unreachable) => return Ok(()),
             Ok(Loaded::Unreported) | Err(_) => {}
         }

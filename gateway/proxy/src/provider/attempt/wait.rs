@@ -12,14 +12,14 @@ use crate::settlement::account::{LONG_WAIT, RequestAccount};
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
 
-/// The terms of one wait.
+/// The settings for one wait on a provider.
 pub(super) struct Wait<'a> {
     pub ctx: &'a RequestContext,
-    /// `None` if the future has its own timeouts.
+    /// The deadline of the wait; `None` if the future has its own timeouts.
     pub until: Option<Instant>,
-    /// The client's stream begins with keep-alives if the wait is long.
+    /// True if a long wait starts the client's stream with keep-alives.
     pub begins_early: bool,
-    /// `None` if the request is known to have left.
+    /// Shows whether the request has been sent to the provider; `None` if it is known to have been sent.
     pub progress: Option<&'a SendProgress>,
 }
 
@@ -55,7 +55,7 @@ impl Wait<'_> {
                     tick = clock::monotonic() + interval;
                     account.note_long_wait();
                     if self.begins_early {
-                        // The next wait notices a client that has left.
+                        // Ignore a failed write. The next iteration notices that the client has disconnected.
                         let _ = Box::pin(early_head::keep_alive(session, self.ctx, account)).await;
                     }
                 }

@@ -19,7 +19,7 @@ pub(crate) const LIKELY_TO_FAIL: &str = "it has failed lately, so it comes last"
 #[derive(Debug)]
 pub(crate) enum AttemptError {
     Send(SendError),
-    /// The request was sent; the provider may still process it.
+    /// No response arrived within the first-byte timeout. The provider may still process the request.
     FirstByteTimeout,
     /// The response has a head, and nothing or only keep-alives followed.
     IdleTimeout,
@@ -29,29 +29,29 @@ pub(crate) enum AttemptError {
     Slow,
     /// An error status, or an error in a response with the status 200.
     ErrorResponse(Box<ProviderError>),
-    /// A response broke off.
+    /// The response ended before it was complete.
     Broken(Box<BrokenResponse>),
-    /// A response is not one of its API, for this reason.
+    /// The response is not valid in the provider's API. The text says why.
     Invalid(&'static str),
     /// A response has ended in the middle of a tool call.
     UnfinishedCall,
-    /// The provider has given up, with this finish reason.
+    /// The provider has stopped generating, with this finish reason.
     Stopped(String),
-    /// The model's output cannot be used. It may have this finish reason.
+    /// The model's output cannot be used. The text is the finish reason, or empty.
     BadOutput(String),
-    /// The client has left, after a wait that shows that the model hangs.
+    /// The client has disconnected after waiting so long that the model seems to hang.
     Hung,
-    /// The client has left, or does not read.
+    /// The client has disconnected, or has stopped reading.
     ClientLeft,
     /// This node shuts down, or has an internal error.
     Aborted,
     /// This node has no memory to hold the response.
     NoMemory,
-    /// The provider wants no request yet.
+    /// The provider has requested a pause, of which this much is left. Nothing was sent.
     Paused(Duration),
-    /// The provider is likely to fail, and was not asked.
+    /// The provider is likely to fail, so nothing was sent to it.
     Avoided,
-    /// All its endpoints are at their capacity.
+    /// All endpoints of the provider are at their capacity.
     Full,
     NoCredential,
     BadHeader,
@@ -70,7 +70,7 @@ pub(crate) struct BrokenResponse {
 }
 
 impl AttemptError {
-    /// `is_total` is true if no time is left for another choice.
+    /// Returns the error for an expired timeout. `is_total` is true if no time is left for another choice.
     pub(crate) fn timeout(is_total: bool) -> Self {
         if is_total {
             Self::TotalTimeout
@@ -111,7 +111,7 @@ impl AttemptError {
         }
     }
 
-    /// The outcome, as far as it does not depend on the response that came before the failure.
+    /// Returns the outcome of this failure, assuming that the attempt has produced no output or usage.
     pub(crate) fn outcome(&self) -> AttemptOutcome {
         AttemptOutcome::of(Some(self), super::Observed::default())
     }
@@ -211,7 +211,7 @@ impl AttemptError {
     }
 }
 
-/// A finish reason goes to logs and records, so it must not be a sentence.
+/// Returns a finish reason in lower case, or `error` for free text, which could quote a prompt.
 fn as_code(reason: &str) -> String {
     let code = Some(reason).filter(|reason| provider_error::is_plain_code(reason));
     code.unwrap_or("error").to_ascii_lowercase()

@@ -4,6 +4,10 @@
 //! by ending too soon. Wherever that happens, the code there only states the evidence, as an
 //! [`AttemptError`]. [`AttemptOutcome::of`] then decides once what it means. Retries, failover, health,
 //! charges, the cache, metrics and the usage record read that outcome, so they cannot disagree.
+//!
+//! Example: an attempt that gets the status 429 with `retry-after: 20` is `rate_limited`. It is not
+//! billed, and its credential is avoided for that model. A stream that breaks off after 50 tokens is
+//! `closed`. It is billed, and it is not repeated.
 
 pub(crate) mod error;
 pub(crate) mod report;
@@ -20,20 +24,20 @@ use policy::{Fault, RetryAction};
 use self::error::AttemptError;
 use crate::provider::provider_error::{ErrorCategory, ProviderError};
 
-/// What an attempt means.
+/// The consequences of an attempt for retries, provider health, billing and the usage record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptOutcome {
-    /// Its name in metrics, traces and usage records.
+    /// The outcome's name in metrics, traces and usage records.
     pub label: &'static str,
-    /// The name under which retry rules see it; `None` if they do not apply.
+    /// The class of failure that retry rules match on; `None` if retry rules do not apply.
     pub fault: Option<Fault>,
-    /// `None` if nothing is wrong.
+    /// Who is at fault, such as the request, the credential or the provider; `None` if nothing is wrong.
     pub concern: Option<Concern>,
     pub progress: Progress,
     /// True if the provider may bill the attempt.
     pub is_billed: bool,
     pub health: HealthSignal,
-    /// What follows if no rule matches; `None` for the default of the fault.
+    /// The action if no retry rule matches; `None` selects the default action for `fault`.
     pub action: Option<RetryAction>,
     /// True if the same credential may be used again, provided that the retry policy wants it.
     pub may_repeat: bool,
@@ -42,7 +46,7 @@ pub(crate) struct AttemptOutcome {
     pub closes_provider: bool,
     /// How the request ends if this is its last attempt.
     pub end: EndReason,
-    /// The reason to record then; `None` if it is not the provider's or the gateway's fault.
+    /// The error reason to record if this is the last attempt; `None` unless the provider or Tyr is at fault.
     pub reason: Option<ErrorReason>,
 }
 
@@ -51,10 +55,10 @@ pub(crate) struct AttemptOutcome {
 pub(crate) enum Progress {
     /// The provider cannot have received the request.
     NotSent,
-    /// The provider has refused it, and cannot have acted on it.
+    /// The provider has refused the request, and cannot have acted on it.
     Declined,
-    /// The provider may have acted on it. A server error does not show the contrary, because it may
-    /// come from a proxy that has lost the response.
+    /// The provider may have acted on the request. This includes server errors, which may come from a
+    /// proxy that has lost the response.
     Sent,
     /// The model has generated output.
     Output,
@@ -105,7 +109,7 @@ impl AttemptOutcome {
         let mut outcome = failure.map_or(Self::SUCCESS, |it| Self::of_failure(it, observed));
         outcome.is_billed |= observed.has_served_parts;
         if observed.has_output || observed.has_usage {
-            // The same model would probably fail in the same way, and be paid again.
+            // Do not repeat a billed attempt: it would probably fail again, and be paid again.
             outcome.may_repeat = false;
             outcome.is_billed = true;
         }
@@ -156,7 +160,7 @@ impl AttemptOutcome {
                 ..Self::of_model("closed", Fault::Closed, Errors)
             },
             E::Stopped(_) => Self::of_model("server_error", Fault::ServerError, Errors),
-            // Models do that now and then, and it says nothing about the next request.
+            // Models occasionally produce bad output, so it does not count against the model's health.
             E::BadOutput(_) => Self {
                 label: "bad_output",
                 concern: Some(Concern::Model),
@@ -167,7 +171,7 @@ impl AttemptOutcome {
             E::FirstByteTimeout => timeout("first_byte_timeout", Unreachable),
             E::IdleTimeout => timeout("idle_timeout", Errors),
             E::Slow => timeout("slow", Errors),
-            // No time is left for anything that a rule could ask for.
+            // The request has no time left, so retry rules do not apply.
             E::TotalTimeout => Self {
                 fault: None,
                 action: Some(RetryAction::Stop),
@@ -180,7 +184,7 @@ impl AttemptOutcome {
             },
             E::ClientLeft => abandoned(None, EndReason::ClientGone),
             E::Aborted => abandoned(Some(Concern::Node), EndReason::Shutdown),
-            // Another model's response would be as large. What the provider has served is billed.
+            // Do not fail over, because another model's response would be just as large.
             E::NoMemory => Self {
                 action: Some(RetryAction::Stop),
                 is_billed: observed.is_relayed,
@@ -217,7 +221,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// The provider may complete the request, and bills at least its prompt.
+    /// Returns the outcome of a timeout. It is billed, because the provider may still complete the request.
     fn timeout(label: &'static str, reason: CooldownReason) -> Self {
         Self {
             is_billed: true,
@@ -228,7 +232,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// The client or this node has stopped waiting.
+    /// Returns the outcome of an attempt that the client or this node has stopped waiting for.
     fn abandoned(concern: Option<Concern>, end: EndReason, observed: Observed) -> Self {
         Self {
             label: if observed.is_relayed {
@@ -243,7 +247,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// The choice could get no request.
+    /// Returns the outcome for a choice to which no request could be sent.
     fn untried(label: &'static str, concern: Concern, reason: ErrorReason) -> Self {
         Self {
             fault: None,
@@ -256,7 +260,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// The usual failure: it counts against the model, and costs nothing.
+    /// Returns the outcome of an ordinary failure, which counts against the model's health and is not billed.
     fn of_model(label: &'static str, fault: Fault, reason: CooldownReason) -> Self {
         Self {
             label,
@@ -278,7 +282,7 @@ impl AttemptOutcome {
         let category = error.category;
         let needs_other_account = error.needs_other_account();
         let (label, fault) = match category {
-            // For the provider, an error that the request has caused is an answer.
+            // An error caused by the request is labelled `answered`, because the provider worked.
             Request if needs_other_account => (Self::SUCCESS.label, Fault::Credential),
             Request => (Self::SUCCESS.label, Fault::Request),
             Credential => ("credential_refused", Fault::Credential),
@@ -322,14 +326,14 @@ impl AttemptOutcome {
         self.fault == Some(Fault::Credential) && self.concern == Some(Concern::Credential)
     }
 
-    /// Returns true if the provider's server has failed, so that another address of it may not.
+    /// Returns true if the provider's server has failed, so that another of its addresses may work.
     pub(crate) fn blames_server(&self) -> bool {
         matches!(self.concern, Some(Concern::Model | Concern::Provider))
             && self.progress >= Progress::Sent
     }
 }
 
-/// Returns whom an error response concerns, and the narrowest part of the provider that explains it.
+/// Returns who is at fault for an error response, and what it shows about the provider's health.
 fn diagnose(error: &ProviderError, observed: Observed) -> (Concern, HealthSignal) {
     use CooldownReason::{
         CredentialRefused, Errors, ModelNotFound, Overloaded, QuotaExhausted, RateLimited,
@@ -344,7 +348,7 @@ fn diagnose(error: &ProviderError, observed: Observed) -> (Concern, HealthSignal
             return (Concern::Request, HealthSignal::Nothing);
         }
         _ if error.is_account_empty() => (Concern::Credential, Culprit::Credential, QuotaExhausted),
-        // Limits are per model, and a credential may lack access to one.
+        // Blame the model with this credential only: rate limits are per model, and so is access.
         Limit => (
             Concern::Credential,
             Culprit::ModelWithCredential,

@@ -38,15 +38,15 @@ pub(crate) struct SideCall<'a> {
     pub targets: &'a SideTargets,
     pub request_id: &'a str,
     pub method: Method,
-    /// Below the provider's base URL.
+    /// The path, relative to the provider's base URL.
     pub path: &'a str,
     pub query: Option<&'a str>,
-    /// `None` if Tyr makes the call for itself.
+    /// The client's headers; `None` if Tyr makes the call for itself.
     pub client_headers: Option<&'a HeaderMap>,
     pub body: Bytes,
     /// The name under which the health of the called model is kept.
     pub model: Option<&'a str>,
-    /// True if it does no harm that the provider receives the call twice.
+    /// True if the call is idempotent, so that it may be repeated after the provider may have received it.
     pub is_repeatable: bool,
     /// When the caller stops waiting, if that may be before the provider's timeouts expire.
     pub deadline: Option<Instant>,
@@ -56,12 +56,12 @@ pub(crate) struct SideCall<'a> {
 pub(crate) struct SideResponse {
     pub account: ObjectAccount,
     pub attempts: u32,
-    /// The caller bounds the time for the body.
+    /// The successful response, whose body the caller must read with a timeout, or the provider's error.
     pub result: Result<Response<ResponseBody>, Box<ProviderError>>,
 }
 
 impl<'a> SideCall<'a> {
-    /// A call with which Tyr reads a path for itself.
+    /// Returns a GET call that Tyr makes for itself, without headers of a client.
     pub(crate) fn get(
         services: &'a Services,
         targets: &'a SideTargets,
@@ -257,7 +257,7 @@ impl<'a> SideCall<'a> {
     ) -> Result<Response<ResponseBody>, AttemptError> {
         let upstream = self.targets.upstream();
         let now = clock::monotonic();
-        // An upload takes as long as a response that is not streamed.
+        // A POST may be a large upload, so it gets the timeout for responses that are not streamed.
         let head_by = now
             + upstream
                 .config
@@ -267,7 +267,7 @@ impl<'a> SideCall<'a> {
         let head_by = self
             .deadline
             .map_or(head_by, |deadline| deadline.min(head_by));
-        // The deadline may be nearer than the connect timeout, and another endpoint needs time too.
+        // With several endpoints, connecting gets half of the time, so that another can still be tried.
         let connected_by = if upstream.endpoints.len() > 1 {
             now + head_by.saturating_duration_since(now) / 2
         } else {
@@ -284,8 +284,8 @@ impl<'a> SideCall<'a> {
     }
 }
 
-/// Returns the target of the first attempt, and the selector for the others. A side call has no other
-/// choice, so it also takes a target that is likely to fail, and waits for the end of a short pause.
+/// Returns the target of the first attempt, and the selector for retries. A side call has no other choice,
+/// so it also takes a target that is likely to fail, and waits for the end of a short pause.
 async fn first_target(
     query: TargetQuery<'_>,
 ) -> Result<(TargetSelector<'_>, NextAttempt), AttemptError> {

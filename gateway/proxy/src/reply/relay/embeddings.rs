@@ -17,15 +17,15 @@ use crate::provider::outcome::error::AttemptError;
 use crate::provider::upstream_response::Body;
 use crate::state::request_error::RequestError;
 
-/// How much of a large response is judged. A vector of 3,072 indented numbers has about 70 KB.
+/// The bytes of a large response that are inspected. One vector of 3,072 indented numbers has about 70 KB.
 const BEGINNING: usize = 256 * 1024;
 
 /// The largest response that is corrected, if the node has the memory: 2,048 vectors of 256 KiB.
 const RESPONSE_MAX: usize = 512 * 1024 * 1024;
 
 impl ResponseRelay<'_> {
-    /// Returns the whole response for the client, or `None` if the provider's can be relayed. `parts`
-    /// becomes the head of what the client gets.
+    /// Returns the corrected response, or `None` if the provider's response can be relayed unchanged.
+    /// Updates `parts` to describe the corrected body.
     pub(super) async fn corrected_embeddings(
         &mut self,
         encoding: Encoding,
@@ -54,7 +54,7 @@ impl ResponseRelay<'_> {
         Ok(Some(corrected.into()))
     }
 
-    /// Reads ahead, and returns true if the first vectors are right.
+    /// Reads ahead, and returns true if the first vectors have the requested encoding and unique indexes.
     async fn begins_with_form(&mut self, encoding: Encoding) -> Result<bool, RequestError> {
         self.arm();
         self.account.await_provider();

@@ -24,9 +24,9 @@ use gateway_net::encoding::Coding;
 pub(super) enum StreamFilter {
     None,
     Checking(Inspection, Option<Box<Restoration>>, ClientProtocol),
-    /// The client gets this in place of the whole checked response.
+    /// The whole response with its masked values restored. The client gets it instead of the checked one.
     Restored(Bytes),
-    /// The client has an error event, and gets nothing more.
+    /// A guardrail has blocked the stream. The client has an error event, and gets nothing more.
     Blocked,
 }
 
@@ -37,8 +37,8 @@ impl StreamFilter {
 }
 
 impl ResponseRelay<'_> {
-    /// Prepares the check of a stream, or returns the whole response as it may pass. `translated` is
-    /// the response if it has been read already.
+    /// Sets up the guardrails for a stream, or checks a whole response and returns it. `translated` is the
+    /// response if it has already been read.
     pub(super) async fn guard(
         &mut self,
         guardrails: &Arc<Guardrails>,
@@ -53,14 +53,7 @@ impl ResponseRelay<'_> {
         if !has_text || !(guardrails.checks(Direction::Response) || guardrails.has_placeholders()) {
             return Ok(translated);
         }
-        let (coding, format) = (
-            Coding::of(&parts.headers),
-            if events {
-                Format::Events
-            } else {
-                Format::Document
-            },
-        );
+        let (coding, format) = (Coding::of(&parts.headers), Format::new(events));
         let document = match translated {
             Some(document) => document,
             None if events && coding == Some(Coding::Identity) => {
@@ -106,7 +99,7 @@ impl ResponseRelay<'_> {
         checked.unwrap_or_else(|reply| self.block(&reply, protocol))
     }
 
-    /// Returns checked events as the client gets them, or the error that ends the stream.
+    /// Restores the masked values in checked events. Returns an error event instead if that fails.
     pub(super) fn restored(&mut self, bytes: Bytes, is_last: bool) -> Bytes {
         let StreamFilter::Checking(_, Some(ref mut restoration), protocol) = self.filter else {
             return bytes;
@@ -131,8 +124,8 @@ impl ResponseRelay<'_> {
         .into()
     }
 
-    /// Ends the checks first, so that the usage record has their findings. A provider may send more
-    /// after its closing event, so new checks take their place.
+    /// Settles the request. The running checks are dropped first, so that the usage record has their
+    /// findings. New checks replace them, because a provider may send more after its closing event.
     pub(super) fn settle(&mut self, end: EndReason) {
         if let StreamFilter::Checking(inspection, restoration, _) = &mut self.filter
             && let Some(guardrails) = &self.account.guard.outcome.guardrails

@@ -1,12 +1,10 @@
 //! Relays the provider's response to the client as it arrives.
 //!
-//! Event streams are forwarded in whole events, everything else in chunks. An
-//! event that is too large to buffer is forwarded in parts, with nothing
-//! inserted between them. More is read from the provider only when the client
-//! has taken what was sent, so a slow client uses a bounded amount of memory.
-//! If the client disconnects, the upstream request ends at once, even while no
-//! data flows, unless the account needs the usage: then the rest is read and
-//! discarded. If the provider fails during a stream, the stream ends with an
+//! Event streams are forwarded in whole events, everything else in chunks. An event that is too large to
+//! buffer is forwarded in parts, with nothing inserted between them. More is read from the provider only when
+//! the client has taken what was sent, so a slow client uses a bounded amount of memory. If the client
+//! disconnects, the upstream request ends at once, even while no data flows, unless the account needs the
+//! usage: then the rest is read and discarded. If the provider fails during a stream, the stream ends with an
 //! error event or a closed connection, never as if it were complete.
 
 mod embeddings;
@@ -32,7 +30,7 @@ use tokio::sync::watch;
 use tokio::time::Sleep;
 
 use translated::EventTranslator;
-pub(crate) use wait::cut_off;
+pub(crate) use wait::until_true;
 use wait::{Activity, RelayEvent};
 
 use self::guarded::StreamFilter;
@@ -46,8 +44,8 @@ use crate::state::context::RequestContext;
 use crate::state::request_error::RequestError;
 use gateway_net::encoding::{Coding, ResponseDecoder};
 
-/// If a client disconnects between the finish reason and the usage, the rest of
-/// the stream is read for this long and this far, to learn the usage.
+/// If a client disconnects between the finish reason and the usage, the stream is read for this long to
+/// get the usage. `USAGE_BYTES_MAX` bounds that read too.
 const USAGE_WAIT: Duration = Duration::from_secs(2);
 const USAGE_BYTES_MAX: usize = 64 * 1024;
 
@@ -63,29 +61,29 @@ struct ResponseRelay<'a> {
     translator: Option<EventTranslator>,
     /// The guardrails of a stream.
     filter: StreamFilter,
-    /// The copy for the guardrails that run in the background.
+    /// A copy of the response for the guardrails that run in the background.
     observation: Option<Box<Observation>>,
     /// The output of the latest read, until it is sent.
     queued: Bytes,
     request_id: &'a str,
     /// The API in which the provider responds.
     provider_endpoint: ApiOperation,
-    /// The meter has read the whole body before the relay began.
+    /// True if the meter had already read the whole body before the relay began.
     is_metered: bool,
-    /// What must follow the error of a stream so that SDKs raise it.
+    /// The bytes to send after a stream's error event so that SDKs raise the error. Usually empty.
     error_trailer: String,
     activity: Activity,
     idle: Duration,
     deadline: Instant,
     timer: Pin<Box<Sleep>>,
-    /// Silence towards the client after which a comment is due; zero is never.
+    /// How long the client may get nothing before a keep-alive comment is sent. Zero disables comments.
     keep_alive: Duration,
     last_sent: Instant,
-    /// A keep-alive comment was sent.
+    /// True once the client has received a keep-alive comment.
     commented: bool,
     /// The last byte sent to the client.
     last_byte: Option<u8>,
-    /// The stream ends with a comment that has its timing.
+    /// True if the client has requested a final comment with the timing of the stream.
     reports_timing: bool,
     /// Becomes `true` when the grace period of a drain is over.
     cut: watch::Receiver<bool>,
@@ -187,7 +185,7 @@ pub(crate) async fn relay(
     relay.chunks(coding, has_end, length, metered).await
 }
 
-/// Returns true if the decoded copy is complete so far.
+/// Returns true if the response is uncompressed, or has been decompressed without errors so far.
 fn is_intact(tap: &Option<ResponseDecoder>) -> bool {
     tap.as_ref().is_none_or(ResponseDecoder::is_intact)
 }
@@ -213,8 +211,7 @@ impl ResponseRelay<'_> {
         if is_labelled || !parts.status.is_success() || !self.account.request.stream {
             return Ok(is_labelled);
         }
-        // A provider that pauses after the head is about to stream, unless it
-        // announced a document.
+        // A pause after the head means a stream, which gets keep-alives, unless the head announces JSON.
         if !event_stream::is_labelled_json(&parts.headers) {
             self.keep_alive = keep_alive;
         }
@@ -224,9 +221,8 @@ impl ResponseRelay<'_> {
         Ok(events)
     }
 
-    /// Returns true if a response without the label of an event stream is one
-    /// all the same. Nothing was sent yet, so a failure of the provider leads
-    /// to an ordinary error reply.
+    /// Reads ahead, and returns true if a response is an event stream although its content type does not
+    /// say so. The client has nothing yet, so a failure leads to an ordinary error reply.
     async fn begins_with_events(&mut self, coding: Option<Coding>) -> Result<bool, RequestError> {
         let Some(coding) = coding else {
             return Ok(false);
@@ -257,7 +253,8 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Reads a response that cannot be relayed as it is, because the client has the head of a stream.
+    /// Reads a whole response and returns it as events, for a client that already has the head of a
+    /// stream. Anything other than a stream becomes an error event.
     async fn as_events(
         &mut self,
         coding: Option<Coding>,
@@ -303,8 +300,7 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Relays an event stream. Each event is sent with the read that completes
-    /// it.
+    /// Relays an event stream. Each event is sent with the read that completes it.
     async fn events(mut self, keep_alive: Duration) -> Result<(), RequestError> {
         self.keep_alive = keep_alive;
         self.arm();
@@ -346,7 +342,7 @@ impl ResponseRelay<'_> {
                     self.write_comment().await?;
                 }
                 RelayEvent::Quiet => {}
-                // The client has everything; only the end of the connection has failed.
+                // The connection failed after the response was complete, so end the stream normally.
                 RelayEvent::Failed(_)
                     if self.account.meter.as_ref().is_some_and(Meter::has_all) =>
                 {
@@ -384,10 +380,10 @@ impl ResponseRelay<'_> {
         self.account.defect().filter(|_| !is_reported)
     }
 
-    /// Ends a stream to which the provider has nothing to add.
+    /// Ends the client's stream after the provider's has ended, with an error event if it was defective.
     async fn end_stream(&mut self) -> Result<(), RequestError> {
         if let Some(defect) = self.unreported_defect() {
-            // A last event without its blank line would swallow the error.
+            // Terminate the last event with a blank line, or the error event would become part of it.
             if !self.queued.is_empty() && !self.queued.ends_with(b"\n\n") {
                 self.queue(Bytes::from_static(b"\n\n")).await;
             }
@@ -417,9 +413,8 @@ impl ResponseRelay<'_> {
             self.queue(error).await;
             return self.finish(end).await;
         }
-        // Half an event cannot be taken back. Closing the connection drops it
-        // and is an error by itself, but not in HTTP/1.0, where every body ends
-        // that way.
+        // An error event cannot follow half an event, so close the connection, which clients see as an
+        // error. That does not work in HTTP/1.0, where closing is the normal end of a body.
         let ends_by_close =
             !self.session.is_http2() && self.session.req_header().version != Version::HTTP_11;
         if !between_events && !ends_by_close {
@@ -441,8 +436,7 @@ impl ResponseRelay<'_> {
         self.finish(end).await
     }
 
-    /// Settles after a disconnect. The client may have received everything it
-    /// wanted.
+    /// Settles after a disconnect. The request is still a success if the closing event was read.
     async fn settle_after_disconnect(&mut self, splitter: &mut EventSplitter) {
         let seen = |relay: &Self| match &relay.account.meter {
             Some(meter) => (meter.saw_terminal(), meter.saw_finish(), meter.reported()),
@@ -540,8 +534,7 @@ impl ResponseRelay<'_> {
         self.account.note_received_output();
     }
 
-    /// Relays anything else in chunks. Closes the connection if the provider
-    /// fails.
+    /// Relays anything else in chunks. Closes the connection if the provider fails.
     async fn chunks(
         mut self,
         coding: Option<Coding>,
@@ -555,7 +548,8 @@ impl ResponseRelay<'_> {
         let mut tap = coding
             .filter(|_| metered.is_none())
             .and_then(ResponseDecoder::new);
-        // The timer sets itself when it first fires. Most of these responses never wait for it.
+        // Send no keep-alives. The timer is not armed here: it arms itself when it first fires, and most
+        // of these responses end before that.
         self.keep_alive = Duration::ZERO;
         if metered.is_none() {
             self.account.await_provider();
@@ -570,7 +564,8 @@ impl ResponseRelay<'_> {
                     self.first_byte();
                     self.account.note_relayed_output();
                     bytes_left = bytes_left.map(|left| left.saturating_sub(chunk.len()));
-                    // A client that knows the length takes this chunk for the end.
+                    // With `content-length`, this chunk completes the response for the client. Hold it
+                    // until the request is settled.
                     if bytes_left == Some(0) {
                         self.queued = chunk;
                         break;
@@ -585,7 +580,7 @@ impl ResponseRelay<'_> {
         self.end_meter();
         if !judged || !is_intact(&tap) {
             self.account.cut_copy();
-            // The meter may have read compressed bytes.
+            // The meter could not read the whole decoded body, so its verdict on the response is ignored.
             if coding.is_none() || has_end {
                 return self.finish(self.account.outcome().end).await;
             }
@@ -607,7 +602,7 @@ impl ResponseRelay<'_> {
         RequestError::Abort
     }
 
-    /// Returns true if the stream may end here.
+    /// Returns true if the response has had its finish reason or closing event, or is not metered.
     fn is_whole(&self) -> bool {
         match &self.account.meter {
             Some(meter) => meter.saw_terminal() || meter.saw_finish(),
@@ -618,8 +613,7 @@ impl ResponseRelay<'_> {
     /// Queues a batch without the usage chunk that the client did not ask for.
     async fn forward(&mut self, batch: Batch) {
         let mut bytes = self.read(batch);
-        // After a comment, a byte order mark would become part of the first
-        // field name.
+        // After a comment, a byte order mark would become part of the first field name.
         if self.account.first_byte.is_none() && self.commented && bytes.starts_with(MARK) {
             bytes = bytes.slice(MARK.len()..);
         }
@@ -657,7 +651,7 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// The end of a response that was relayed completely; it may be an error.
+    /// Returns the end reason for a completely relayed response, whose content may show an error.
     fn whole_end(&mut self) -> EndReason {
         let end = self.account.end_response();
         if end == EndReason::Success && self.translator.as_ref().is_some_and(|it| it.has_failed()) {

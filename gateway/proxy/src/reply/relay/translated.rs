@@ -23,7 +23,7 @@ const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
 /// A response that is read as a whole takes this many times its size while it is translated or checked.
 const PEAK_FACTOR: u64 = 4;
 
-/// Smaller responses are the usual ones, and the count of requests bounds their memory.
+/// Memory is reserved only for responses of this many bytes. `max_requests` bounds the smaller ones.
 const RESERVED_FROM: usize = 256 * 1024;
 
 /// Translates the events of a stream.
@@ -32,7 +32,7 @@ pub(super) struct EventTranslator {
     stream: StreamTranslator,
     /// The beginning of an event that arrives in parts.
     part: Vec<u8>,
-    /// The first bytes of the stream have passed.
+    /// False until the first event is translated. Only the start of a stream may have a byte order mark.
     has_begun: bool,
 }
 
@@ -45,8 +45,8 @@ impl EventTranslator {
         }
     }
 
-    /// Translates whole events. `is_part`: an event is not complete yet, so that nothing follows
-    /// from it. `estimate` replaces the usage if these events end the response.
+    /// Translates the next bytes of the stream. With `is_part`, the event is incomplete and is only
+    /// buffered. `estimate` is used if these events end the response without a usage.
     pub(super) fn push(&mut self, bytes: Bytes, is_part: bool, estimate: Option<Usage>) -> Bytes {
         self.stream.set_estimate(estimate);
         let mut out = String::with_capacity(bytes.len());
@@ -75,7 +75,7 @@ impl EventTranslator {
         out.into()
     }
 
-    /// The provider's stream is complete.
+    /// Returns the client's closing events, after the provider's stream has ended normally.
     pub(super) fn end(&mut self, estimate: Option<Usage>) -> Bytes {
         self.stream.set_estimate(estimate);
         let mut out = String::new();
@@ -83,7 +83,7 @@ impl EventTranslator {
         out.into()
     }
 
-    /// The provider's stream broke off.
+    /// Returns the client's error event, after the provider's stream has broken off.
     pub(super) fn fail(&mut self, why: &str) -> Bytes {
         let mut out = String::new();
         let message = format!("the response stream was interrupted: {why}");
@@ -96,7 +96,7 @@ impl EventTranslator {
         self.stream.has_ended()
     }
 
-    /// Returns true if the client has an error.
+    /// Returns true if the translator has written an error event for the client.
     pub(super) fn has_failed(&self) -> bool {
         self.stream.has_failed()
     }
@@ -162,7 +162,7 @@ impl ResponseRelay<'_> {
         Ok(self.read_reserved(coding, DOCUMENT_MAX).await?.0)
     }
 
-    /// The same for a response of up to `most` bytes. Also returns the memory that is reserved for it.
+    /// Reads, decodes and meters a response of up to `most` bytes. Also returns its reserved memory.
     pub(super) async fn read_reserved(
         &mut self,
         coding: Option<Coding>,

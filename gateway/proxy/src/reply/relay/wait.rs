@@ -1,4 +1,11 @@
 //! Waits for the next event of a relay: data, a disconnect or a timeout.
+//!
+//! One timer serves the total timeout, the idle timeout, checkpoints and keep-alives. Data only updates
+//! timestamps, and does not reset the timer. When the timer fires, it checks which deadline has really
+//! passed, and is set to the earliest one that is left.
+//!
+//! Example: the idle timeout is 30 s, and no other deadline is nearer. The timer is set to 30 s, and data
+//! arrives at 20 s. At 30 s nothing has expired, so the timer is set to 50 s.
 
 use std::time::{Duration, Instant};
 
@@ -18,10 +25,10 @@ const COMPLETE_WITHIN: Duration = Duration::from_secs(600);
 /// How long a provider may take to end its body after the last event. Its connection is reused if it does.
 const END_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a stream that lacks only its closing event may take for that.
+/// How long to wait for the closing event of a stream that is otherwise complete.
 const CLOSING_EVENT_WAIT: Duration = Duration::from_secs(5);
 
-/// What happened next.
+/// The result of one wait for the provider's body.
 pub(super) enum RelayEvent {
     Data(Bytes),
     /// The provider's body ended without an error.
@@ -35,10 +42,10 @@ pub(super) enum RelayEvent {
 /// When the provider last sent something.
 pub(super) struct Activity {
     last_received: Instant,
-    /// Keep-alives do not count.
+    /// When the provider last sent something other than a keep-alive.
     last_content: Instant,
     has_content: bool,
-    /// For a response that is not streamed: until when it may have only keep-alives.
+    /// For a response that is not streamed: the deadline for its first content other than keep-alives.
     content_by: Option<Instant>,
     /// Set once the model has finished: how long the rest of the stream may take.
     rest_within: Option<Duration>,
@@ -56,26 +63,25 @@ impl Activity {
     }
 }
 
-/// Waits until running requests must end; forever if the sender is gone.
-pub(crate) async fn cut_off(cut: &mut watch::Receiver<bool>) {
-    if cut.wait_for(|cut| *cut).await.is_err() {
+/// Waits until a flag such as `Services::cut` is true. Waits forever if its sender is gone.
+pub(crate) async fn until_true(flag: &mut watch::Receiver<bool>) {
+    if flag.wait_for(|is_set| *is_set).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
 impl ResponseRelay<'_> {
-    /// The next thing that happens, or `ClientGone`.
+    /// Waits for data, the body's end, a failure or a due keep-alive. Fails if the client disconnects.
     pub(super) async fn next(&mut self) -> Result<RelayEvent, RequestError> {
         if let Some(step) = self.ahead.pop_front() {
             return Ok(step);
         }
-        // A client that knows the length has its whole response already.
-        // Checking for a disconnect would consume its next request.
+        // Return before checking for a disconnect. A client that knows the length may have sent its next
+        // request, and the check would consume it.
         if self.body.is_over() {
             return Ok(RelayEvent::End);
         }
-        // A fast provider always has data ready, and the timer below would
-        // never be polled.
+        // Check the deadline here too: with a fast provider, the `select!` never polls the timer.
         let now = clock::monotonic();
         if now >= self.deadline {
             return Ok(RelayEvent::Failed(AttemptError::TotalTimeout));
@@ -88,8 +94,7 @@ impl ResponseRelay<'_> {
                     None => return Ok(RelayEvent::End),
                     Some(Err(error)) => return Ok(RelayEvent::Failed(AttemptError::broken(Some(&error)))),
                     Some(Ok(frame)) => {
-                        // Trailers belong to the provider's connection and are
-                        // dropped.
+                        // Trailers belong to the provider's connection and are dropped.
                         if let Ok(data) = frame.into_data() {
                             self.on_data(&data);
                             return Ok(RelayEvent::Data(data));
@@ -99,7 +104,7 @@ impl ResponseRelay<'_> {
                 () = client_disconnected(self.session), if !self.account.is_client_gone => {
                     self.on_disconnect()?;
                 }
-                () = cut_off(&mut self.cut) => return Ok(RelayEvent::Failed(AttemptError::Aborted)),
+                () = until_true(&mut self.cut) => return Ok(RelayEvent::Failed(AttemptError::Aborted)),
                 () = &mut self.timer => if let Some(step) = self.on_timer() {
                     return Ok(step);
                 },
@@ -118,13 +123,13 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Shortens the wait for a provider that keeps its body open after the response. Its own SDK stops
-    /// reading at the closing event, but that of the client may wait for the end.
+    /// Shortens the timeout once the response is complete, in case the provider keeps its body open. The
+    /// provider's SDK stops at the closing event, but the client's SDK may wait for the end of the body.
     pub(super) fn expect_end(&mut self) {
         let Some(meter) = &self.account.meter else {
             return;
         };
-        // Some servers of Gemini's API, and those of media, send more after a finish reason.
+        // Gemini-compatible servers and media endpoints may send more data after a finish reason.
         let may_go_on = !self.provider_endpoint.has_fixed_form()
             || self.provider_endpoint == ApiOperation::GenerateContent;
         let rest_within = match meter.ending() {
@@ -143,8 +148,8 @@ impl ResponseRelay<'_> {
         self.arm();
     }
 
-    /// When the wait for the provider ends. Keep-alives delay that only between the model's first event
-    /// and its last, where they stand for hidden reasoning, and only for a client that waits.
+    /// Returns when the idle timeout expires. Keep-alives extend it only between the model's first and
+    /// last event, where they indicate hidden reasoning, and only while the client is connected.
     fn idle_at(&self) -> Instant {
         let activity = &self.activity;
         let silent_at = activity.last_received + self.idle;
@@ -157,7 +162,8 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Fails with `ClientGone`, unless the response must be read to its end.
+    /// Handles a disconnect of the client. Fails with `ClientGone`, unless the response must be read to
+    /// its end for its usage.
     pub(super) fn on_disconnect(&mut self) -> Result<(), RequestError> {
         if !self.account.is_client_gone {
             let keep_alives_for = self.activity.last_received - self.activity.last_content;
@@ -172,9 +178,8 @@ impl ResponseRelay<'_> {
         Ok(())
     }
 
-    /// The timer is set to the earliest of several deadlines, which move while it
-    /// runs. Checking them when it fires is cheaper than resetting it each
-    /// time.
+    /// Returns the timeout or keep-alive that is due when the timer fires, and sets the timer again.
+    /// Deadlines move with every chunk, so checking them here is cheaper than resetting the timer each time.
     fn on_timer(&mut self) -> Option<RelayEvent> {
         let now = clock::monotonic();
         if now >= self.deadline {

@@ -20,12 +20,11 @@ use crate::reply::early_head::{BLANK_LINE, KEEP_ALIVE};
 use crate::reply::{response, stream_timing};
 use crate::state::request_error::RequestError;
 
-/// How long a write may take after the deadline, so that an error event still
-/// reaches the client.
+/// How long a write may take after the deadline, so that an error event still reaches the client.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`KEEP_ALIVE`] after a CR. If the LF of that line end is still to come, it joins
-/// the comment's, where it would be a blank line after an LF.
+/// The keep-alive comment to send after a CR. It ends in CR too: if the provider's LF is still to come,
+/// the two form one line end, instead of a blank line that would end the event.
 const KEEP_ALIVE_AFTER_CR: Bytes = Bytes::from_static(b": keep-alive\r");
 
 impl ResponseRelay<'_> {
@@ -104,7 +103,8 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Hands checked and decoded bytes to all that keep a copy.
+    /// Adds checked and decoded bytes to the copies for the cache, the content log, the trace and
+    /// background guardrails.
     pub(super) fn copy_response(&mut self, bytes: &[u8]) {
         self.account.copy_response(bytes);
         if let Some(observation) = &mut self.observation {
@@ -126,7 +126,7 @@ impl ResponseRelay<'_> {
         let deadline = self.deadline;
         let sent = {
             let mut writing = pin!(self.session.write_response_body(bytes, false));
-            // A client that does not read must not keep the request from its checkpoint.
+            // Interrupt the write for a checkpoint, which a client that stops reading must not prevent.
             let checkpoint_at = self.account.checkpoint_at().min(deadline);
             let first = || checkpoint_at - clock::monotonic();
             match clock::lazy_timeout(first, writing.as_mut()).await {
@@ -175,7 +175,7 @@ impl ResponseRelay<'_> {
         response::write_body(self.session, Bytes::new(), true).await
     }
 
-    /// Queues what the guardrails still hold and settles the request, unless that is done.
+    /// Queues the output that the guardrails still hold and settles the request, unless it is settled.
     pub(super) async fn conclude(&mut self, mut end: EndReason) {
         if self.account.guard.is_settled() {
             return;

@@ -1,9 +1,11 @@
-//! Attempts that timed out or broke off after the request was sent. Each provider may bill
-//! its part.
+//! Attempts that timed out or broke off after the request was sent. Each provider may bill its part.
 //!
-//! The record of the request has the last attempt. Each earlier one gets a record of its own, so
-//! that usage and cost are those of the provider that bills them. Its id is that of the request
-//! with the number of the attempt. The charges to limits are all in the record of the request.
+//! The request's record has the last attempt. Each earlier billed attempt gets its own record, so that usage
+//! and cost appear under the provider that bills them. All charges to limits are in the request's record.
+//!
+//! Example: attempt 1 of request `R` times out at provider A, and is estimated at $0.01. Attempt 2
+//! succeeds at B for $0.03. The record `R.1` has A and $0.01, and the record `R` has B and $0.03. The
+//! key's budget is charged $0.04.
 
 use std::time::Duration;
 
@@ -15,10 +17,10 @@ use policy::{NanoUsd, Reservation, Usage};
 use super::{AttemptTarget, RequestAccount};
 use crate::settlement::guard::millis;
 
-/// An attempt whose provider may bill it although another one may serve the request.
+/// A failed attempt that its provider may bill, even if a later attempt serves the request.
 #[derive(Debug)]
 pub(super) struct AbandonedAttempt {
-    /// Its number among the attempts of the request.
+    /// The number of this attempt within its request, from 1.
     pub(super) number: u32,
     pub(super) target: AttemptTarget,
     pub(super) usage: Usage,
@@ -61,8 +63,8 @@ impl RequestAccount {
         });
     }
 
-    /// A broken response is relayed if no other attempt follows it. It is then metered like any
-    /// other response, instead of being charged the estimate.
+    /// Withdraws the estimated charge for the last attempt if its broken response was relayed after all.
+    /// That response is metered like any other, and would otherwise be charged twice.
     pub(super) fn withdraw_if_relayed(&mut self, reservation: &mut Reservation) {
         let is_relayed = |attempt: &mut AbandonedAttempt| {
             attempt.number == self.attempts && self.meter.is_some()
@@ -103,7 +105,7 @@ impl RequestAccount {
 
     pub(super) fn record_of(&self, attempt: &AbandonedAttempt) -> UsageRecord {
         UsageRecord {
-            // After the record of the request, and before that of the next one.
+            // This id sorts directly after the id of the request's own record.
             request_id: format!("{}.{}", self.guard.origin.record_id, attempt.number),
             model_served: Some(attempt.target.model().name.to_string()),
             provider: Some(attempt.target.provider.to_string()),

@@ -1,4 +1,4 @@
-//! The course of each attempt, from its start to its outcome.
+//! Records the start and the outcome of each attempt in the request's account.
 //!
 //! An attempt ends exactly once: when it fails, or else when its request is settled. So a stream that
 //! breaks off after minutes is counted like one that never began.
@@ -44,12 +44,12 @@ impl RequestAccount {
         self.served = Some(served);
         self.active = active;
         if self.checkpoints.written.is_some() {
-            // The checkpoint has the earlier provider.
+            // The saved checkpoint names the previous provider, so make a new one due at once.
             self.checkpoints.due_at = began;
         }
     }
 
-    /// Notes that the model has begun to respond. Keep-alives do not show that.
+    /// Notes the model's first event other than a keep-alive, which counts as a success for its health.
     pub(crate) fn note_first_event(&mut self) {
         self.has_first_event = true;
         if let Some(active) = &mut self.active {
@@ -64,8 +64,8 @@ impl RequestAccount {
         }
     }
 
-    /// Records that the client gets the response of this attempt, and returns the time. `meter` has
-    /// read all of a document.
+    /// Records that the client gets this attempt's response, and returns the current time. `meter` is set
+    /// if the whole response has already been metered.
     pub(crate) fn accept_response(&mut self, meter: Option<Box<Meter>>) -> Instant {
         let now = clock::monotonic();
         self.guard.origin.timeline.enter_at(Phase::Processing, now);
@@ -137,8 +137,8 @@ impl RequestAccount {
         &self.outcome
     }
 
-    /// Sets the failure that the client gets. It may be that of an earlier attempt, or of a choice
-    /// that got none.
+    /// Sets the outcome of the failure that the client gets. It may come from an earlier attempt, or from
+    /// a choice that was never tried.
     pub(crate) fn set_final_outcome(&mut self, outcome: AttemptOutcome) {
         self.outcome = AttemptOutcome {
             is_billed: self.outcome.is_billed,
@@ -146,13 +146,13 @@ impl RequestAccount {
         };
     }
 
-    /// Ends an attempt that is still running when its request ends like this.
+    /// Ends an attempt that is still running when its request ends with `end`.
     pub(super) fn end_attempt_with(&mut self, end: EndReason) {
         self.end_attempt(match end {
-            // The relay has recorded the timeouts of providers, so this is that of a write.
+            // Here `Timeout` means that the client stopped reading. The relay handles provider timeouts.
             EndReason::ClientGone | EndReason::Timeout => Some(&AttemptError::ClientLeft),
             EndReason::Shutdown | EndReason::Panic => Some(&AttemptError::Aborted),
-            // A guardrail may have refused the response.
+            // `Refused` can mean that a guardrail blocked the response, which is not the provider's failure.
             EndReason::Success | EndReason::Refused | EndReason::UpstreamError => None,
         });
         let has_fault = !matches!(end, EndReason::Success | EndReason::Refused);
@@ -187,7 +187,7 @@ impl RequestAccount {
             attempt.report(&outcome, failure);
         }
         if outcome.concern.is_some() {
-            // Its latency is not that of a response.
+            // Drop the failed attempt, so that its latency is not compared with real responses.
             self.active = None;
         }
     }

@@ -3,6 +3,10 @@
 //! A checkpoint is the usage record that the request would get now. The journal keeps it until the request
 //! is settled, and the next start stores those that are left. Whatever waits for a provider calls
 //! [`RequestAccount::checkpoint_if_due`], so a short request writes nothing.
+//!
+//! Example: a stream is first checked after 0.8 s, and then whenever its age has grown by half: at 1.2 s,
+//! 1.8 s, 2.7 s and so on. A later check writes only if the cost has changed by more than 5 %, or another
+//! attempt has begun.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +15,17 @@ use policy::{ActualUsage, NanoUsd, Usage};
 
 use super::RequestAccount;
 
-/// With the journal's commit interval, the first checkpoint is on disk within a second.
+/// The age of a request at its first checkpoint, which is thus on disk within a second.
 pub(super) const FIRST_AFTER: Duration = Duration::from_millis(800);
 
-/// The `reason` of such a record.
+/// The `reason` in a usage record that comes from a checkpoint.
 const REASON: &str = "node_crashed";
 
 /// The checkpoints of one request.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
     pub(super) due_at: Instant,
-    /// The attempts and the cost in the latest one.
+    /// The number of attempts and the cost in the latest checkpoint; `None` if there is no checkpoint.
     pub(super) written: Option<(u32, NanoUsd)>,
 }
 
@@ -89,7 +93,7 @@ impl RequestAccount {
         self.checkpoints.written = Some((self.attempts, cost));
     }
 
-    /// Call it after the final record was handed to the journal.
+    /// Removes the request's checkpoint. Call it after the final usage record was handed to the journal.
     pub(super) fn end_checkpoints(&mut self) {
         if self.checkpoints.written.take().is_some() {
             let recorder = &self.guard.services.recorder;

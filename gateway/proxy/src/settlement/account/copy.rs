@@ -9,7 +9,7 @@ use super::RequestAccount;
 use crate::content::cache::CacheFill;
 use crate::state::held_bytes::{self, HeldBytes};
 
-/// The rest of a response is left out.
+/// The maximum number of response bytes that are copied. The rest is left out.
 const RESPONSE_MAX: usize = 16 * 1024 * 1024;
 /// Copies are made only within this share of `server.max_held_bodies`, so that they never cause a refusal.
 const HELD_PERCENT: u64 = 50;
@@ -26,7 +26,7 @@ pub(super) struct BodyCopy {
 }
 
 impl RequestAccount {
-    /// Begins a copy if anything needs one.
+    /// Starts copying the request and its response, if the trace, the content log or the cache needs them.
     pub(crate) fn begin_copy(
         &mut self,
         request: &Bytes,
@@ -82,12 +82,12 @@ impl RequestAccount {
         }
     }
 
-    /// It is not certain that the copy is all of the response.
+    /// Marks the copy as possibly incomplete, so that it is not cached.
     pub(crate) fn cut_copy(&mut self) {
         self.copy.iter_mut().for_each(|copy| copy.is_cut = true);
     }
 
-    /// The copy has the whole of a successful response.
+    /// Marks the copy as complete, unless it was truncated or the status is not 200.
     pub(crate) fn complete_copy(&mut self) {
         if let Some(copy) = &mut self.copy {
             copy.is_complete = !copy.is_cut && self.guard.status == 200;
@@ -102,9 +102,9 @@ impl RequestAccount {
             .is_some_and(|it| it.has_waiters())
     }
 
-    /// Returns false for a response that shows a passing condition, which the cache would prolong: a
-    /// limit that has shortened it, an end without a usual reason, a guardrail that could not check it, or a
-    /// fallback with other guardrails. An estimated token count would also lose its header.
+    /// Returns true if the response may be cached. It may not if a limit has shortened it, it ended
+    /// abnormally, a guardrail could not check it, or a fallback with other guardrails served it. An
+    /// estimated token count is not cached either, because a hit would lack `x-tyr-estimated`.
     fn is_reusable(&self) -> bool {
         let guardrails = self.guard.outcome.guardrails.as_ref();
         let is_whole = |meter: &Meter| {
@@ -123,7 +123,7 @@ impl RequestAccount {
             })
     }
 
-    /// Call it once the cost is known.
+    /// Passes the copy to the cache, the trace and the content log. Call it once the cost is known.
     pub(super) fn hand_over_copy(&mut self) {
         let Some(copy) = self.copy.take() else { return };
         if let Some(fill) = copy.fill.filter(|_| copy.is_complete && self.is_reusable()) {

@@ -13,12 +13,13 @@ use super::RequestAccount;
 use crate::provider::outcome::error::AttemptError;
 use crate::state::request_error::RequestError;
 
-/// A shorter wait for a model says nothing about its health.
+/// How long an attempt must wait for its model before the wait counts as a sign of a hang.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(5);
 
 impl RequestAccount {
-    /// Fails with `ClientGone`, unless the request has left and its response must be read to its end.
-    /// No timeout expires if clients give up first, so `is_hung` may be the only sign of an outage.
+    /// Handles a disconnect of the client. Fails with `ClientGone`, unless the request was sent and its
+    /// response must be read to its end. `is_hung` counts against the model's health: if clients always
+    /// disconnect before a timeout, it is the only sign of an outage.
     pub(crate) fn on_disconnect(
         &mut self,
         is_hung: bool,
@@ -42,8 +43,8 @@ impl RequestAccount {
         goes_on.then_some(()).ok_or(RequestError::ClientGone)
     }
 
-    /// Returns true if the attempt has waited long for its model, which has served no other request
-    /// meanwhile. So an impatient client cannot take a working model from the others.
+    /// Returns true if the attempt has waited long for its model, and the model has served no other
+    /// request meanwhile. So one impatient client cannot put a working model into a cooldown.
     pub(crate) fn is_model_hung(&self) -> bool {
         let active = self.active.as_ref().filter(|_| !self.has_first_event);
         active.is_some_and(|it| it.began() + LONG_WAIT <= clock::monotonic() && !it.was_overtaken())
@@ -84,14 +85,14 @@ impl RequestAccount {
             } else {
                 capabilities.supports(Capability::Reasoning) == Some(true)
             };
-            // An operator's own server sends no bill, and is better off without the work.
+            // A self-hosted server bills nothing, so cancelling the request only frees its capacity.
             let is_billed = self.is_paid() && served.upstream().config.server.is_none();
             (!self.request.stream || reasons) && (is_strict || is_billed)
         })
     }
 }
 
-/// The price list marks the models that reason. Any model that it does not know may do so too.
+/// Returns true if the price list marks a model as a reasoning model, or does not know it.
 fn may_reason(capabilities: Capabilities) -> bool {
     let is_unknown = capabilities == Capabilities::default();
     capabilities

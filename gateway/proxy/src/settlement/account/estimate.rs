@@ -3,6 +3,10 @@
 //! Disconnects, timeouts, lost connections, crashes, zeros and absent counts all end here. What the
 //! provider has counted stays. The rest is what reservations take for the likely use: the prompt with its
 //! usual cached part, and the output of this key's recent responses.
+//!
+//! Example: a stream is cut off after 40 tokens of text. The key's responses from this model average 300
+//! tokens of hidden reasoning, so the estimate is the likely prompt, 40 tokens of output and 300 of
+//! reasoning.
 
 use gateway_protocol::meter::Meter;
 use policy::{Capability, Model, OutputLength, Tokens, Usage};
@@ -37,7 +41,7 @@ impl RequestAccount {
         let hidden = mean.hidden.saturating_mul(responses);
         let room = most.saturating_sub(usage.answer());
         usage.reasoning += hidden.saturating_sub(usage.reasoning).min(room);
-        // A provider notices that a stream has lost its reader. Any other response it completes.
+        // A provider stops a stream without a reader, but completes and bills any other response.
         if !self.request.stream && !has_finished {
             let all = mean.all.saturating_mul(responses).min(most);
             usage = usage.plus(&profile.answer.usage(0, all.saturating_sub(usage.answer())));
@@ -45,7 +49,7 @@ impl RequestAccount {
         usage
     }
 
-    /// The usage for a translated client, if the response has ended and the provider has left out a count.
+    /// Returns an estimated usage for a translated response that has ended without a usage.
     pub(crate) fn missing_usage(&self) -> Option<Usage> {
         let meter = self.meter.as_ref()?;
         let is_missing = (meter.saw_finish() || meter.saw_terminal()) && meter.reported().is_none();
@@ -59,14 +63,15 @@ impl RequestAccount {
         let user = cache_user(&self.guard.live.policy, &self.request.caller.key, model);
         let cache = &self.guard.services.predictor.cache;
         let mut usage = cache.divide(user, self.prompt_estimate, cached);
-        // Audio and video have prices of their own.
+        // Move the prompt's audio and video tokens out of `input`, because they have their own prices.
         usage.audio_input = media.audio_input.min(usage.input);
         usage.video_input = media.video_input.min(usage.input - usage.audio_input);
         usage.input -= usage.media_input();
         usage
     }
 
-    /// Before the first report, a response that was cut off is taken to be as long as reservations assume.
+    /// Returns the mean output length of this key's responses from the model. Until one has reported its
+    /// usage, the default of reservations applies.
     fn mean_output(&self, model: &Model, has_finished: bool) -> OutputLength {
         let lengths = &self.guard.services.predictor.output;
         let learnt = lengths.mean(&self.request.caller.key.name, &model.name);

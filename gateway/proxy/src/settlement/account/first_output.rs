@@ -18,7 +18,7 @@ pub(super) enum FirstOutput {
     NotStreamed,
     Awaited,
     Received,
-    /// It was released to the client, this long after the request began.
+    /// The first output was released to the client, this long after the request began.
     Sent(Duration),
 }
 
@@ -36,7 +36,7 @@ impl RequestAccount {
         }
     }
 
-    /// Notes that the request waits for more of the response.
+    /// Enters the phase for a provider wait: `Provider` before the first output, then `Generation`.
     pub(crate) fn await_provider(&self) {
         self.guard.origin.timeline.enter(match self.first_output {
             FirstOutput::NotStreamed | FirstOutput::Awaited => Phase::Provider,
@@ -44,7 +44,7 @@ impl RequestAccount {
         });
     }
 
-    /// Notes that the client gets everything that was received.
+    /// Records the time of the first token, for output that goes to the client without being held back.
     pub(crate) fn note_relayed_output(&mut self) {
         if matches!(self.first_output, FirstOutput::Received) {
             self.first_output = FirstOutput::Sent(self.elapsed());

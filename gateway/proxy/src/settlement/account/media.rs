@@ -12,8 +12,8 @@ impl RequestAccount {
         self.request.profile.endpoint.unit() != BillingUnit::Token
     }
 
-    /// The usage, and how it is known. Providers do the whole work at once, so a request that the
-    /// client cancels costs as much as a complete one.
+    /// Returns the usage of a media request, and whether it is reported or estimated. Providers do all the
+    /// work at once, so a request that the client cancels costs as much as a complete one.
     pub(super) fn media_usage(&self, end: EndReason) -> (Usage, Basis) {
         let meter = self.meter.as_ref();
         let has_output = meter.is_some_and(Meter::output_seen);
@@ -26,7 +26,7 @@ impl RequestAccount {
                 let complete = meter.filter(|_| end == EndReason::Success);
                 let bytes = complete.map_or(0, Meter::response_bytes);
                 let (usage, basis) = profile.billed_usage(served.model(), reported, bytes);
-                // What a cancelled request costs is known only if the provider has said it.
+                // The cost of a cancelled request is an estimate, unless the provider has reported it.
                 let is_known = end == EndReason::Success || reported.is_some();
                 (
                     usage,

@@ -55,18 +55,19 @@ use crate::settlement::account::trail::AttemptTrail;
 pub(crate) struct AdmittedRequest {
     pub profile: RequestProfile,
     pub caller: CallerIdentity,
-    /// As the caller wrote it.
+    /// The model's name as the client sent it.
     pub model_requested: String,
     pub stream: bool,
     /// The routing rule that decided.
     pub rule: Option<Arc<str>>,
     /// What the request needs of each upstream choice.
     pub candidates: Vec<Candidate>,
-    /// Its conversation, if the next turn may depend on what this one leaves in the cache.
+    /// The hash of the request's conversation. Set only for long prompts, whose cached size is remembered
+    /// for the next turn.
     pub conversation: Option<u64>,
     /// Additional models that the request names.
     pub named_models: Vec<Box<str>>,
-    /// What it states for them.
+    /// The request's settings for its additional models and tools, such as speeds and the number of searches.
     pub named_terms: NamedTerms,
     /// What the request says about objects that the provider keeps.
     pub stored: StoredState,
@@ -79,7 +80,7 @@ pub(crate) struct AttemptTarget {
     pub model: ModelId,
     pub provider: Arc<str>,
     pub credential: Arc<str>,
-    /// The number of the provider's address.
+    /// The id of the provider's endpoint.
     pub endpoint: u64,
 }
 
@@ -92,7 +93,7 @@ impl AttemptTarget {
         &self.live.upstreams[usize::from(self.model().provider.0)]
     }
 
-    /// The terms that a request has asked this provider for.
+    /// Returns the request's price terms, such as the service tier, as this provider reads them.
     pub(crate) fn terms<'a>(&self, profile: &'a RequestProfile) -> &'a PriceTerms {
         profile.terms_at(&self.live, self.model)
     }
@@ -101,9 +102,9 @@ impl AttemptTarget {
 /// Which providers may have received the request.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReachedProviders {
-    /// Any provider.
+    /// True if any provider may have received the request.
     any: bool,
-    /// The provider of the current choice.
+    /// True if the provider of the current choice may have received the request.
     here: bool,
 }
 
@@ -118,26 +119,26 @@ pub(crate) struct RequestAccount {
     copy: Option<Box<copy::BodyCopy>>,
     attempts: u32,
     trail: AttemptTrail,
-    /// The client wants to see the attempts.
+    /// True if the client has sent `x-tyr-attempts`, and gets the list of attempts in its response.
     pub shows_attempts: bool,
     /// The index of the current choice in `request.candidates`.
     choice: usize,
-    /// The estimated tokens of the prompt at that choice.
+    /// The estimated tokens of the prompt at the current choice.
     prompt_estimate: Tokens,
     reach: ReachedProviders,
     /// `reach` as it was before the current attempt.
     reach_before: ReachedProviders,
-    /// An attempt is running.
+    /// True from the start of an attempt until its outcome is recorded.
     in_attempt: bool,
     /// The model has begun the response that the client gets.
     has_first_event: bool,
     outcome: AttemptOutcome,
-    /// Attempts that ended after the request had left, and that the provider may bill.
+    /// Failed attempts that were sent to a provider, which may bill them.
     abandoned: Vec<AbandonedAttempt>,
     checkpoints: Checkpoints,
     /// Output tokens at which the reservation is checked next.
     top_up_at: u64,
-    /// A stream has reported its prompt before its end.
+    /// True once a stream has reported its prompt tokens ahead of its final usage.
     is_prompt_reported: bool,
     pub first_byte: Option<Duration>,
     first_output: FirstOutput,
@@ -145,20 +146,20 @@ pub(crate) struct RequestAccount {
     pub ignored: Option<String>,
     /// The response is translated: the client does not see the provider's.
     pub is_translated: bool,
-    /// The usage of the current attempt, if it has sent the request in parts. It replaces that of the
-    /// response, which includes parts that earlier attempts were charged for.
+    /// The usage of the current attempt, if it has sent embeddings in parts. It replaces the usage in the
+    /// response, which includes parts that earlier attempts were already charged for.
     pub parts_usage: Option<Box<(Usage, Basis)>>,
     /// The response is a token count that Tyr has estimated.
     pub is_count_estimated: bool,
     /// The cost of the response, if it was known before the response was relayed.
     early_bill: Option<RequestCost>,
-    /// The response is in the directory of stored objects.
+    /// True once the response has been added to the directory of stored objects.
     is_noted: bool,
-    /// The running attempt, as the provider's health knows it.
+    /// The running attempt's handle for reporting to the provider's health tracking.
     pub active: Option<ActiveRequest>,
     /// The client has disconnected, and the request goes on to learn its usage.
     pub is_client_gone: bool,
-    /// Its place among the requests that go on without a client.
+    /// The permit to continue after the client has disconnected.
     completion: OnceLock<CompletionPermit>,
 }
 
@@ -295,7 +296,7 @@ impl RequestAccount {
         let (usage, mut basis) = self.usage(end);
         self.learn(&usage, basis);
         self.compare_latency(&usage, basis);
-        // Usage that is not reported depends on how the request has ended.
+        // Reuse the early cost only after a success. Otherwise the usage may have been estimated differently.
         let early = self.early_bill.take().filter(|_| end == EndReason::Success);
         let bill = early.or_else(|| self.bill(&usage, basis));
         let svg_calls = self.meter.iter().flat_map(Meter::svg_calls);
@@ -328,7 +329,8 @@ impl RequestAccount {
         self.end_checkpoints();
     }
 
-    /// A container costs by its memory, and nothing while an earlier response has paid for it.
+    /// Counts the fee for a code container by its gigabytes, unless an earlier response has paid for its
+    /// current session.
     fn count_container(&mut self) {
         let (services, terms) = (&self.guard.services, &self.request.named_terms);
         if let Some(meter) = &mut self.meter {
@@ -356,7 +358,7 @@ impl RequestAccount {
         outcome.details = std::mem::take(&mut self.trail).add_to(self.guard.started, details);
     }
 
-    /// The usage, and how it is known. The text of an error never counts.
+    /// Returns the request's usage, and whether it is reported or estimated. Error texts never count.
     fn usage(&self, end: EndReason) -> (Usage, Basis) {
         if let Some(usage) = self.parts_usage.as_deref() {
             return *usage;
@@ -412,7 +414,7 @@ impl RequestAccount {
             active.latency = active.began().elapsed();
         }
         let is_measured = basis == Basis::Reported || self.first_token().is_some();
-        // The latency of a request in parts depends on their number.
+        // Skip embeddings that were sent in parts, because their latency depends on the number of parts.
         if is_measured && !self.is_media() && self.parts_usage.is_none() {
             let model = &served.model().upstream_name;
             active.compare_latency(model, self.request.stream, usage.answer());
@@ -424,7 +426,7 @@ impl RequestAccount {
             return;
         };
         let model = served.model();
-        // Further calls and searches have prompts that the client did not send.
+        // Learn only from plain calls. Extra calls and searches add tokens that the client did not send.
         let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
         let may_lack_parts = self.parts_usage.is_some() && self.attempts > 1;
         if has_several_calls || may_lack_parts || usage.has_tool_fees() || self.is_media() {
@@ -433,7 +435,7 @@ impl RequestAccount {
         if !self.is_prompt_reported {
             self.learn_cache(model, usage);
         }
-        // The tokens of media would distort the ratio for text.
+        // Media tokens would distort the learned ratio of bytes to text tokens.
         if !self.request.profile.has_media {
             let bytes = self.request.profile.prompt_bytes;
             model.estimate.learn(bytes, usage.prompt());

@@ -12,7 +12,7 @@ use super::{AttemptTarget, RequestAccount};
 use crate::limits::demand::RequestProfile;
 use crate::routing::named_models::{is_router, is_router_name, routed_price};
 
-/// Stands for the choice of a router in usage records if the response does not name it.
+/// The model name in usage records if a router's response does not name the model that it selected.
 const UNNAMED_CHOICE: &str = "(unknown)";
 
 /// The cost of one request and what it is made of.
@@ -28,17 +28,17 @@ pub(crate) struct RequestCost {
 /// What a request has stated about its model calls, and the response does not repeat.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StatedTerms<'a> {
-    /// The models that its image tool may have run.
+    /// The models that the request's image tool may have run.
     image_models: &'a [Box<str>],
-    /// The speed of the request, and those of additional models.
+    /// The speed that the request states. `speeds` has the speeds that it states for additional models.
     speed: Option<&'a str>,
     speeds: &'a [(Box<str>, Option<Box<str>>)],
-    /// The additional model that the response names as its own. The reported speed is that model's.
+    /// The additional model that served in place of the requested one. It has the reported speed.
     fallback: Option<&'a str>,
 }
 
 impl<'a> StatedTerms<'a> {
-    /// For a request that states no speed.
+    /// Returns the terms of a request that names only image models, and no speed.
     pub(crate) fn for_images(image_models: &'a [Box<str>]) -> Self {
         Self {
             image_models,
@@ -52,8 +52,8 @@ impl<'a> StatedTerms<'a> {
         PriceTermsRef { speed, ..reported }
     }
 
-    /// The terms of a call of another model. Unless the request states a speed for it, it runs at that
-    /// of the request if it has that one.
+    /// Returns the price terms for a call of an additional model. It runs at the speed that the request
+    /// states for it, or else at the request's own speed if the model offers that.
     fn of_other(self, name: &str, price: &Price, reported: PriceTermsRef<'a>) -> PriceTermsRef<'a> {
         let has_speed = |speed: &&str| price.speeds.iter().any(|(it, _)| **it == **speed);
         let mut stated = self.speeds.iter();
@@ -71,7 +71,7 @@ impl<'a> StatedTerms<'a> {
 }
 
 impl RequestAccount {
-    /// What it costs; `None` for a request that reached no provider.
+    /// Prices `usage` at the current provider; `None` for a request that made no attempt.
     pub(super) fn bill(&self, usage: &Usage, basis: Basis) -> Option<RequestCost> {
         let served = self.served.as_ref()?;
         let request = &self.request;
@@ -138,7 +138,7 @@ impl RequestAccount {
 }
 
 impl RequestCost {
-    /// Prices the calls on the provider's terms.
+    /// Adds up the cost of the model calls, each at its own model's price.
     pub(crate) fn new<'a>(
         served: &AttemptTarget,
         calls: impl Iterator<Item = (ServedBy<'a>, Usage)>,
@@ -182,7 +182,8 @@ impl RequestCost {
                 .unwrap_or_else(|| assumed_price(served, terms, &usage));
             let mut terms = stated.of_other(name, price, terms.as_terms());
             if by == ServedBy::ImageTool {
-                // The tier is that of the text model.
+                // The service tier was requested for the text model. Keep it only for a batch, or if the
+                // image model has it too.
                 terms.tier = terms
                     .tier
                     .filter(|tier| price.has_tier(tier) || *tier == BATCH_TIER);
@@ -194,8 +195,8 @@ impl RequestCost {
         bill
     }
 
-    /// A reseller's own figure is better than the price list's, because its backends have different
-    /// prices. An operator's own price still comes first.
+    /// Uses the cost that a reseller reports, because its backends have different prices than the price
+    /// list. A price that the operator has configured still takes precedence.
     fn or_reported(mut self, served: &AttemptTarget, meter: &Meter) -> Self {
         let model = served.model();
         let is_trusted = |_: &_| {
@@ -222,7 +223,7 @@ impl RequestCost {
     }
 }
 
-/// Returns the terms that a response reports, or those of the request if its provider reports none.
+/// Returns the reported price terms, or the requested ones if the provider does not report that tier.
 fn billed_terms<'a>(
     served: &AttemptTarget,
     meter: &'a Meter,
@@ -239,7 +240,8 @@ fn billed_terms<'a>(
     }
 }
 
-/// Returns the model of a response if it is that of one of its calls, and not the requested one.
+/// Returns the model that a response names, if it is not the requested model and has made one of the
+/// response's calls.
 fn fallback_model<'a>(served: &AttemptTarget, meter: &'a Meter) -> Option<&'a str> {
     let name = meter.served_model()?;
     let is_its_call = |(by, _)| matches!(by, ServedBy::Named(it) if is_same_model(it, name));
@@ -247,8 +249,8 @@ fn fallback_model<'a>(served: &AttemptTarget, meter: &'a Meter) -> Option<&'a st
     (meter.calls().any(is_its_call) && is_other).then_some(name)
 }
 
-/// Returns the price for a further model that has none. That of a router is only its fee, so the most
-/// expensive entry of the provider counts then, as in the reservation.
+/// Returns the price to assume for an additional model without one: the requested model's price. A router's
+/// price is only its fee, so the provider's most expensive model is assumed then, as in the reservation.
 fn assumed_price<'a>(served: &'a AttemptTarget, terms: &PriceTerms, usage: &Usage) -> &'a Price {
     let model = served.model();
     if !is_router(model) {

@@ -1,4 +1,11 @@
 //! Keeps the reservation of a request in step with its attempts and its output.
+//!
+//! A failover moves the reservation to the limits of the next choice, and a retry reserves beside the
+//! earlier attempts. A stream that outgrows its prediction raises its reservation, so that concurrent
+//! requests see its usage before it is settled.
+//!
+//! Example: a stream has reserved a predicted output of 300 tokens. When it reaches 256 tokens, the
+//! reservation grows to cover 512, which is the next check. It never grows beyond the output bound.
 
 use policy::{Candidate, Model, Unit};
 
@@ -17,7 +24,7 @@ impl RequestAccount {
         let model = self.guard.live.policy.model(candidate.model);
         let profile = &self.request.profile;
         self.prompt_estimate = profile.likely_prompt(model);
-        // A strict limit has reserved only the counted tokens.
+        // A strict limit has reserved only the counted tokens of the prompt, so estimate no more.
         if profile.counted.is_some() {
             self.prompt_estimate = self.prompt_estimate.min(candidate.demand.prompt_tokens);
         }
@@ -35,9 +42,8 @@ impl RequestAccount {
         candidate.is_some_and(Candidate::is_paid)
     }
 
-    /// Moves the reservation to the limits of another upstream choice. Returns
-    /// false if one of them has no room. The request then reserves nothing of
-    /// any choice's own limits, and may try the next choice.
+    /// Moves the reservation to the limits of another upstream choice. Returns false if one of them has no
+    /// room. The request then reserves nothing of any choice's own limits, and may try the next choice.
     pub(crate) async fn move_to(&mut self, choice: usize) -> bool {
         let Some(candidate) = self.request.candidates.get(choice) else {
             return false;

@@ -6,8 +6,8 @@ use http::StatusCode;
 use super::{ReachedProviders, RequestAccount};
 
 impl RequestAccount {
-    /// The session is open. It was admitted like its first response, which gets an account of its
-    /// own. The session counts only as a request in flight.
+    /// Marks the realtime session as open. From here on it counts only as a request in flight, because
+    /// each of its responses gets its own account.
     pub(crate) fn begin_session(&mut self) {
         self.guard.status = StatusCode::SWITCHING_PROTOCOLS.as_u16();
         self.reach = ReachedProviders::default();

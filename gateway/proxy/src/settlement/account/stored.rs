@@ -1,4 +1,5 @@
-//! Responses that the provider keeps, and those that it generates after it has answered.
+//! Tracks the responses that a provider stores, and background responses, which it generates after the
+//! HTTP response.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::settlement::object_owners::ObjectUse;
 use crate::settlement::pending_jobs::{Job, JobDetails};
 
 impl RequestAccount {
-    /// Remembers whose response it is as soon as its id is known, because the client may use the id
-    /// before the response ends.
+    /// Records the owner of a stored response as soon as its id is known, because the client may use the
+    /// id before the response ends.
     pub(crate) fn note_response(&mut self) {
         if self.is_noted || !self.request.stored.is_kept {
             return;
@@ -67,7 +68,7 @@ impl RequestAccount {
         let keeps_items = stored.is_kept || stored.has_thread || used.is_in_conversation;
         let created = meter.created().iter();
         let created = created.filter(|it| keeps_items || it.kind != ReferenceKind::Item);
-        // The provider refuses the id of a vector store that does not exist.
+        // A response proves that the named vector stores exist: the provider refuses unknown ids.
         let searched = stored
             .references
             .iter()
@@ -91,18 +92,18 @@ impl RequestAccount {
         };
         let runs = match meter.finish_reason() {
             Some(status) => matches!(status, "queued" | "in_progress"),
-            // The client has left the stream, which does not end the response.
+            // A background response keeps running after its client has left the stream.
             None => !meter.saw_terminal(),
         };
         runs && !meter.saw_error()
     }
 
-    /// Leaves the settlement of a response to `jobs`. The record of the request costs nothing; the
-    /// one that settles the response follows.
+    /// Hands a background response and its reservation to `jobs`. The request's own record has no cost,
+    /// and a second record follows when the response ends.
     pub(super) fn defer(&mut self, mut response: StoredObject, reservation: Reservation) {
         self.describe_attempts(None);
         self.active = None;
-        // The provider completes it, whether or not a stream of it has a reader.
+        // Estimate a whole response, because a background response completes even without a reader.
         self.request.stream = false;
         let likely = self.likely_usage(None);
         let terms = self.request.profile.terms.as_terms();

@@ -1,5 +1,4 @@
-//! Remembers the attempts of a request, for its usage record and, if the client asks, for a
-//! response header.
+//! Remembers the attempts of a request, for its usage record and, if the client asks, for a response header.
 
 use std::fmt::Write;
 use std::time::{Duration, Instant};
@@ -15,13 +14,13 @@ use crate::provider::provider_error::ProviderError;
 use crate::settlement::account::AttemptTarget;
 use crate::settlement::guard::millis;
 
-/// Most attempts in the response header.
+/// The maximum number of attempts that the header `x-tyr-attempts` lists.
 const SHOWN: usize = 16;
 
 /// The attempts of one request.
 #[derive(Debug, Default)]
 pub(crate) struct AttemptTrail {
-    /// Those before the last one. Most requests have none, so that this allocates nothing.
+    /// The attempts before the last one. Most requests have none, so the vector does not allocate.
     earlier: Vec<AttemptNote>,
     last: Option<AttemptNote>,
 }
@@ -30,7 +29,7 @@ pub(crate) struct AttemptTrail {
 struct AttemptNote {
     target: AttemptTarget,
     began: Instant,
-    /// `None` while it runs.
+    /// The outcome label and the duration of the attempt; `None` while it runs.
     ended: Option<(&'static str, Duration)>,
     cost: NanoUsd,
     error: Option<String>,
@@ -90,7 +89,7 @@ impl AttemptTrail {
         started: Instant,
         details: Option<Box<UsageDetails>>,
     ) -> Option<Box<UsageDetails>> {
-        // An error that the request has caused is an answer too.
+        // Also check `error`, because an error that the request has caused has the label `answered`.
         let has_failed = self.last.as_ref().is_some_and(|it| {
             it.error.is_some() || it.ended.is_some_and(|(outcome, _)| outcome != "answered")
         });
@@ -135,8 +134,7 @@ impl AttemptTrail {
         attempts.collect()
     }
 
-    /// The value of the response header: `openai/gpt rate_limited 12ms, azure/gpt answered
-    /// 340ms`.
+    /// The value of the response header: `openai/gpt rate_limited 12ms, azure/gpt answered 340ms`.
     pub(crate) fn header(&self) -> String {
         let mut text = String::new();
         for note in self.earlier.iter().chain(&self.last).take(SHOWN) {

@@ -1,4 +1,4 @@
-//! Asks a provider how far a job is.
+//! Polls a provider for the state of a batch or background response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::intake::route::ObjectKind;
 use crate::settlement::pending_jobs::Job;
 use crate::state::services::Services;
 
-/// Most bytes of a response that are read. A response repeats its instructions and has the output.
+/// The maximum size of a poll's response, in bytes. It repeats the instructions and has the whole output.
 const BODY_MAX: usize = 32 * 1024 * 1024;
 
-/// How long one poll may take. The results of a batch may have hundreds of megabytes.
+/// The timeout of one poll. Batches get longer, because their results may have hundreds of megabytes.
 const POLL_TIME: Duration = Duration::from_secs(30);
 const BATCH_POLL_TIME: Duration = Duration::from_secs(900);
 
@@ -35,12 +35,12 @@ pub(crate) async fn poll_now(services: &Services, object: &Arc<StoredObject>) {
 
 /// Polls a job, and settles it if it has ended. Returns false if it still runs.
 pub(super) async fn poll(services: &Services, job: &Job, account: &ObjectAccount) -> bool {
-    let asking = ask(services, job, account);
+    let fetching = fetch_result(services, job, account);
     let limit = match job.details.batch {
         Some(_) => BATCH_POLL_TIME,
         None => POLL_TIME,
     };
-    let result = match tokio::time::timeout(limit, asking).await {
+    let result = match tokio::time::timeout(limit, fetching).await {
         Ok(Some(result)) => result,
         Ok(None) | Err(_) => return give_up(services, job),
     };
@@ -48,7 +48,7 @@ pub(super) async fn poll(services: &Services, job: &Job, account: &ObjectAccount
     true
 }
 
-/// Settles a job with its estimate if it is too old.
+/// Settles a job with its estimate if it is older than `GIVE_UP`. Returns true if it did.
 pub(super) fn give_up(services: &Services, job: &Job) -> bool {
     let age = services.clock.now().since(job.object.created_at);
     if age < GIVE_UP {
@@ -58,7 +58,7 @@ pub(super) fn give_up(services: &Services, job: &Job) -> bool {
     true
 }
 
-/// What a job is charged with that the provider does not know any more, or that never ended.
+/// Returns the estimated result for a job that the provider no longer knows, or that never ended.
 fn lost(services: &Services, job: &Job) -> JobResult {
     match &job.details.batch {
         Some(estimate) => batch::lost(estimate),
@@ -67,13 +67,17 @@ fn lost(services: &Services, job: &Job) -> JobResult {
 }
 
 /// Returns how the job ended; `None` if it still runs, or the provider does not say.
-async fn ask(services: &Services, job: &Job, account: &ObjectAccount) -> Option<JobResult> {
+async fn fetch_result(
+    services: &Services,
+    job: &Job,
+    account: &ObjectAccount,
+) -> Option<JobResult> {
     let kind = ObjectKind::named(&job.object.kind)?;
     let path = format!("{}/{}", kind.collection(), job.object.id);
     let id = &job.details.record.request_id;
     let body = match account.get(services, id, &path).await? {
         Ok(response) if response.status() == StatusCode::OK => response.into_body(),
-        // Its owner has deleted it.
+        // The provider no longer has the job, usually because its owner has deleted it.
         Err(StatusCode::NOT_FOUND) => return Some(lost(services, job)),
         _ => return None,
     };

@@ -13,7 +13,7 @@ use crate::settlement::account::{AttemptTarget, RequestCost, StatedTerms};
 use crate::settlement::pending_jobs::{Job, JobDetails};
 use crate::state::services::Services;
 
-/// Settles the job of a response whose owner has just read that it has ended.
+/// Settles a background response at once if its owner has just fetched it and it has ended.
 pub(crate) fn on_response(services: &Services, object: &Arc<StoredObject>, meter: &Meter) {
     if let Some(job) = Job::read(Arc::clone(object))
         && let Some(result) = result(services, &job, meter)
@@ -22,7 +22,7 @@ pub(crate) fn on_response(services: &Services, object: &Arc<StoredObject>, meter
     }
 }
 
-/// Reads the provider's response to a poll. `None`: the response is not complete.
+/// Reads the provider's response to a poll. Returns `None` if the background response is still running.
 pub(super) fn read(services: &Services, job: &Job, body: &Bytes) -> Option<JobResult> {
     let mut meter = Meter::for_json(ApiOperation::Responses);
     meter.on_chunk(body);
@@ -48,7 +48,7 @@ fn result(services: &Services, job: &Job, meter: &Meter) -> Option<JobResult> {
     Some(estimated(services, job, usage, end))
 }
 
-/// What a job is charged with that the provider does not know any more, or that never ended.
+/// Returns the estimated result for a background response that is lost, or that never ended.
 pub(super) fn lost(services: &Services, job: &Job) -> JobResult {
     estimated(
         services,

@@ -3,6 +3,7 @@
 use cluster_store::{Basis, EndReason, StoredObject, UsageDetails, UsageRecord};
 use policy::{ActualUsage, NanoUsd, Usage};
 
+use crate::settlement::guard::millis;
 use crate::settlement::pending_jobs::Job;
 use crate::state::services::Services;
 
@@ -51,8 +52,7 @@ pub(crate) fn settle(services: &Services, job: &Job, result: JobResult) {
             .series(started.team.as_deref(), max_teams);
         team.usage(&result.usage, result.cost);
     }
-    let duration = now.since(started.started_at);
-    let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let duration_ms = millis(now.since(started.started_at));
     tracing::info!(
         target: "tyr::access",
         record_id = started.request_id,

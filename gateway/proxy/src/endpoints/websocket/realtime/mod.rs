@@ -52,11 +52,13 @@ pub(crate) async fn serve_session(
             upgraded(Response::from_parts(response.parts, ()), &headers).await
         }
         status if status.is_success() => None,
-        // The provider's error.
+        // The provider has refused the handshake, so relay its error like any HTTP response.
         _ => return http_relay::relay(session, ctx, account, response).await,
     };
     let Some(provider) = provider else {
-        account.end_attempt(Some(&AttemptError::Invalid("it is no WebSocket")));
+        account.end_attempt(Some(&AttemptError::Invalid(
+            "it is not a WebSocket upgrade",
+        )));
         return Err(not_a_socket(&response.upstream.config.name).into());
     };
     account.begin_session();
@@ -69,13 +71,14 @@ pub(crate) async fn serve_session(
     if ending.end == EndReason::UpstreamError {
         account.end_attempt(Some(&AttemptError::broken(None)));
     }
-    // Before the connections are closed, so that the client can open another session at once.
+    // Settle before closing the connections, so that the client can open another session at once.
     account.settle(ending.end);
     relay.close(ending).await;
     Ok(())
 }
 
-/// Returns the connection to the provider; `None` if it has not accepted the client's key.
+/// Returns the upgraded connection to the provider; `None` if its `sec-websocket-accept` does not match
+/// the client's `sec-websocket-key`.
 async fn upgraded(head: Response<()>, client: &HeaderMap) -> Option<TokioIo<Upgraded>> {
     let expected = handshake::accepted(handshake::key(client).ok()?);
     let accepted = head.headers().get(SEC_WEBSOCKET_ACCEPT)?;
@@ -90,13 +93,13 @@ fn not_a_socket(provider: &str) -> ErrorReply {
     ErrorReply::new(ErrorReason::UpstreamFailed, message)
 }
 
-/// Adds the header `authorization` if the key is in a subprotocol.
+/// Copies a virtual key from the WebSocket subprotocols to the header `authorization`.
 pub(crate) fn move_key(head: &mut RequestHeader) {
     let bearer = protocols(&head.headers)
         .find_map(|name| name.strip_prefix(KEY_PREFIX))
         .map(|key| format!("Bearer {key}"));
     if let Some(bearer) = bearer {
-        // What came in a header is valid in another one.
+        // This cannot fail, because the key came from a valid header value.
         let _ = head.append_header(header::AUTHORIZATION, bearer);
     }
 }
@@ -108,7 +111,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     lists.flat_map(|list| list.split(',')).map(str::trim)
 }
 
-/// Returns a request that stands for the first response of the session.
+/// Validates a handshake, and returns a synthetic request with which the session is routed and admitted.
 pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, ErrorReply> {
     if !is_handshake(&head.method, &head.headers) {
         return Err(ErrorReply::invalid(
@@ -121,7 +124,7 @@ pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, Error
     let passed = |name: &&str| *name == PROTOCOL || name.starts_with(VERSION_PREFIX);
     let offered: Vec<&str> = offered.filter(passed).collect();
     let mut headers = head.headers.clone();
-    // The gateway has checked the page.
+    // Tyr has already checked the origin, so the provider does not get it.
     headers.remove(header::ORIGIN);
     headers.remove(SEC_WEBSOCKET_EXTENSIONS);
     headers.remove(SEC_WEBSOCKET_PROTOCOL);
@@ -145,14 +148,15 @@ pub(crate) fn read_handshake(head: &RequestHeader) -> Result<ModelRequest, Error
     })
 }
 
-/// Returns the model and the other parameters.
+/// Returns the model that a query names, and the rest of the query for the provider.
 fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
     let mut models = Vec::new();
     let mut others = form_urlencoded::Serializer::new(String::new());
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         match &*name.to_ascii_lowercase() {
             "model" => models.push(value.into_owned()),
-            // Transcripts have no responses, and calls may belong to others.
+            // Refuse transcription sessions, which have no responses to meter, and calls, which may be
+            // another key's.
             "intent" if value == "transcription" => {
                 return Err(
                     ErrorReply::invalid("transcription sessions are not supported")
@@ -168,7 +172,7 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
             }
         }
     }
-    // Azure may choose the model by it.
+    // Azure may select the model by `deployment`, so it must not name another model than `model`.
     let mut all = form_urlencoded::parse(query.as_bytes());
     let is_other = |value: &str| !models.iter().any(|model| model == value);
     if all.any(|(name, value)| name.eq_ignore_ascii_case("deployment") && is_other(&value)) {

@@ -1,4 +1,4 @@
-//! Passes the messages of a session on.
+//! Relays the messages of a realtime session in both directions.
 //!
 //! Each direction reads the next message when the other side has taken the last one, so that at most
 //! one waits in each.
@@ -27,12 +27,13 @@ use uuid::Uuid;
 
 use super::super::counted_stream::{CountedStream, Traffic};
 use super::super::{
-    CLOSE_WAIT, LIFE_MAX, PING_EVERY, PING_FLOOD, SILENCE_MAX, discard_rest, is_sent, is_true,
-    open, reason_to_close,
+    CLOSE_WAIT, LIFE_MAX, PING_EVERY, PING_FLOOD, SILENCE_MAX, discard_rest, is_sent, open,
+    reason_to_close,
 };
 use super::responses::{RequestedResponses, Responses};
 use crate::provider::provider_error;
 use crate::reply::error_reply::ErrorReply;
+use crate::reply::relay::until_true;
 use crate::state::services::Services;
 
 /// Longest wait for the usage of transcripts, and of responses that are cancelled.
@@ -41,47 +42,47 @@ const USAGE_WAIT: Duration = Duration::from_secs(2);
 /// Longest reason of a close frame, in bytes.
 const REASON_MAX: usize = 123;
 
-/// For how long a session may go on after its time, until no response runs.
+/// How long a session may continue after its maximum age or a shutdown, so that running responses can end.
 const OVERTIME: Duration = Duration::from_secs(60);
 
 type Reader<S> = SplitStream<WebSocketStream<CountedStream<S>>>;
 type Writer<S> = SplitSink<WebSocketStream<CountedStream<S>>, Message>;
 
-/// One side of a session.
+/// The WebSocket to the client or to the provider.
 struct Peer<S> {
     reader: Reader<S>,
     writer: Writer<S>,
     traffic: Arc<Traffic>,
 }
 
-/// Why a direction ends.
+/// Why the relaying of messages in one direction has stopped.
 enum Stop {
     /// The sender has closed the session.
     Closed(Option<CloseFrame>),
-    /// Nothing more can be read from the sender.
+    /// Nothing more can be read from the sender. The value is the close code and reason, if one is known.
     Lost(Option<(CloseCode, &'static str)>),
-    /// The recipient takes nothing more.
+    /// The recipient has stopped reading.
     Stalled,
-    /// A response may not run.
+    /// Tyr refuses a response of the session, for example because a limit has no room.
     Refused(Box<ErrorReply>),
 }
 
 /// How a session ends.
 pub(super) struct Ending {
     pub(super) end: EndReason,
-    /// The end of responses that still run.
+    /// The end reason to record for responses that are still running.
     cut: EndReason,
-    /// For the client.
+    /// The close frame that the client gets.
     frame: CloseFrame,
     refusal: Option<Box<ErrorReply>>,
 }
 
-/// The two sides of a session.
+/// A realtime session's connections to the client and to the provider.
 pub(super) struct Relay {
     client: Peer<Stream>,
     provider: Peer<TokioIo<Upgraded>>,
     services: Arc<Services>,
-    /// Longest time in which a side takes nothing.
+    /// How long a write to either side may block before that side counts as lost.
     stall: Duration,
 }
 
@@ -162,12 +163,14 @@ impl Relay {
     }
 }
 
-/// A provider may accept a session, and then quote the credential that it refuses.
+/// Masks Tyr's credentials in a provider's text. A provider may accept a session, and then quote a
+/// credential that it refuses.
 fn masked(upstream: &Upstream, text: Utf8Bytes) -> Utf8Bytes {
     Utf8Bytes::try_from(provider_error::masked(upstream, text.into())).unwrap_or_default()
 }
 
-/// Cancels the responses that still run or are about to begin, and reads their usage and that of transcripts.
+/// Cancels running and requested responses, and reads events until the usage of all responses and
+/// transcripts has arrived.
 async fn cancel(
     provider: &mut Peer<TokioIo<Upgraded>>,
     responses: &mut Responses,
@@ -186,7 +189,7 @@ async fn cancel(
     }
 }
 
-/// The side whose events are passed on, and what reads them.
+/// The side whose events are relayed, with the state that these events update.
 enum Sender<'a> {
     Client(&'a RequestedResponses),
     Provider(&'a mut Responses, &'a Upstream),
@@ -218,12 +221,12 @@ async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending 
     let mut leaving = services.leaving.clone();
     let mut cut = services.cut.clone();
     let (code, reason) = tokio::select! {
-        () = is_true(&mut leaving) => (CloseCode::Away, "the gateway is shutting down"),
+        () = until_true(&mut leaving) => (CloseCode::Away, "the gateway is shutting down"),
         () = sleep(LIFE_MAX) => (CloseCode::Normal, "the session is 60 minutes old"),
     };
     tokio::select! {
-        () = is_true(&mut idle) => {}
-        () = is_true(&mut cut) => {}
+        () = until_true(&mut idle) => {}
+        () = until_true(&mut cut) => {}
         () = sleep(OVERTIME) => {}
     }
     Ending::new(code, reason, EndReason::Success, EndReason::Shutdown)
@@ -274,7 +277,7 @@ where
             },
             other => other,
         };
-        // Each side answers pings itself.
+        // Relay only data. Pings and pongs stay on their own connection.
         if (message.is_text() || message.is_binary())
             && !is_sent(writer.send(message), written, stall).await
         {
@@ -319,7 +322,7 @@ impl Ending {
         }
     }
 
-    /// The client's messages have ended.
+    /// Returns how the session ends after the direction from the client to the provider has stopped.
     fn of_client(stop: Stop) -> Self {
         use EndReason::{ClientGone, Success};
         match stop {
@@ -329,7 +332,7 @@ impl Ending {
         }
     }
 
-    /// The provider's messages have ended.
+    /// Returns how the session ends after the direction from the provider to the client has stopped.
     fn of_provider(stop: Stop) -> Self {
         use EndReason::{Refused, Success, UpstreamError};
         match stop {

@@ -1,8 +1,11 @@
 //! The accounts of a session's responses and transcripts.
 //!
-//! The provider decides when a response begins, for example when the user has stopped speaking. If
-//! a limit then has no room for it, the session ends, and the usage until then is charged all the
-//! same.
+//! The provider decides when a response begins, for example when the user has stopped speaking. Each
+//! response is admitted at its first event and settled at its last. If a limit has no room for it, the
+//! session ends, and the usage until then is still charged.
+//!
+//! Example: response 1 reports a prompt of 900 tokens and 100 tokens of output. Response 2 continues that
+//! conversation, so its prompt is estimated from 1,000 tokens, or 4,000 bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -31,19 +34,19 @@ use crate::state::context::CallContext;
 use crate::state::timeline::Timeline;
 use gateway_protocol::openai::transcripts::{Transcript, Transcripts};
 
-/// Most responses at the same time.
+/// The maximum number of concurrent responses in one session.
 const RUNNING_MAX: usize = 16;
 
 /// Bytes that stand for a token in the estimate of a prompt.
 const BYTES_PER_TOKEN: u64 = 4;
 
-/// The number of responses that the client has asked for and the provider has not yet begun.
-/// Those that it refuses stay counted, because its errors need not name the event that they answer.
+/// The number of responses that the client has requested and the provider has not yet begun. A refused
+/// request stays counted, because the provider's error need not name it.
 #[derive(Clone, Default)]
 pub(super) struct RequestedResponses(Arc<AtomicUsize>);
 
 impl RequestedResponses {
-    /// Reads an event of the client.
+    /// Counts an event of the client if it may request a response.
     pub(super) fn on_event(&self, event: &[u8]) {
         self.0
             .fetch_add(usize::from(may_request_response(event)), Relaxed);
@@ -64,7 +67,7 @@ struct RunningResponse {
     id: String,
     account: Box<RequestAccount>,
     is_cancelled: bool,
-    /// It has reserved nothing yet.
+    /// True while the response has no reservation, because it waits for a lease or a claim.
     awaits_cluster: bool,
 }
 
@@ -94,27 +97,27 @@ fn note_refusal(account: &mut RequestAccount, refusal: &ErrorReply) {
 /// The responses of one session.
 pub(super) struct Responses {
     call: CallContext,
-    /// Those of the handshake.
+    /// The client's headers from the WebSocket handshake.
     headers: HeaderMap,
 
     served: AttemptTarget,
     model_requested: String,
     rule: Option<Arc<str>>,
-    /// What the next response probably needs.
+    /// The estimate from which the next response's reservation is computed.
     profile: RequestProfile,
     transcripts: Transcripts,
     /// The provider's first name for the model of the session.
     session_model: Option<String>,
     requested: RequestedResponses,
     running: Vec<RunningResponse>,
-    /// Why the session ends before they are complete.
+    /// Set when the session is ending: the end reason for the responses that it cancels.
     cut: Option<EndReason>,
-    /// `true` while none runs.
+    /// Holds `true` while no response is running.
     idle: watch::Sender<bool>,
 }
 
 impl Responses {
-    /// `account` is that of the session. Returns `None` if it has reached no provider.
+    /// Starts from the session's own `account`. Returns `None` if the session has reached no provider.
     pub(super) fn new(
         call: CallContext,
         account: &RequestAccount,
@@ -137,17 +140,17 @@ impl Responses {
         })
     }
 
-    /// Tells when no response runs.
+    /// Returns a channel that holds `true` while no response is running.
     pub(super) fn idle(&self) -> watch::Receiver<bool> {
         self.idle.subscribe()
     }
 
-    /// The counter to which the client's events go.
+    /// Returns the shared counter of responses that the client has requested.
     pub(super) fn requested(&self) -> RequestedResponses {
         self.requested.clone()
     }
 
-    /// The session ends. Returns the events that cancel the running responses, once for each.
+    /// Marks the session as ending. Returns a cancel event for each running response that has not had one.
     pub(super) fn cancel(&mut self, end: EndReason) -> Vec<String> {
         self.cut = Some(end);
         let running = self.running.iter_mut().filter(|it| !it.is_cancelled);
@@ -234,8 +237,8 @@ impl Responses {
         refusal
     }
 
-    /// The key must be allowed to use the model that writes transcripts. These count as the session's
-    /// model, so they would also escape a limit on their own one.
+    /// Refuses a transcription model that the key may not use, or that one of the key's limits names.
+    /// Transcripts are counted under the session's model, so they would escape that limit.
     fn check_transcription_model(&self) -> Option<Box<ErrorReply>> {
         let name = self.transcripts.active_model()?;
         let key = &self.call.caller.key;
@@ -256,20 +259,20 @@ impl Responses {
         })
     }
 
-    /// Charges a transcript. Returns the refusal if a limit was used up before.
+    /// Charges a transcript. Returns a refusal if one of the limits was already used up.
     fn charge_transcript(&mut self, transcript: &Transcript) -> Option<Box<ErrorReply>> {
         let name = self.transcripts.model().to_owned();
         let session = self.served.model();
         let price = self.served.live.price_of(session.provider, &name);
         let price = price.as_deref().unwrap_or(&session.price).clone();
-        // The price may be for another unit than the reported one.
+        // Convert the usage, because a transcript may be priced in another unit than the provider reports.
         let (usage, basis) = RequestProfile::for_text(ApiOperation::Transcriptions, 0)
             .billed_usage(
                 &Model::new(session.provider, name.as_str(), price),
                 transcript.reported,
                 transcript.bytes.max(1),
             );
-        // The work is done, so the least reservation is enough to find a limit without room.
+        // The transcript already exists, so a minimal reservation is enough to detect a limit without room.
         let (mut account, verdict) = self.open_account(RequestProfile {
             max_output_tokens: Some(0),
             ..RequestProfile::for_text(ApiOperation::Realtime, BYTES_PER_TOKEN)
@@ -292,7 +295,7 @@ impl Responses {
         self.idle.send_replace(self.running.is_empty());
     }
 
-    /// Ends those that still run.
+    /// Settles all responses and transcripts that are still running.
     pub(super) fn end(&mut self, end: EndReason) {
         while let Some(last) = self.running.len().checked_sub(1) {
             self.finish(last, end);
@@ -324,7 +327,7 @@ impl Responses {
             stored: StoredState::default(),
         };
         let mut call = self.call.next();
-        // The model may be missing from a newer configuration.
+        // Keep the last configuration that has the session's model, because a newer one may lack it.
         call.live = self.served.live.clone();
         let exporter = call.services.exporter.as_ref();
         Arc::make_mut(&mut call.origin).trace = exporter.map(|it| it.trace(&self.headers));
@@ -391,7 +394,7 @@ impl Responses {
     pub(super) async fn await_cluster(&mut self) -> Option<Box<ErrorReply>> {
         let place = self.running.iter().position(|it| it.awaits_cluster)?;
         let candidates = &self.running[place].account.request.candidates;
-        // The response goes on meanwhile, so the wait is no step of its timeline.
+        // The provider keeps generating meanwhile, so this wait is not added to the timeline.
         let untimed = Timeline::default();
         let admitted = with_cluster(&self.call.services, &untimed, |state| {
             self.try_reserve(state, candidates)
@@ -408,7 +411,7 @@ impl Responses {
         Some(refusal)
     }
 
-    /// Takes over the present configuration. The key and the model must still be in it.
+    /// Switches the session to the current configuration. Fails if that refuses the key or the model.
     fn refresh(&mut self) -> Result<(), ErrorReply> {
         self.call.reauthenticate()?;
         let live = self.call.live.clone();
@@ -436,7 +439,7 @@ impl Responses {
     }
 }
 
-/// The prompt of a response has all that was said before.
+/// Estimates the bytes of the next response's prompt, which is the last prompt plus the last output.
 fn next_prompt(usage: &Usage) -> u64 {
     let tokens = usage.prompt().saturating_add(usage.answer());
     tokens.saturating_mul(BYTES_PER_TOKEN)
