@@ -85,7 +85,7 @@ fn rules(criterion: &mut Criterion) {
 }
 
 fn predictor(criterion: &mut Criterion) {
-    let predictor = OutputLengthPredictor::new();
+    let predictor = OutputLengthPredictor::default();
     let mut tokens = 0_u64;
     criterion.bench_function("predictor: learn", |bencher| {
         bencher.iter(|| {

@@ -23,12 +23,12 @@ pub(crate) struct ApplicableScope<'a> {
     pub(crate) scope: &'a Arc<Scope>,
     /// True if the limits without `models` apply.
     has_general_limits: bool,
-    /// Selects among the limits with `models`.
+    /// The chosen model, which selects among the limits that have `models`.
     model: Option<(&'a Snapshot, &'a Model)>,
 }
 
 impl<'a> ApplicableScope<'a> {
-    /// The limits without `models`.
+    /// Selects only the scope's limits that are not restricted to certain `models`.
     pub(crate) fn general(scope: &'a Arc<Scope>) -> Self {
         Self {
             scope,
@@ -79,7 +79,7 @@ pub(crate) fn for_request<'a>(
     .map(ApplicableScope::general)
 }
 
-/// The scopes of every request with `key`, then those of the key at each provider.
+/// Returns the scopes that apply to every request with `key`, followed by the key's scope at each provider.
 pub fn scopes_of_key<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
@@ -105,8 +105,8 @@ pub fn budgets_of_request<'a>(
         .filter(|limit| limit.id.unit == Unit::Usd)
 }
 
-/// The `models` of each limit that can refuse a request with `key` at the provider of `model`.
-/// Leaves out the provider's rate limits: they mirror its quota, which it enforces itself.
+/// Returns the `models` selector of each limit that can refuse a request with `key` for `model`. The
+/// provider's rate limits are omitted, because they mirror a quota that the provider enforces itself.
 pub fn model_selectors<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
@@ -129,7 +129,7 @@ pub(crate) fn for_model<'a>(
     for_model_after(for_request(snapshot, key, None), snapshot, key, model)
 }
 
-/// The same for a caller that has the result of [`for_request`], which saves its lookups.
+/// Like [`for_model`], but reuses the result of [`for_request`] to avoid repeating its lookups.
 pub(crate) fn for_model_after<'a>(
     common: impl Iterator<Item = ApplicableScope<'a>>,
     snapshot: &'a Snapshot,

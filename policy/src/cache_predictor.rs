@@ -1,6 +1,12 @@
-//! Predicts which part of a prompt a provider reads from its cache.
+//! Predicts which part of a prompt a provider will read from its cache.
 //!
-//! A collision or a race in its tables loses or mixes up one estimate, which the bound on discounts covers.
+//! Cached tokens cost much less, so a reservation that ignores them is too large. For each caller, the
+//! predictor sums the cached tokens and all prompt tokens, and halves both sums before it adds a response.
+//!
+//! For example, after a response with 9,000 of 10,000 tokens cached, it predicts 90 %. After a second one
+//! with 0 of 10,000, it predicts 4,500 of 15,000, or 30 %.
+//!
+//! A hash collision or a race can corrupt one estimate. The bound on discounts limits the harm.
 
 use std::hash::Hash;
 use std::time::Duration;
@@ -10,7 +16,7 @@ use crate::money::Tokens;
 use crate::price::Usage;
 use crate::time::Timestamp;
 
-/// Vendors cache no shorter prompts.
+/// The shortest prompt that vendors cache, in tokens.
 const SHORTEST_PROMPT: u64 = 1_024;
 
 /// The shortest time for which vendors keep a prompt.
@@ -21,19 +27,19 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 pub struct CachePredictor {
     /// Decaying sums of cached tokens, of all prompt tokens, and of those written to the cache.
     fractions: LossyTable<3>,
-    /// The tokens that a conversation's last turn has left in the cache, and when.
+    /// For each conversation: the tokens that its last turn left in the cache, and the time of that turn.
     last_turns: LossyTable<2>,
 }
 
 impl CachePredictor {
-    /// Adds a response to the fraction of `caller`, which stands for a team and a provider's model.
+    /// Updates the cached fraction of `caller` with a response. `caller` identifies a team and a model.
     pub fn learn(&self, caller: impl Hash, usage: &Usage) {
         if usage.prompt() < SHORTEST_PROMPT {
             return;
         }
         let tag = tag(caller);
         let [cached, all, written] = self.fractions.load(tag).unwrap_or_default();
-        // A short memory, because lost caches must show within a few responses.
+        // The sums halve with each response, so that a lost cache shows within a few responses.
         let cached = (cached / 2).saturating_add(usage.prompt() - usage.written());
         let all = (all / 2).saturating_add(usage.prompt());
         let written = (written / 2).saturating_add(usage.cache_write.max(usage.cache_write_1h));
@@ -50,8 +56,8 @@ impl CachePredictor {
         Tokens(share(prompt.0, cached, all))
     }
 
-    /// Divides a prompt of which `cached` tokens are read from the cache. The rest is written to the
-    /// cache as far as that of recent prompts was.
+    /// Splits a prompt into input, cache reads and cache writes, given that `cached` tokens are read. The
+    /// uncached tokens count as cache writes in the same proportion as in recent prompts.
     #[must_use]
     pub fn divide(&self, caller: impl Hash, prompt: Tokens, cached: Tokens) -> Usage {
         let known = self.fractions.load(tag(caller));
@@ -82,7 +88,7 @@ impl CachePredictor {
     }
 }
 
-/// The same fraction of `amount` that `part` is of `whole`, and at most all of it.
+/// Returns `amount * part / whole`, and at most `amount`.
 fn share(amount: u64, part: u64, whole: u64) -> u64 {
     let share = u128::from(amount) * u128::from(part.min(whole)) / u128::from(whole.max(1));
     u64::try_from(share).unwrap_or_default()

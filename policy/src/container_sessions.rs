@@ -15,7 +15,7 @@ const SESSION: Duration = Duration::from_secs(20 * 60);
 pub struct ContainerSessions(LossyTable<1>);
 
 impl ContainerSessions {
-    /// Notes a use of a container. Returns true if that begins a session.
+    /// Records a use of a container. Returns true if the use begins a new billed session.
     pub fn begins(&self, container: &str, now: Timestamp) -> bool {
         let tag = tag(container);
         let began = self.0.load(tag);

@@ -16,7 +16,6 @@ use crate::time::Timestamp;
 use crate::token_count::TokenCount;
 use crate::window::{Period, WindowKind};
 
-/// The result of admission.
 #[must_use]
 #[derive(Debug)]
 pub enum AdmissionDecision {
@@ -31,52 +30,50 @@ pub enum AdmissionDecision {
 pub struct Admitted {
     /// The amounts reserved until the request is settled or released.
     pub reservation: Reservation,
-    /// The first candidate with room, by its position.
+    /// The index of the first candidate that had room.
     pub chosen: usize,
     /// Refusals by shadow limits, which do not stop the request.
     pub shadowed: Vec<Rejection>,
 }
 
-/// Which kind of limit refused.
+/// The kind of limit that refused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionKind {
-    /// Requests, tokens or requests in flight.
+    /// A limit of requests, tokens or requests in flight has no room.
     RateLimit,
-    /// Money.
+    /// A limit of money has no room.
     Budget,
     /// The request exceeds the whole of a strict limit, so waiting does not
     /// help.
     TooLargeForLimit {
-        /// The largest `max_tokens` with which it fits an unused limit;
-        /// `None` when the prompt alone is too large.
+        /// The largest `max_tokens` with which the request fits the unused limit; `None` if the prompt alone
+        /// is too large.
         max_tokens_that_fits: Option<u64>,
     },
 }
 
-/// The first limit that refused, as it stood at that moment.
+/// Describes the first limit that refused a request, with its usage at that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// Which kind of limit.
     pub kind: RejectionKind,
     /// The kind of entity the limit belongs to.
     pub scope: ScopeKind,
-    /// Its name.
+    /// The name of the entity that owns the limit.
     pub entity: Arc<str>,
-    /// What the limit counts.
+    /// What the limit counts: requests, tokens, money or requests in flight.
     pub unit: Unit,
-    /// Which tokens, if it counts tokens.
+    /// Which tokens are counted, if this is a limit of tokens.
     pub count: TokenCount,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
-    /// How the window moves.
+    /// Whether the window slides with the time or resets at fixed instants.
     pub window: WindowKind,
-    /// The limit's own name.
+    /// The optional name that distinguishes the limit from similar limits of its entity.
     pub name: Option<Arc<str>>,
-    /// Strict or eventual.
     pub enforcement: Enforcement,
-    /// What a strict limit of tokens or money does near its end.
+    /// Whether a request that needs more than is left is refused, or gets a lower `max_tokens`.
     pub on_tight: OnTight,
-    /// How requests wait for the limit.
+    /// The queue in which requests wait for room; `None` if they are refused at once.
     pub queue: Option<LimitQueue>,
     /// For a strict limit of tokens or money: the largest `max_tokens` with
     /// which the request fits what is left now.
@@ -85,13 +82,13 @@ pub struct Rejection {
     pub node_refusal: Option<NodeRefusal>,
     /// The leases with which the request may still be admitted.
     pub shortfall: Option<Box<LeaseShortfall>>,
-    /// The claim with which it may still be admitted; empty if there is none.
+    /// The claim that the peers must confirm before the request is retried; empty if it needs none.
     pub claim: Vec<ClaimNeed>,
     /// True if later choices were not tried, because the request prefers to wait for its first.
     pub has_other_choices: bool,
-    /// The caller's share of a fair limit, if that has refused the request.
+    /// The caller's share of a fair limit, if the request was refused for exceeding that share.
     pub share: Option<Box<TenantShare>>,
-    /// What it has added to the demand for a fair limit.
+    /// The demand that this refusal added to the caller's account on a fair limit.
     pub unmet_demand: Option<UnmetDemand>,
     /// The limit in its unit (nano-dollars for money).
     pub limit: u64,
@@ -101,9 +98,9 @@ pub struct Rejection {
     pub used: u64,
     /// Amount reserved by requests in flight.
     pub reserved: u64,
-    /// What this request needs.
+    /// The amount that this request needs now.
     pub requested: u64,
-    /// What it needs while no other request has a reservation.
+    /// The amount that this request needs if no other request has a reservation.
     pub least: u64,
     /// Time until this request fits, if no other request arrives.
     pub retry_after: Duration,
@@ -112,10 +109,10 @@ pub struct Rejection {
 }
 
 impl AdmissionDecision {
-    /// Returns the admitted request.
+    /// Converts the decision to a `Result`.
     ///
     /// # Errors
-    /// A limit has refused it.
+    /// A limit has refused the request.
     pub fn into_result(self) -> Result<Admitted, Box<Rejection>> {
         match self {
             Self::Admit(admitted) => Ok(admitted),
@@ -125,8 +122,8 @@ impl AdmissionDecision {
 }
 
 impl Rejection {
-    /// `scope/entity/unit/every`, with the limit's name after it if it has
-    /// one; `every` is left out for requests in flight.
+    /// Returns `scope/entity/unit/every`, followed by the limit's name if it has one. Limits of requests in
+    /// flight have no `every`.
     #[must_use]
     pub fn limit_label(&self) -> String {
         let mut label = format!("{}/{}/{}", self.scope, self.entity, self.unit);
@@ -196,7 +193,7 @@ impl Rejection {
             .is_some_and(|queue| self.can_pass_within(queue.timeout))
     }
 
-    /// A reservation on an eventual limit is capped to the limit.
+    /// Returns the amount that the request would reserve. On an eventual limit, it is capped to the limit.
     fn needed(&self) -> u64 {
         match self.enforcement {
             Enforcement::Eventual => self.requested.min(self.limit),
@@ -231,7 +228,7 @@ impl Rejection {
         }
     }
 
-    /// `limit of 10 requests per 1m`.
+    /// Describes the limit for a message, as in `limit of 10 requests per 1m`.
     fn noun(&self) -> String {
         let word = if self.unit == Unit::Usd {
             "budget"
@@ -247,9 +244,7 @@ impl Rejection {
         }
         noun
     }
-}
 
-impl Rejection {
     /// Writes the limit's usage and when it resets.
     fn write_level(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, " ({} used", self.plain(self.used))?;
@@ -292,7 +287,9 @@ impl Rejection {
         match node_refusal {
             NodeRefusal::Quota { since } => {
                 f.write_str("other nodes are unreachable from this node")?;
-                write_since(since, f)?;
+                if let Some(since) = since {
+                    write!(f, " since {since}")?;
+                }
                 write!(
                     f,
                     "; retry on another node, because this node has used its quota of the {noun}"
@@ -333,14 +330,7 @@ impl Rejection {
     }
 }
 
-fn write_since(since: Option<Timestamp>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    match since {
-        Some(since) => write!(f, " since {since}"),
-        None => Ok(()),
-    }
-}
-
-/// Writes how to make a request fit that is too large.
+/// Writes the advice for a request that is too large for the limit.
 fn write_remedy(max_tokens_that_fits: Option<u64>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match max_tokens_that_fits {
         Some(tokens) => write!(f, "; set max_tokens to at most {tokens}"),

@@ -9,52 +9,50 @@ use crate::token_count::{CountedTokens, Quota, TokenCount};
 /// What a request will use, as far as known before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Demand {
-    /// 1, or 0 for the cost of something that another request has started. Limits of
-    /// requests and of requests in flight do not apply to it.
+    /// The number of requests: 1, or 0 for the cost of work that another request started. With 0, limits of
+    /// requests and of requests in flight do not apply.
     pub requests: u64,
-    /// It belongs to a request that is in flight already, so that limits of requests in flight do
-    /// not apply to it.
+    /// True if this is part of a request that is already in flight, so `concurrent` limits do not count it
+    /// again.
     pub is_part: bool,
-    /// Likely tokens without cache reads: prompt and predicted answer.
+    /// The likely tokens of the prompt and the predicted response, assuming no cache reads.
     pub tokens: CountedTokens,
     /// The tokens of the prompt that are expected to be read from the provider's cache.
     pub cached: Tokens,
-    /// What a token costs less if it is read from the cache.
+    /// The price of an input token minus the price of a cache read.
     pub cache_saving: PerMillion,
-    /// Likely cost without cache reads.
+    /// The likely cost, assuming no cache reads.
     pub cost: NanoUsd,
-    /// The worst case on eventual limits. It is `strict_tokens`, except that a request without an
-    /// output bound is assumed to write a long response, and not the longest that its model can.
+    /// The worst case on eventual limits. It equals `strict_tokens`, except that a request without an output
+    /// bound is assumed to get a long response instead of the model's maximum.
     pub worst_tokens: CountedTokens,
-    /// The cost of that worst case.
+    /// The cost of `worst_tokens`.
     pub worst_cost: NanoUsd,
-    /// The output tokens of that worst case, all choices.
+    /// The output tokens in `worst_tokens`, summed over all `choices`.
     pub worst_output: u64,
-    /// The most tokens it can use: prompt and largest answer, all choices.
+    /// The most tokens that the request can use: the prompt and the longest output of all `choices`.
     pub strict_tokens: CountedTokens,
-    /// The most it can cost.
+    /// The most that the request can cost.
     pub strict_cost: NanoUsd,
     /// The prompt's part of `strict_tokens`.
     pub prompt_tokens: Tokens,
     /// The prompt's part of `strict_cost`, rounded up.
     pub prompt_cost: NanoUsd,
-    /// Price of an answer token.
+    /// The price of output tokens.
     pub output_price: PerMillion,
-    /// Number of answers requested at once (`n`), at least 1. Each may reach
-    /// `max_tokens`.
+    /// The number of completions requested at once (`n`), at least 1. Each may reach `max_tokens`.
     pub choices: u64,
-    /// The formula by which its provider counts it.
+    /// The formula by which the provider deducts the request from its token quota.
     pub quota: Quota,
 }
 
 /// What a request used in the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ActualUsage {
-    /// 1, or 0 for a request that does not count.
+    /// The number of requests to charge: 1, or 0 if the request does not count.
     pub requests: u64,
     /// Tokens as limits count them.
     pub tokens: CountedTokens,
-    /// Its cost.
     pub cost: NanoUsd,
 }
 
@@ -82,7 +80,7 @@ impl Default for Demand {
 }
 
 impl Demand {
-    /// Adds something else that the request may cause, to its worst cases.
+    /// Adds the worst cases of `other`, which is further work that the request may cause.
     pub fn add_worst_case(&mut self, other: &Self) {
         self.worst_tokens = self.worst_tokens.saturating_add(other.worst_tokens);
         self.worst_cost = self.worst_cost.saturating_add(other.worst_cost);
@@ -90,13 +88,14 @@ impl Demand {
         self.strict_cost = self.strict_cost.saturating_add(other.strict_cost);
     }
 
-    /// The maximum of both, field by field.
+    /// Returns the maximum of two demands, field by field.
     pub(crate) fn largest(&self, other: &Self) -> Self {
         Self {
             requests: self.requests.max(other.requests),
             is_part: self.is_part && other.is_part,
             tokens: self.tokens.with(other.tokens, u64::max),
-            // A fallback is rarely used, so nothing is known of its cache.
+            // Keep the first choice's cache estimate: a fallback is rarely used, so nothing is known of its
+            // cache.
             cached: self.cached,
             cache_saving: self.cache_saving,
             cost: self.cost.max(other.cost),
@@ -109,24 +108,30 @@ impl Demand {
             prompt_cost: self.prompt_cost.max(other.prompt_cost),
             output_price: PerMillion(self.output_price.0.max(other.output_price.0)),
             choices: self.choices.max(other.choices),
-            // Only the limits of one choice count by its formula.
+            // Keep the first formula: only the limits of a single choice use it, and they get that choice's
+            // demand.
             quota: self.quota,
         }
     }
 
     /// The largest `max_tokens` with which the request needs at most `amount` of a limit; `None` if
     /// no value makes it fit.
-    pub(crate) fn answer_within(&self, unit: Unit, count: TokenCount, amount: u64) -> Option<u64> {
+    pub(crate) fn max_tokens_within(
+        &self,
+        unit: Unit,
+        count: TokenCount,
+        amount: u64,
+    ) -> Option<u64> {
         match unit {
-            Unit::Tokens => self.answer_within_tokens(count, amount),
-            Unit::Usd => self.answer_within_cost(amount),
+            Unit::Tokens => self.max_tokens_within_tokens(count, amount),
+            Unit::Usd => self.max_tokens_within_cost(amount),
             Unit::Requests | Unit::Concurrent => None,
         }
     }
 
     /// The largest `max_tokens` with which the request stays within `tokens`;
     /// `None` when the prompt alone is too large.
-    fn answer_within_tokens(&self, count: TokenCount, tokens: u64) -> Option<u64> {
+    fn max_tokens_within_tokens(&self, count: TokenCount, tokens: u64) -> Option<u64> {
         let left = self
             .quota
             .output_within(count, self.prompt_tokens.0, tokens)?;
@@ -135,7 +140,7 @@ impl Demand {
 
     /// The largest `max_tokens` with which the request costs at most `cost`
     /// nano-dollars; `None` when the prompt alone costs more.
-    pub(crate) fn answer_within_cost(&self, cost: u64) -> Option<u64> {
+    pub(crate) fn max_tokens_within_cost(&self, cost: u64) -> Option<u64> {
         let left = cost.checked_sub(self.prompt_cost.0)?;
         let each = u128::from(self.output_price.0) * u128::from(self.choices.max(1));
         let answer = (u128::from(left) * 1_000_000).checked_div(each)?;

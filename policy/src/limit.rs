@@ -14,37 +14,36 @@ use crate::token_count::TokenCount;
 /// How much a limit reserves for a request before its real usage is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Enforcement {
-    /// Its worst case, less a bounded discount. A request whose likely use fits
-    /// is admitted when it runs alone.
+    /// Reserves the request's worst case minus a bounded discount. A request whose likely usage fits is
+    /// admitted if no other request is running.
     Eventual,
-    /// The largest amount that the request can use.
+    /// Reserves the largest amount that the request can use.
     Strict,
 }
 
 /// What a limit does with a request that needs more than is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum OnTight {
-    /// Refuses it.
+    /// Refuses the request.
     #[default]
     Refuse,
-    /// Lets the caller retry with a shorter answer, if one fits
-    /// (`Rejection::max_tokens_left`).
+    /// Lets the caller retry with a lower `max_tokens`, if one fits (`Rejection::max_tokens_left`).
     Clamp,
 }
 
 /// How requests wait for a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LimitQueue {
-    /// Most requests that wait on one node.
+    /// The most requests that may wait on one node.
     pub max: u32,
-    /// How long each may wait.
+    /// How long each request may wait.
     pub timeout: Duration,
 }
 
 /// An amount that temporarily replaces a limit's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Override {
-    /// Requests, tokens or nano-dollars.
+    /// The replacement amount, in requests, tokens or nano-dollars.
     pub amount: u64,
     /// When the limit's own amount applies again; `None` = never.
     pub until: Option<Timestamp>,
@@ -58,28 +57,28 @@ pub struct Limit {
     /// Requests, tokens or nano-dollars, by `id.unit`. `amount_at` includes
     /// overrides.
     pub amount: u64,
-    /// Which tokens it counts, if it is a limit of tokens.
+    /// Which tokens are counted, if this is a limit of tokens.
     pub count: TokenCount,
-    /// The only models whose requests it counts; `None` = all requests.
+    /// The limit counts only requests to these models; `None` means all requests.
     pub models: Option<ModelSelector>,
-    /// How much is reserved for a request.
+    /// Decides whether a request reserves its whole worst case or gets a discount.
     pub enforcement: Enforcement,
-    /// Its counter, which exists from the first use.
+    /// The limit's counter, which is created on first use.
     pub counter: LimitCounter,
-    /// Counts everything and refuses nothing.
+    /// True if the limit counts usage but never refuses a request.
     pub shadow: bool,
-    /// True if it is divided among its tenants by weight.
+    /// True if the limit is divided among its tenants by weight.
     pub fair: bool,
-    /// What happens near its end.
+    /// Whether a request that needs more than is left is refused, or gets a lower `max_tokens`.
     pub on_tight: OnTight,
     /// How requests wait for room; `None` = they are refused at once.
     pub queue: Option<LimitQueue>,
-    /// Another amount for a while.
+    /// A temporary amount that replaces the configured one.
     pub overridden: Option<Override>,
 }
 
-/// The place of a limit's counter. Most virtual keys of a large gateway are rarely used, so
-/// counters are made when they are needed. Every snapshot with this limit uses the same one.
+/// A lazy reference to a limit's counter. Most virtual keys of a large gateway are rarely used, so a counter
+/// is created on first use. Every snapshot with this limit uses the same counter.
 #[derive(Clone, Debug)]
 pub struct LimitCounter {
     table: Arc<CounterTable>,
@@ -87,7 +86,7 @@ pub struct LimitCounter {
 }
 
 impl LimitCounter {
-    /// `table`: has the counters of all limits.
+    /// Creates a reference to a counter in `table`, without creating the counter.
     #[must_use]
     pub fn new(table: &Arc<CounterTable>) -> Self {
         Self {
@@ -98,7 +97,7 @@ impl LimitCounter {
 }
 
 impl Limit {
-    /// The same limit for another entity, without a reset or an override.
+    /// Returns a copy of this limit for another entity, without a reset or an override.
     pub(crate) fn moved_to(&self, entity: &Arc<str>) -> Self {
         Self {
             id: CounterId {
@@ -113,7 +112,7 @@ impl Limit {
         }
     }
 
-    /// The counter, made at zero if there is none.
+    /// Returns the counter, and creates it at zero if it does not exist.
     pub fn counter(&self) -> &Arc<Counter> {
         let LimitCounter { table, made } = &self.counter;
         made.get_or_init(|| table.counter(&self.id))
@@ -123,7 +122,7 @@ impl Limit {
         &self.counter.table
     }
 
-    /// The counter to look at. One that was never used is not kept.
+    /// Returns the counter for reading. If it was never used, returns a temporary counter at zero.
     #[must_use]
     pub fn seen_counter(&self) -> Arc<Counter> {
         let LimitCounter { table, made } = &self.counter;
@@ -139,8 +138,7 @@ impl Limit {
         Standing::new(self, now)
     }
 
-    /// The amount in effect at `now`: that of an active override, else the
-    /// limit's own.
+    /// Returns the amount of the active override, or else the configured amount.
     #[must_use]
     pub fn amount_at(&self, now: Timestamp) -> u64 {
         self.active_override(now)

@@ -12,13 +12,10 @@ use crate::virtual_key::AllowList;
 /// The wire protocol of a provider or an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dialect {
-    /// OpenAI's.
     OpenAi,
-    /// Anthropic's.
     Anthropic,
-    /// Google Gemini's.
     Gemini,
-    /// Converse of Amazon Bedrock.
+    /// The Converse API of Amazon Bedrock.
     Bedrock,
 }
 
@@ -35,16 +32,14 @@ pub struct ModelId(pub u32);
 pub struct Provider {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// Its wire protocol.
     pub dialect: Dialect,
-    /// Its credentials; the secrets themselves live with the upstream, at the
-    /// same index.
+    /// The provider's credentials. Their secrets are kept by the upstream client, at the same indexes.
     pub credentials: Vec<CredentialRef>,
-    /// Extra attempts after the first.
+    /// The number of extra attempts after the first one fails.
     pub max_retries: u32,
-    /// The region it is in; `None` = no region is configured.
+    /// The provider's region; `None` if none is configured.
     pub region: Option<Arc<str>>,
-    /// Its limits; their entity is its name.
+    /// The provider's limits. Their entity is the provider's name.
     pub scope: Option<Arc<Scope>>,
 }
 
@@ -53,55 +48,53 @@ pub struct Provider {
 pub struct CredentialRef {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// Share of the requests among its siblings.
+    /// The credential's share of the requests, relative to the provider's other credentials.
     pub weight: u32,
-    /// Models it may be used for.
+    /// The models for which the credential may be used.
     pub models: AllowList,
 }
 
 /// A model of one provider.
 #[derive(Clone, Debug)]
 pub struct Model {
-    /// The name clients use.
+    /// The model name that clients use in requests.
     pub name: Arc<str>,
-    /// Who serves it.
+    /// The provider that serves the model.
     pub provider: ProviderId,
-    /// The name on the wire.
+    /// The model name that is sent to the provider.
     pub upstream_name: Arc<str>,
-    /// The model behind that name, if it is a deployment or a profile. Otherwise the same name.
+    /// The model behind `upstream_name` if that is a deployment or an inference profile; otherwise
+    /// `upstream_name` itself.
     pub base_model: Arc<str>,
-    /// Its name at its maker, which is the same at every cloud and reseller.
+    /// The name that the model's maker gives it, which is the same at every cloud and reseller.
     pub identity: Arc<str>,
-    /// What it costs.
     pub price: Price,
-    /// True if that is the price list's, and not the operator's own.
+    /// True if `price` comes from the price list instead of the operator's configuration.
     pub is_price_listed: bool,
-    /// How its provider deducts its requests from a token quota.
+    /// How the provider deducts requests to this model from a token quota.
     pub quota: Quota,
     /// The longest prompt, in tokens.
     pub max_input_tokens: Option<u64>,
-    /// True if a prompt that is estimated to be longer goes to another choice.
+    /// True if a prompt that is estimated to exceed `max_input_tokens` goes to another choice.
     pub checks_prompt_length: bool,
-    /// True if `max_input_tokens` is only assumed, because its server has not loaded it yet.
+    /// True if `max_input_tokens` is only assumed, because the server has not loaded the model yet.
     pub is_context_assumed: bool,
-    /// The longest answer, in tokens.
+    /// The longest response, in tokens.
     pub max_output_tokens: Option<u64>,
-    /// True if that is the vendor's own maximum, from the price list.
+    /// True if `max_output_tokens` is the vendor's own maximum, from the price list.
     pub is_max_output_listed: bool,
-    /// What it can do.
     pub capabilities: Capabilities,
-    /// True if its provider serves it by the Responses API, and not by chat completions.
+    /// True if the provider serves this model only through the Responses API.
     pub is_responses_only: bool,
-    /// The day on which its vendor switches it off, as `2027-01-14`.
+    /// The day on which the vendor retires the model, such as `2027-01-14`.
     pub retires: Option<Arc<str>>,
     /// Tokens per byte of prompt, learnt from the usage that providers report.
     /// Shared by every snapshot that has this model.
     pub estimate: Arc<TokenRatio>,
-    /// Its limits at this provider; their entity is `provider/name`.
+    /// The model's limits at this provider. Their entity is `provider/name`.
     pub scope: Option<Arc<Scope>>,
-    /// True if the configuration has no entry for it, only a pattern of its
-    /// provider. Its bare name is then free for models with an entry, aliases
-    /// and full names.
+    /// True if the model has no entry in the configuration, and only matches a pattern of its provider.
+    /// Models with an entry, aliases and full names take precedence over its bare name.
     pub is_implicit: bool,
 }
 

@@ -7,10 +7,10 @@ use crate::time::Timestamp;
 pub enum NodeRefusal {
     /// Other nodes are unreachable, and this node has used its quota.
     Quota {
-        /// When they became unreachable.
+        /// When the other nodes became unreachable, if that is known.
         since: Option<Timestamp>,
     },
-    /// The limit is strict, and this node has got no lease of it.
+    /// The limit is strict, and this node could not get a lease of it.
     NoLease,
     /// The rest of a strict limit is leased to nodes that do not respond.
     LeasedElsewhere,

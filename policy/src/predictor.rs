@@ -1,13 +1,13 @@
-//! Predicts the length of a model's answers for one virtual key.
+//! Predicts the length of a model's responses for one virtual key.
 //!
-//! The prediction for a key and a model is the 90th percentile of about their
-//! last 512 answers, rounded up by at most a quarter of an octave. Reservations
-//! use it. A charge for unknown usage is the mean, so that a sum of many is right.
+//! Each pair of key and model has a histogram of about its last 512 response lengths, with four buckets per
+//! doubling. Reservations use the 90th percentile, rounded up to the end of its bucket. Charges for unknown
+//! usage use the mean, so that their sum is accurate. For example, if 95 responses had 100 tokens and 5 had
+//! 2,000, the prediction is 111 tokens and the mean is 195.
 //!
-//! The table is lock-free and has a fixed size: 8,192 pairs of key and model in
-//! 1.7 MB, allocated once. It is a 4-way set-associative cache: in a full set, a
-//! new pair replaces the least recently updated one. Races can lose or add
-//! single answers.
+//! The table is lock-free and has a fixed size: 8,192 pairs in 1.7 MB, allocated once. It is a 4-way
+//! set-associative cache: in a full set, a new pair replaces the least recently updated one. Races can lose
+//! or add single responses.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -20,15 +20,15 @@ mod tests;
 
 const SETS: usize = 2_048;
 const WAYS: usize = 4;
-/// Longer answers count as this many tokens.
+/// Longer responses count as this many tokens.
 const LONGEST: u64 = 1 << 22;
-/// Quarters of an octave up to that length.
+/// The number of histogram buckets: four for each doubling of the length, up to `LONGEST`.
 const BUCKETS: usize = 84;
-/// After this many answers the weight of all earlier ones is halved, so that
-/// together they never weigh more than twice as many.
+/// After this many responses, all weights are halved. So a histogram never weighs more than twice this number
+/// of responses.
 const HALF_LIFE: u64 = 256;
-/// What one answer adds to its bucket: large enough that halving loses
-/// nothing that matters, small enough that twice the half-life fits 16 bits.
+/// The weight that one response adds to its bucket. It is large enough to survive halving, and small enough
+/// that `2 * HALF_LIFE` responses fit into 16 bits.
 const WEIGHT: u16 = 64;
 /// The tag of a free histogram.
 const FREE: u64 = 0;
@@ -38,7 +38,7 @@ const CLEARING: u64 = 1;
 /// What a node has learnt from responses, for the estimates of later requests.
 #[derive(Debug, Default)]
 pub struct UsagePredictor {
-    /// How long responses are.
+    /// Predicts the length of responses.
     pub output: OutputLengthPredictor,
     /// How much of a prompt is cached.
     pub cache: CachePredictor,
@@ -46,21 +46,21 @@ pub struct UsagePredictor {
     pub containers: ContainerSessions,
 }
 
-/// What recent answers say about the next one, in tokens.
+/// The predicted length of the next response, in tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputPrediction {
-    /// Nine of ten were no longer than this.
+    /// The 90th percentile of recent response lengths.
     pub likely: u64,
-    /// None was longer than this.
+    /// The maximum of recent response lengths.
     pub longest: u64,
 }
 
 /// The output tokens of one response, or their mean over recent responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLength {
-    /// All of them.
+    /// All output tokens, including the hidden ones.
     pub all: u64,
-    /// Those of reasoning that the provider bills but does not send.
+    /// The reasoning tokens that the provider bills but does not send.
     pub hidden: u64,
 }
 
@@ -70,37 +70,36 @@ impl From<u64> for OutputLength {
     }
 }
 
-/// Lengths of answers by key and model.
+/// Keeps histograms of response lengths by virtual key and model.
 #[derive(Debug)]
 pub struct OutputLengthPredictor {
     sets: Box<[Set]>,
 }
 
-/// The histograms that a pair may use.
+/// One set of the cache: the histograms among which a pair of key and model is stored.
 #[derive(Debug, Default)]
 struct Set {
-    /// Number of answers learnt in this set. It serves as the clock for the age
-    /// of histograms.
+    /// The number of responses recorded in this set. It serves as the clock for the age of histograms.
     learnt: AtomicU32,
     histograms: [LengthHistogram; WAYS],
 }
 
-/// The answer lengths of one pair.
+/// The response lengths of one pair of key and model.
 #[derive(Debug)]
 struct LengthHistogram {
-    /// The hash of the pair.
+    /// The hash of the key and the model, or `FREE` or `CLEARING`.
     owner: AtomicU64,
-    /// The answers it had.
+    /// The number of responses recorded in this histogram.
     seen: AtomicU64,
-    /// `Set::learnt` at its last answer.
-    heard: AtomicU32,
-    /// Weight of the answers by their length.
+    /// The value of `Set::learnt` when this histogram was last updated.
+    updated_at: AtomicU32,
+    /// The total weight of the responses in each bucket of lengths.
     weights: [AtomicU16; BUCKETS],
-    /// The tokens of the answers, and the hidden ones, each times its weight.
+    /// The weighted sums of all output tokens and of hidden tokens, from which the means are computed.
     sums: [AtomicU64; 2],
 }
 
-/// The bucket of an answer of this length.
+/// Returns the index of the bucket for a response of this length.
 fn bucket(tokens: u64) -> usize {
     let index = match tokens {
         0..4 => tokens,
@@ -112,7 +111,7 @@ fn bucket(tokens: u64) -> usize {
     usize::try_from(index).map_or(BUCKETS - 1, |index| index.min(BUCKETS - 1))
 }
 
-/// The longest answer of a bucket, in tokens.
+/// Returns the longest response length in a bucket, in tokens.
 fn longest(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     match bucket {
@@ -124,7 +123,7 @@ fn longest(bucket: usize) -> u64 {
 fn tag(key: &str, model: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     (key, model).hash(&mut hasher);
-    // Two tags are reserved.
+    // The values `FREE` and `CLEARING` are reserved, so no hash may equal them.
     hasher.finish().max(CLEARING + 1)
 }
 
@@ -137,31 +136,25 @@ impl Default for OutputLengthPredictor {
 }
 
 impl OutputLengthPredictor {
-    /// A predictor that has learnt nothing.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Records that an answer of `model` for `key` had this length.
+    /// Records the length of a response of `model` to `key`.
     pub fn learn(&self, key: &str, model: &str, length: impl Into<OutputLength>) {
         let tag = tag(key, model);
         let set = self.set(tag);
         let now = set.learnt.fetch_add(1, Ordering::Relaxed);
         if let Some(histogram) = set.find(tag).or_else(|| set.claim(tag, now)) {
-            histogram.heard.store(now, Ordering::Relaxed);
+            histogram.updated_at.store(now, Ordering::Relaxed);
             histogram.learn(length.into());
         }
     }
 
-    /// Predicts the next answer of `model` for `key`; `None` until one was seen.
+    /// Predicts the length of the next response of `model` to `key`; `None` until one was recorded.
     #[must_use]
     pub fn predict(&self, key: &str, model: &str) -> Option<OutputPrediction> {
         let tag = tag(key, model);
         self.set(tag).find(tag)?.predict()
     }
 
-    /// The mean length of recent answers of `model` for `key`; `None` until one was seen.
+    /// Returns the mean length of recent responses of `model` to `key`; `None` until one was recorded.
     #[must_use]
     pub fn mean(&self, key: &str, model: &str) -> Option<OutputLength> {
         let tag = tag(key, model);
@@ -179,7 +172,7 @@ impl OutputLengthPredictor {
     }
 
     fn set(&self, tag: u64) -> &Set {
-        // The remainder is below `SETS`, which fits.
+        // The remainder is below `SETS`, so the cast cannot truncate.
         &self.sets[(tag % SETS as u64) as usize]
     }
 }
@@ -197,8 +190,8 @@ impl Set {
         let age = |histogram: &&LengthHistogram| match histogram.owner.load(Ordering::Relaxed) {
             FREE => u32::MAX,
             CLEARING => 0,
-            // Wraps with the count itself.
-            _ => now.wrapping_sub(histogram.heard.load(Ordering::Relaxed)),
+            // The subtraction wraps like the counter, so the age stays correct after an overflow.
+            _ => now.wrapping_sub(histogram.updated_at.load(Ordering::Relaxed)),
         };
         let histogram = self.histograms.iter().max_by_key(age)?;
         let old = histogram.owner.load(Ordering::Relaxed);
@@ -226,7 +219,7 @@ impl Default for LengthHistogram {
         Self {
             owner: AtomicU64::new(FREE),
             seen: AtomicU64::new(0),
-            heard: AtomicU32::new(0),
+            updated_at: AtomicU32::new(0),
             weights: [const { AtomicU16::new(0) }; BUCKETS],
             sums: Default::default(),
         }
@@ -242,11 +235,11 @@ impl LengthHistogram {
         hidden.fetch_add(weighted, Ordering::Relaxed);
         let add = |weight: u16| Some(weight.saturating_add(WEIGHT));
         let halve = |weight: u16| Some(weight / 2);
-        // The closures always give a value.
+        // `fetch_update` cannot fail, because the closures always return `Some`.
         let _ =
             self.weights[bucket(tokens)].fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         let seen = self.seen.fetch_add(1, Ordering::Relaxed) + 1;
-        // One thread sees each count, so one thread halves.
+        // Exactly one thread sees each value of `seen`, so the weights are halved once.
         if seen.is_multiple_of(HALF_LIFE) {
             for weight in &self.weights {
                 let _ = weight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, halve);

@@ -7,29 +7,23 @@ use std::sync::Arc;
 use crate::limit::Limit;
 use crate::tools::ToolList;
 
-/// The kind of entity a limit belongs to.
+/// The kind of entity that a limit belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ScopeKind {
-    /// A provider.
     Provider,
     /// A model: of one provider (`provider/name`), or by its bare name across
     /// providers.
     Model,
-    /// A virtual key.
     VirtualKey,
     /// One provider as used by one virtual key.
     VirtualKeyProvider,
-    /// A team.
     Team,
-    /// A customer.
     Customer,
-    /// An end user.
     User,
     /// The whole gateway.
     Global,
-    /// An MCP server.
     McpServer,
-    /// A person with all their keys of `tyr login`, or with one provider (`person/provider`).
+    /// A person with all their keys from `tyr login`, either overall or at one provider (`person/provider`).
     Person,
 }
 
@@ -49,11 +43,11 @@ pub enum Unit {
 /// An entity and its limits.
 #[derive(Debug)]
 pub struct Scope {
-    /// The kind of entity.
+    /// The kind of entity that owns the limits.
     pub kind: ScopeKind,
-    /// Its name.
+    /// The name of the entity that owns the limits.
     pub entity: Arc<str>,
-    /// Its limits, in the order they are checked.
+    /// The entity's limits, in the order they are checked.
     pub limits: Vec<Limit>,
 }
 
@@ -62,15 +56,15 @@ pub struct Scope {
 pub struct Team {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// The customer whose limits its keys share.
+    /// The customer whose limits also apply to the team's keys.
     pub customer: Option<Arc<str>>,
-    /// Its part of fair limits, relative to other teams. At least 1.
+    /// The team's share of fair limits, relative to other teams. At least 1.
     pub weight: u32,
-    /// Its limits.
+    /// The limits, or `None` if there are none.
     pub scope: Option<Arc<Scope>>,
-    /// Restricts the tools of its keys.
+    /// If set, the team's keys may use only the tools in this list.
     pub tools: Option<ToolList>,
-    /// The models that its keys may use at most.
+    /// The team's keys may use only these models, whatever their own grants allow.
     pub models: ModelRestriction,
 }
 
@@ -79,11 +73,11 @@ pub struct Team {
 pub struct Customer {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// Its limits.
+    /// The limits, or `None` if there are none.
     pub scope: Option<Arc<Scope>>,
-    /// Restricts the tools of its keys.
+    /// If set, the customer's keys may use only the tools in this list.
     pub tools: Option<ToolList>,
-    /// The models that its keys may use at most.
+    /// The customer's keys may use only these models, whatever their own grants allow.
     pub models: ModelRestriction,
 }
 
@@ -118,7 +112,7 @@ impl ScopeKind {
         }
     }
 
-    /// Reads `as_str` back.
+    /// Parses the word that `as_str` returns.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == text)
@@ -143,7 +137,7 @@ impl fmt::Display for ScopeKind {
 }
 
 impl Scope {
-    /// The same limits for another entity of this kind.
+    /// Returns a copy of these limits for another entity of the same kind.
     pub(crate) fn moved_to(&self, entity: Arc<str>) -> Arc<Self> {
         let limits = self.limits.iter().map(|limit| limit.moved_to(&entity));
         Arc::new(Self {
@@ -168,12 +162,12 @@ impl Unit {
         }
     }
 
-    /// Returns true if a request's amount is known only when it has ended.
+    /// Returns true for tokens and money, whose amounts are known only when a request has ended.
     pub(crate) fn is_estimated(self) -> bool {
         matches!(self, Self::Tokens | Self::Usd)
     }
 
-    /// Reads `as_str` back.
+    /// Parses the word that `as_str` returns.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|unit| unit.as_str() == text)

@@ -15,21 +15,20 @@ use crate::window::{Period, WindowKind};
 pub struct Standing {
     /// The kind of entity the limit belongs to.
     pub scope: ScopeKind,
-    /// That entity's name.
+    /// The name of the entity that owns the limit.
     pub name: Arc<str>,
-    /// What is counted.
+    /// What the limit counts: requests, tokens, money or requests in flight.
     pub unit: Unit,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
-    /// How the window moves.
+    /// Whether the window slides with the time or resets at fixed instants.
     pub window: WindowKind,
-    /// The limit's own name.
+    /// The optional name that distinguishes the limit from similar limits of its entity.
     pub limit_name: Option<Arc<str>>,
-    /// The only models whose requests it counts.
+    /// The limit counts only requests to these models; `None` means all requests.
     pub models: Option<ModelSelector>,
-    /// Strict or eventual.
     pub enforcement: Enforcement,
-    /// The amount in effect.
+    /// The limit's amount in effect, which may be an override.
     pub limit: u64,
     /// Usage of settled requests on all nodes. A reservation that outlives a
     /// sliding window leaves the window like settled usage, so admission
@@ -105,7 +104,7 @@ impl Standing {
         .to_string()
     }
 
-    /// `resets_at`; `None` for a budget with `every: never`.
+    /// Returns when the limit resets; `None` for a budget with `every: never`.
     #[must_use]
     pub fn next_reset(&self) -> Option<Timestamp> {
         (self.period != Some(Period::Never)).then_some(self.resets_at)

@@ -26,9 +26,9 @@ pub enum TokenCount {
 pub struct Quota {
     /// True if cache reads count like other input.
     pub counts_cache_reads: bool,
-    /// What one token of output counts.
+    /// How many tokens of the quota one output token uses.
     pub output_factor: u64,
-    /// What `max_tokens` counts.
+    /// How the request's `max_tokens` counts against the quota.
     pub max_tokens: MaxTokensRule,
 }
 
@@ -38,11 +38,11 @@ pub enum MaxTokensRule {
     /// Only the real output counts.
     #[default]
     Ignored,
-    /// It is deducted with the whole prompt while the request runs.
+    /// `max_tokens` and the whole prompt are deducted while the request runs.
     Reserved,
-    /// It counts in place of the output.
+    /// `max_tokens` counts instead of the real output.
     Added,
-    /// It counts in place of the input if it is larger. The output does not count.
+    /// The larger of `max_tokens` and the input counts, instead of their sum.
     Larger,
 }
 
@@ -80,7 +80,7 @@ impl Quota {
                 input.saturating_add(output.saturating_mul(self.output_factor))
             }
         };
-        // In the order of `TokenCount`.
+        // The order must match the variants of `TokenCount`.
         CountedTokens([
             uncached.saturating_add(output),
             uncached,
@@ -112,7 +112,7 @@ impl Quota {
         }
     }
 
-    /// What one token of output counts.
+    /// Returns how much one output token counts on a limit with this `count`.
     pub(crate) fn output_weight(self, count: TokenCount) -> u64 {
         match (count, self.max_tokens) {
             (TokenCount::Input, _) => 0,
@@ -140,7 +140,6 @@ impl Quota {
 }
 
 impl CountedTokens {
-    /// No tokens.
     pub const ZERO: Self = Self([0; 5]);
 
     /// The sum of both, for each way to count.
@@ -168,7 +167,7 @@ impl CountedTokens {
 }
 
 impl From<Tokens> for CountedTokens {
-    /// The same amount, however it is counted.
+    /// Uses this amount for every way of counting.
     fn from(tokens: Tokens) -> Self {
         Self([tokens.0; 5])
     }

@@ -18,16 +18,14 @@ use crate::snapshot::Snapshot;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
-/// Some tools: `*`, or `SERVER/TOOL`, where `*` in the tool's name stands for any text.
+/// A pattern of tools: `*`, or `SERVER/TOOL`, where `*` in the tool's name stands for any text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolPattern {
-    /// All tools.
     All,
     /// Tools of one server.
     Of {
-        /// The server's name.
         server: Box<str>,
-        /// The names of the tools, with `*`.
+        /// A pattern of tool names, in which `*` stands for any text.
         tools: Box<str>,
     },
 }
@@ -35,33 +33,32 @@ pub enum ToolPattern {
 /// A list of tools, and of groups of tools by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ToolList {
-    /// Tools.
     pub tools: Vec<ToolPattern>,
-    /// Groups. One that the snapshot does not have contains nothing.
+    /// The names of tool groups. A group that the snapshot does not have contains no tools.
     pub groups: Vec<Box<str>>,
-    /// How they are offered to models; `None`: not at all. Only the list of a virtual key has it.
+    /// How the tools are offered to models; `None` if they are not. Only a virtual key's list sets this.
     pub chat: Option<ChatTools>,
 }
 
 /// Tools that are added to the requests of a virtual key to models.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChatTools {
-    /// Most rounds in which the gateway runs the model's calls; 0 leaves them to the client.
+    /// The most rounds in which Tyr runs the model's tool calls; 0 leaves the calls to the client.
     pub max_rounds: u32,
 }
 
-/// An MCP server, as limits and prices see it.
+/// The limits, prices and approval rules of an MCP server.
 #[derive(Clone, Debug, Default)]
 pub struct ToolServer {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// Its limits.
+    /// The limits, or `None` if there are none.
     pub scope: Option<Arc<Scope>>,
     /// What a call of a tool costs.
     pub price: NanoUsd,
-    /// The tools with another price, with `*`.
+    /// Prices that replace `price` for some tools, by name. A `*` in a name stands for any text.
     pub tool_prices: BTreeMap<Box<str>, NanoUsd>,
-    /// The tools whose calls a person has to approve, with `*`.
+    /// The names of the tools whose calls a person must approve. A `*` stands for any text.
     pub approval: Vec<Box<str>>,
 }
 
@@ -71,7 +68,7 @@ pub struct ToolServer {
 pub struct ToolPatternError;
 
 impl ToolPattern {
-    /// The server that it names.
+    /// Returns the server that the pattern names; `None` for `*`.
     #[must_use]
     pub fn server(&self) -> Option<&str> {
         match self {
@@ -80,7 +77,7 @@ impl ToolPattern {
         }
     }
 
-    /// `tool`: `None` for all tools of the server together.
+    /// Returns true if the pattern allows `tool`. With `None`, it must allow all tools of the server.
     fn allows(&self, server: &str, tool: Option<&str>) -> bool {
         match self {
             Self::All => true,
@@ -108,7 +105,8 @@ impl std::str::FromStr for ToolPattern {
 }
 
 impl ToolServer {
-    /// What a call of `tool` costs: the price of its name, else that of the longest matching pattern.
+    /// Returns the price of a call: the price for the exact name, else for the longest matching pattern, else
+    /// the server's default.
     #[must_use]
     pub fn price_of(&self, tool: &str) -> NanoUsd {
         let price = self.tool_prices.get(tool).or_else(|| {
@@ -129,7 +127,7 @@ impl ToolServer {
     }
 }
 
-/// Ignores the letter case, because a server may do so.
+/// Matches a tool's name against a pattern. Letter case is ignored, because a server may ignore it too.
 fn tool_matches(pattern: &str, tool: &str) -> bool {
     name_matches(&pattern.to_lowercase(), &tool.to_lowercase())
 }
@@ -141,8 +139,8 @@ impl Snapshot {
         self.tools_allow(key, server, Some(tool))
     }
 
-    /// Returns true if the key may use everything that an MCP server has. Its resources and
-    /// prompts have no lists of their own.
+    /// Returns true if the key may use all tools of an MCP server. This also grants the server's resources
+    /// and prompts, which have no allow-lists of their own.
     #[must_use]
     pub fn may_use_tool_server(&self, key: &VirtualKey, server: &str) -> bool {
         self.tools_allow(key, server, None)

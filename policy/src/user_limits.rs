@@ -1,9 +1,9 @@
-//! The limits of end users. All users have the same limits, so the scope of a user is built for each
-//! request from templates.
+//! The limits of end users. All users have the same limits, so the scope of a user is built for each request
+//! from templates.
 //!
-//! The usage is kept in the `CounterTable`, so it survives a new configuration. Clients choose the names,
-//! so there are two bounds: the users that this node has seen, and the counters that fit into its memory,
-//! which include those of the other nodes' users. Nothing here takes a lock.
+//! The usage is kept in the `CounterTable`, so it survives a new configuration. Clients choose the names, so
+//! there are two bounds: the users that this node has seen, and the counters that fit into its memory,
+//! including the counters of other nodes' users. Nothing here takes a lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,43 +17,43 @@ use crate::token_count::TokenCount;
 use crate::user_hash::{hashed_user, is_hashed_user};
 use crate::window::{Period, WindowKind};
 
-/// The entity of the scope that users share when there are too many.
+/// The entity of the scope that new users share when too many users are tracked.
 const OTHERS: &str = "(others)";
 
-/// How long a user without any use stays known.
+/// How long a user without usage stays tracked.
 const FORGET_AFTER_MS: u64 = 60_000;
 
-/// A limit that every user has; fields as in `CounterId` and `Limit`.
+/// A limit that each end user gets a separate copy of.
 #[derive(Clone, Debug)]
 pub struct LimitTemplate {
-    /// What is counted.
+    /// What the limit counts: requests, tokens, money or requests in flight.
     pub unit: Unit,
-    /// Which tokens, if it counts tokens.
+    /// Which tokens are counted, if this is a limit of tokens.
     pub count: TokenCount,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
-    /// How the window moves.
+    /// Whether the window slides with the time or resets at fixed instants.
     pub window: WindowKind,
     /// Distinguishes limits that are otherwise equal.
     pub name: Option<Arc<str>>,
     /// Requests, tokens or nano-dollars for each user.
     pub amount: u64,
-    /// How much is reserved for a request.
+    /// Decides whether a request reserves its whole worst case or gets a discount.
     pub enforcement: Enforcement,
-    /// Counts everything and refuses nothing.
+    /// True if the limit counts usage but never refuses a request.
     pub shadow: bool,
-    /// What happens near its end.
+    /// Whether a request that needs more than is left is refused, or gets a lower `max_tokens`.
     pub on_tight: OnTight,
-    /// How requests wait for room.
+    /// The queue in which requests wait for room; `None` if they are refused at once.
     pub queue: Option<LimitQueue>,
 }
 
 /// A reset or an override of one limit of one user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UserLimitAdjustment {
-    /// The generation of its counter.
+    /// The generation of the user's counter, which each reset increments.
     pub generation: u32,
-    /// Another amount for a while.
+    /// A temporary amount that replaces the configured one.
     pub overridden: Option<Override>,
 }
 
@@ -61,12 +61,12 @@ pub struct UserLimitAdjustment {
 #[derive(Debug)]
 pub struct UserLimits {
     templates: Vec<LimitTemplate>,
-    /// By the counter's identity in generation 0.
+    /// Resets and overrides, by the counter's ID in generation 0.
     adjustments: HashMap<CounterId, UserLimitAdjustment>,
     counters: Arc<CounterTable>,
     max_tracked: usize,
     max_counters: usize,
-    /// Users in `tracked`, counted before they are inserted.
+    /// The number of users in `tracked`. It is raised before an insert, so that the bound holds.
     count: AtomicUsize,
     /// When each user was last seen, in milliseconds since 1970.
     tracked: papaya::HashMap<Arc<str>, AtomicU64>,
@@ -95,7 +95,7 @@ impl UserLimits {
         }
     }
 
-    /// Accepts new users only while all users have fewer counters than this.
+    /// Sets the number of end-user counters from which on no new user is tracked.
     #[must_use]
     pub fn with_max_counters(self, max_counters: usize) -> Self {
         Self {
@@ -156,8 +156,8 @@ impl UserLimits {
         scope_of(user, &self.templates, &self.adjustments, &self.counters)
     }
 
-    /// The same limits as `scope`, but without tracking the user. For queries,
-    /// which must not take the place of users who send requests.
+    /// Like `scope`, but does not track the user. Queries use it, so that they do not displace users who send
+    /// requests.
     #[must_use]
     pub fn peek(&self, user: &str, now: Timestamp) -> Option<Arc<Scope>> {
         if self.templates.is_empty() {
@@ -191,7 +191,7 @@ impl UserLimits {
         }
     }
 
-    /// How many users are known.
+    /// Returns the number of users that are currently tracked.
     #[must_use]
     pub fn tracked(&self) -> usize {
         self.count.load(Ordering::Acquire)
@@ -201,7 +201,8 @@ impl UserLimits {
         tracked < self.max_tracked && self.counters.user_counters() < self.max_counters
     }
 
-    /// Counts one more user in; `false` when there are too many.
+    /// Reserves a place for one more tracked user. Returns false if there are too many, unless the user
+    /// already has usage.
     fn make_room(&self, user: &Arc<str>, now: Timestamp) -> bool {
         let free = self
             .count

@@ -1,4 +1,4 @@
-//! Who may call what.
+//! Virtual keys, and the providers and models that they may use.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,19 +24,19 @@ pub struct AllowList(Names);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
     All,
-    /// Sorted: small, as there may be a million of these.
+    /// Exact names, sorted. A slice keeps this small, because there may be a million lists.
     Only(Arc<[Box<str>]>),
-    /// At least one of them has a `*`, so each must be tried.
+    /// Names of which at least one contains `*`, so each must be matched in turn.
     Patterns(Arc<[Box<str>]>),
 }
 
 /// Why a list of names is not a valid allow-list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllowListError {
-    /// `"*"` beside other names.
+    /// The list has `"*"` together with other names.
     #[error("\"*\" allows everything and must stand alone")]
     WildcardWithNames,
-    /// A name written twice.
+    /// The list has a name twice.
     #[error("'{0}' is listed twice")]
     Duplicate(String),
 }
@@ -63,44 +63,42 @@ pub struct Grant {
 pub struct VirtualKey {
     /// The name in the configuration.
     pub name: Arc<str>,
-    /// The hash of its value.
+    /// The hash of the key's current value.
     pub hash: KeyHash,
-    /// Earlier values, each accepted until its time.
+    /// Hashes of values from before a rotation, each with the time until which it is accepted.
     pub retiring: Vec<(KeyHash, Timestamp)>,
-    /// Its team.
     pub team: Option<Arc<str>>,
-    /// Its own customer; without one, its team's counts
-    /// (`Snapshot::customer_of`).
+    /// The key's own customer. If `None`, its team's customer applies (`Snapshot::customer_of`).
     pub customer: Option<Arc<str>>,
-    /// What it may use; empty = nothing.
+    /// The providers and models that the key may use. An empty list allows nothing.
     pub grants: Vec<Grant>,
-    /// The tools of MCP servers that it may use; `None` = nothing.
+    /// The MCP tools that the key may use. `None` allows no tools.
     pub tools: Option<Arc<ToolList>>,
-    /// Its limits.
+    /// The limits, or `None` if there are none.
     pub scope: Option<Arc<Scope>>,
-    /// The limits that it shares with the other keys of its person.
+    /// The limits that the key shares with the other keys of the same person.
     pub person_scope: Option<Arc<Scope>>,
-    /// `None` if it has the defaults.
+    /// Rarely used settings; `None` if all have their defaults.
     pub options: Option<Arc<KeyOptions>>,
-    /// Labels of its requests, by name.
+    /// Labels that are attached to the key's requests, by name.
     pub tags: BTreeMap<String, String>,
     /// If false, the key is refused.
     pub active: bool,
-    /// Refused before this instant.
+    /// The key is refused before this time.
     pub not_before: Option<Timestamp>,
-    /// Refused from this instant on.
+    /// The key is refused from this time on.
     pub expires_at: Option<Timestamp>,
 }
 
 /// The settings that most keys do not have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyOptions {
-    /// Its grants, tools and limits include those of this profile.
+    /// The access profile whose grants, tools and limits the key includes.
     pub access_profile: Option<Arc<str>>,
-    /// The person whose groups decide its team and access profile.
+    /// The person whose groups decide the key's team and access profile.
     pub person: Option<Arc<str>>,
     pub content: ContentSettings,
-    /// The tokens that authenticate as this key.
+    /// The workload identities whose tokens authenticate as this key.
     pub identities: Vec<Identity>,
 }
 
@@ -120,8 +118,8 @@ impl KeyHash {
         Self(Sha256::digest(value).into())
     }
 
-    /// The hash of a key that has no value. Revocations refer to hashes, so it is the same on every
-    /// node. Its bits are inverted, so that finding a value for it takes a preimage attack.
+    /// Returns a stand-in hash for a key without a value. Revocations refer to hashes, so it is equal on
+    /// every node. Its bits are inverted, so that finding a value for it takes a preimage attack.
     #[must_use]
     pub fn without_value(name: &str) -> Self {
         Self(Self::new(name.as_bytes()).0.map(|byte| !byte))
@@ -150,12 +148,12 @@ impl fmt::Debug for KeyHash {
 }
 
 impl VirtualKey {
-    /// The name of its access profile.
+    /// Returns the name of the key's access profile, if it has one.
     pub fn access_profile(&self) -> Option<&str> {
         self.options.as_ref()?.access_profile.as_deref()
     }
 
-    /// The tokens that authenticate as this key.
+    /// The workload identities whose tokens authenticate as this key.
     #[must_use]
     pub fn identities(&self) -> &[Identity] {
         self.options
@@ -163,18 +161,18 @@ impl VirtualKey {
             .map_or(&[], |options| options.identities.as_slice())
     }
 
-    /// The person whose groups decide its access.
+    /// The person whose groups decide the key's team and access profile.
     pub fn person(&self) -> Option<&str> {
         self.options.as_ref()?.person.as_deref()
     }
 
-    /// Its limits, those of its person, and then those for each provider.
+    /// Returns the key's own limits, its person's limits, and then its limits at each provider.
     pub fn scopes(&self) -> impl Iterator<Item = &Arc<Scope>> {
         let of_grants = self.grants.iter().filter_map(|grant| grant.scope.as_ref());
         self.scope.iter().chain(&self.person_scope).chain(of_grants)
     }
 
-    /// A key with this name and value that has the same rights, and the same limits for itself.
+    /// Returns a copy of this key with another name and value, and with separate counters for its own limits.
     pub(crate) fn renamed(&self, name: Arc<str>, hash: KeyHash) -> Self {
         let grants = self.grants.iter().map(|grant| {
             let entity = || format!("{name}/{}", grant.provider).into();
@@ -205,16 +203,15 @@ pub fn person_of_key(name: &str) -> Option<&str> {
 }
 
 impl AllowList {
-    /// Allows everything.
     #[must_use]
     pub fn all() -> Self {
         Self(Names::All)
     }
 
-    /// `[]` allows nothing, `["*"]` everything, anything else these names.
+    /// Builds a list: `[]` allows nothing, `["*"]` allows everything, and any other list allows its names.
     ///
     /// # Errors
-    /// `"*"` beside names, or a name written twice.
+    /// The list has `"*"` together with other names, or has a name twice.
     pub fn from_names(names: Vec<String>) -> Result<Self, AllowListError> {
         let mut only: Vec<Box<str>> = names.into_iter().map(String::into_boxed_str).collect();
         only.sort_unstable();
@@ -238,7 +235,7 @@ impl AllowList {
         self.0 == Names::All
     }
 
-    /// Returns true if the list has this very name, and not just a pattern that covers it.
+    /// Returns true if the list contains exactly this name, and not just a pattern that covers it.
     #[must_use]
     pub fn names(&self, name: &str) -> bool {
         match &self.0 {

@@ -1,8 +1,12 @@
-//! Admission beyond this node's own part of an eventual limit.
+//! Admits requests that exceed this node's own part of an eventual limit.
 //!
-//! Such a request gives its reservations back, and gets a rejection that names a *claim*: what it needs
-//! of each eventual limit. The caller has the cluster confirm that with the peers, and tries again with
-//! the outcome. A confirmed claim replaces the own part, and the limit itself is checked as before.
+//! A node may use its own part of a limit without contacting its peers. A request that needs more releases
+//! its reservations and gets a provisional rejection with a *claim*: the amount that it needs of each
+//! eventual limit. The caller has the peers confirm the claim, and then repeats the admission. A confirmed
+//! claim replaces only the check of the own part. The limit itself is still checked.
+//!
+//! For example, the own part is $5 and a request needs $8. The first admission returns a claim to $8. After
+//! the peers confirm it, the second admission reserves the $8.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,31 +26,30 @@ pub const MAX_CLAIM_WAIT: Duration = Duration::from_millis(500);
 pub struct ClaimNeed {
     /// The limit's counter, as text.
     pub counter: Arc<str>,
-    /// The amount of the limit.
     pub limit: u64,
-    /// What the request would reserve now.
+    /// The amount that the request would reserve now, with its current discount.
     pub amount: u64,
-    /// What it reserves if other requests take its discount meanwhile.
+    /// The amount that the request reserves if other requests take its discount in the meantime.
     pub most: u64,
 }
 
 /// How a claim has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimOutcome {
-    /// No other node counts on the claimed amounts.
+    /// The peers know of the claim, so the request may reserve the claimed amounts.
     Confirmed,
-    /// The usage and the older claims of all nodes leave too little of a limit.
+    /// The usage and the older claims of all nodes leave too little of one limit.
     Denied {
         /// The limit's counter, as text.
         counter: Arc<str>,
-        /// What a smaller request could get.
+        /// The amount of the limit that is still available to a smaller request.
         left: u64,
     },
     /// The cluster code of this node does not respond, so the known usage decides.
     Unanswered,
 }
 
-/// What the claims of one admission have brought so far.
+/// The outcomes of the claims that one admission has made so far.
 #[derive(Debug, Default)]
 pub struct ClaimState {
     confirmed: Vec<ClaimNeed>,
@@ -69,7 +72,7 @@ impl ClaimNeed {
 }
 
 impl ClaimState {
-    /// Ends the current claim, and returns the one to make after this rejection, if any.
+    /// Ends the current claim. Returns the next claim to make, if `rejection` asks for one.
     pub fn next_claim(&mut self, rejection: &mut Rejection) -> Option<Vec<ClaimNeed>> {
         let mut earlier = std::mem::take(&mut self.confirmed);
         let mut needs = std::mem::take(&mut rejection.claim);
@@ -79,7 +82,7 @@ impl ClaimState {
         if let Some(demand) = rejection.unmet_demand.take() {
             demand.retract();
         }
-        // An admission of several steps repeats those that have passed.
+        // An admission with several steps repeats the steps that passed, so it claims their limits again.
         earlier.retain(|old| needs.iter().all(|new| new.counter != old.counter));
         needs.append(&mut earlier);
         Some(needs)
@@ -95,10 +98,11 @@ impl ClaimState {
         }
     }
 
-    /// Checks that each of these reservations is within the own part or confirmed.
+    /// Checks that each reservation is within this node's own part of its limit, or has a confirmed claim.
     ///
     /// # Errors
-    /// They must be released. The rejection has the claim to all of them, so that one round suffices.
+    /// The caller must release the reservations. The rejection claims all of them, so one round trip
+    /// suffices.
     #[expect(clippy::result_large_err, reason = "a refusal is moved once")]
     pub(crate) fn check<'a>(
         &self,
@@ -130,8 +134,8 @@ impl ClaimState {
         denial.map(|(_, left)| *left)
     }
 
-    /// Makes a rejection provisional if only reservations on other nodes are in the way. They may have
-    /// ended already: a client's next request can arrive here before the news of its last one.
+    /// Makes a rejection provisional if only reservations on other nodes leave no room. Those reservations
+    /// may have ended already: a client's next request can arrive before its last one is replicated.
     pub(super) fn ask_peers(
         &self,
         rejection: &mut Rejection,
@@ -139,7 +143,7 @@ impl ClaimState {
         hold: &Hold,
         now: Timestamp,
     ) {
-        // A request in a queue tries again in any case.
+        // A queued request is retried anyway, so it needs no claim.
         if self.has_asked || !is_claimed(limit, now) || rejection.would_wait() {
             return;
         }
@@ -154,13 +158,14 @@ impl ClaimState {
     }
 }
 
-/// A shadow limit must not make a request wait.
+/// Returns true if requests may need a claim to this limit. A shadow limit never makes a request wait.
 fn is_claimed(limit: &Limit, now: Timestamp) -> bool {
     !limit.shadow && limit.counter().claiming_nodes(limit.bound(now)) > 0
 }
 
 impl Rejection {
-    /// Counts requests that the cluster knows of, and this node's counter does not have yet.
+    /// Lowers the remaining amount to `left`, to account for requests on other nodes that this node's counter
+    /// does not include yet.
     pub(super) fn reduce_to(&mut self, left: u64) {
         let taken = self.limit.saturating_sub(left);
         match self.unit {

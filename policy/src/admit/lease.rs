@@ -1,7 +1,8 @@
-//! Admission while this node lacks a lease of a strict limit.
+//! Admits requests while this node lacks a lease of a strict limit.
 //!
-//! Such a rejection is not final, and names what is missing. The caller asks the cluster for that and
-//! tries again. If the cluster denies the lease, the next rejection by that limit is final.
+//! The rejection of such a request is provisional, and lists the missing leases. The caller requests them
+//! from the cluster and repeats the admission. If the cluster denies a lease, the next rejection by that
+//! limit is final.
 
 use super::take::TEMPORARY_RETRY;
 use crate::applicable_scopes::ApplicableScope;
@@ -15,18 +16,17 @@ use crate::time::Timestamp;
 /// What one request needs of one strict limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseNeed {
-    /// The limit's counter.
     pub counter: CounterId,
-    /// In the limit's unit.
+    /// The needed amount, in the limit's unit.
     pub amount: u64,
 }
 
 /// The leases that a rejected request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseShortfall {
-    /// Of the limit that has rejected it.
+    /// The lease of the limit that rejected the request.
     pub missing: LeaseNeed,
-    /// Of its other strict limits, so that one round trip gets them all.
+    /// The leases of the request's other strict limits, so that one round trip fetches them all.
     pub others: Vec<LeaseNeed>,
     /// `None` if the request is admitted already, so that its output bound is final.
     demand: Option<Demand>,
@@ -35,7 +35,7 @@ pub struct LeaseShortfall {
 /// Why the cluster grants no lease to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseDenial {
-    /// What a smaller request could get.
+    /// The amount of the limit that is still available to a smaller request.
     pub left: u64,
     /// `None` if the limit itself has no room.
     pub cause: Option<NodeRefusal>,
@@ -73,14 +73,14 @@ impl LeaseShortfall {
         }
     }
 
-    /// Adds a need, unless there is one of that limit.
+    /// Adds a need, unless the shortfall already has one for that counter.
     pub fn add(&mut self, need: LeaseNeed) {
         if self.needs().all(|known| known.counter != need.counter) {
             self.others.push(need);
         }
     }
 
-    /// Returns all needs, the missing one first.
+    /// Returns all needed leases, starting with the lease that caused the rejection.
     pub fn needs(&self) -> impl Iterator<Item = &LeaseNeed> {
         std::iter::once(&self.missing).chain(&self.others)
     }
@@ -100,7 +100,7 @@ impl LeaseDenials {
         self.0.push((counter, denial));
     }
 
-    /// Makes a rejection final if the lease that it lacks was denied.
+    /// Makes a provisional rejection final if its missing lease was denied.
     pub fn apply(&self, rejection: &mut Rejection) {
         let Some(LeaseShortfall {
             missing, demand, ..
@@ -120,7 +120,7 @@ impl LeaseDenials {
             None | Some(NodeRefusal::Stranded | NodeRefusal::SiteOffline)
         ) {
             rejection.max_tokens_left =
-                demand.and_then(|it| it.answer_within(rejection.unit, rejection.count, left));
+                demand.and_then(|it| it.max_tokens_within(rejection.unit, rejection.count, left));
             rejection.remaining = left;
         } else {
             rejection.retry_after = TEMPORARY_RETRY;

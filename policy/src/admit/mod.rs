@@ -3,6 +3,10 @@
 //! Either all limits are reserved or none: a refusal releases the earlier
 //! reservations. The scopes that do not depend on the upstream choice come
 //! first, then those of the first choice that has room.
+//!
+//! For example, a key may send 10 requests a minute, its team has $1 left of a strict budget, and a request
+//! may cost $2. Admission reserves 1 request on the key's limit, fails on the budget, and releases that 1
+//! request.
 
 mod claim;
 mod lease;
@@ -32,14 +36,13 @@ pub(crate) use take::{reserve_limits, reserve_selected_limits, top_up_rejection}
 /// An upstream choice and what the request would use there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The provider's model.
     pub model: ModelId,
-    /// The estimated usage there.
+    /// The estimated usage of the request at this model.
     pub demand: Demand,
 }
 
 impl Candidate {
-    /// Returns true if the request may cost money there.
+    /// Returns true if the request may cost money at this model.
     #[must_use]
     pub fn is_paid(&self) -> bool {
         self.demand.strict_cost.0 > 0
@@ -49,21 +52,20 @@ impl Candidate {
 /// What one admission carries from one attempt to the next.
 #[derive(Debug, Default)]
 pub struct AdmissionState {
-    /// The leases that it has waited for in vain.
+    /// The leases that the cluster has denied to this request.
     pub leases: LeaseDenials,
-    /// The outcomes of its claims.
+    /// The outcomes of the request's claims.
     pub claims: ClaimState,
-    /// True while it would rather wait for running requests at its first choice, which has its prompt
-    /// cached, than take another.
+    /// True while the request prefers to wait for its first choice, which has its prompt cached, rather than
+    /// take another choice.
     pub stays_with_cache: bool,
 }
 
 /// One limit that applies to a request, before the request runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitCheck {
-    /// The limit.
     pub standing: Standing,
-    /// What the request needs of it, in its unit; 0 = the limit does not apply.
+    /// The amount that the request needs, in the limit's unit; 0 if the limit does not apply.
     pub requested: u64,
     /// True if the limit would admit the request.
     pub fits: bool,
@@ -71,17 +73,14 @@ pub struct LimitCheck {
     pub shadow: bool,
 }
 
-/// Checks a request against every limit that applies to it, in order, and
-/// reserves what it may need.
+/// Checks a request against every limit that applies to it, in order, and reserves what it may need.
 ///
-/// The scopes common to all candidates are checked with the largest demand of
-/// any candidate, field by field. Then the first candidate whose own scopes have
-/// room is chosen. The first limit that refuses is reported; if every candidate
-/// is full, that of the first candidate. Without candidates, only the common
+/// The scopes common to all candidates are checked with the largest demand of any candidate, field by field.
+/// Then the first candidate whose own scopes have room is chosen. The first limit that refuses is reported;
+/// if every candidate is full, `is_better_refusal` selects the refusal. Without candidates, only the common
 /// scopes are checked, with a demand of one request and no tokens or money.
 ///
-/// A limit of tokens or money does not apply to a request that needs none, even
-/// if it is used up.
+/// A limit of tokens or money does not apply to a request that needs none, even if it is used up.
 pub fn admit(
     snapshot: &Snapshot,
     key: &VirtualKey,
@@ -99,8 +98,8 @@ pub fn admit(
     )
 }
 
-/// Like [`admit`], after earlier attempts. A candidate that lacks a lease or a claim is passed
-/// over only if that was denied.
+/// Like [`admit`], but uses the outcomes of earlier attempts in `state`. A candidate that lacks a lease or a
+/// claim is skipped only after the cluster has denied it.
 pub fn admit_after(
     state: &AdmissionState,
     snapshot: &Snapshot,
@@ -177,8 +176,8 @@ pub fn admit_after(
     }
 }
 
-/// Reserves what a request may still need that was admitted before, on another node or by an
-/// earlier process. No limit refuses it. `model` is `None` if it is not configured any more.
+/// Reserves the remaining demand of a request that another node or an earlier process admitted. No limit can
+/// refuse it. `model` is `None` if the model was removed from the configuration.
 pub fn readmit(
     snapshot: &Snapshot,
     key: &VirtualKey,
@@ -250,9 +249,10 @@ pub fn is_near_strict_limit(
         })
 }
 
-/// Returns true if the refusal of a later choice is the one to report. One that the request can wait
-/// for is best. A caller who has used up its own limit on one model depends on the next choice, so it
-/// must retry when that one has room.
+/// Returns true if the refusal of a later choice should be reported instead of the earlier refusal.
+///
+/// A refusal that lets the request wait in a queue is preferred. If the caller has used up its own limit on
+/// the earlier choice, the refusal with the shorter retry delay is preferred.
 fn is_better_refusal(later: &Rejection, earlier: Option<&Rejection>) -> bool {
     earlier.is_none_or(|earlier| {
         let is_of_caller = matches!(

@@ -15,12 +15,11 @@ use crate::virtual_key::VirtualKey;
 /// The result that `admit` would return, and every limit that it would check.
 #[derive(Clone, Debug)]
 pub struct AdmissionPreview {
-    /// The limits common to all candidates, against the largest demand.
+    /// The limits that apply to all candidates, checked against the largest demand.
     pub common: Vec<LimitCheck>,
     /// The further limits of each candidate, in the order of the candidates.
     pub choices: Vec<Vec<LimitCheck>>,
-    /// The position of the candidate that would be chosen, 0 without any, or
-    /// the refusal.
+    /// The index of the candidate that would be chosen (0 if there are no candidates), or the refusal.
     pub outcome: Result<usize, Box<Rejection>>,
 }
 
@@ -67,7 +66,7 @@ pub fn preview(
     }
 }
 
-/// Every limit of `scopes`, and the first refusal.
+/// Checks every limit of `scopes`. Returns the results and the first refusal.
 fn check_scopes<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     key: &VirtualKey,

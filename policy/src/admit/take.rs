@@ -1,4 +1,4 @@
-//! Taking the limits of a list of scopes, all or none.
+//! Reserves all limits of a list of scopes or none of them, and builds the rejections.
 
 #![expect(
     clippy::result_large_err,
@@ -26,9 +26,9 @@ use crate::virtual_key::VirtualKey;
 /// The retry delay after a refusal whose reason is this node, not the limit.
 pub(super) const TEMPORARY_RETRY: Duration = Duration::from_secs(1);
 
-/// Reserves `demand` on every limit of `scopes`, or nothing.
+/// Reserves `demand` on every limit of `scopes`, or on none.
 ///
-/// Shadow limits never refuse; what they would have refused goes to `shadowed`.
+/// Shadow limits never refuse. The rejections that they would have caused are added to `shadowed`.
 ///
 /// # Errors
 /// The first limit that refused.
@@ -43,7 +43,7 @@ pub(crate) fn reserve_limits<'a>(
     reserve_selected_limits(scopes, |_| true, caller, claims, demand, now, shadowed)
 }
 
-/// The same for those limits of `scopes` that `is_selected` accepts.
+/// Like `reserve_limits`, but only for the limits that `is_selected` accepts.
 pub(crate) fn reserve_selected_limits<'a>(
     scopes: impl Iterator<Item = ApplicableScope<'a>>,
     is_selected: impl Fn(&Limit) -> bool,
@@ -121,7 +121,8 @@ pub(super) fn force_limits<'a>(
     reservations
 }
 
-/// Reserves `hold`, with a larger discount if the request runs alone. Otherwise returns what it needs.
+/// Reserves `hold`, with a larger discount if no other request has a reservation. If the limit has no room,
+/// the error is the amount that the request needs.
 fn reserve_limit(
     limit: &Limit,
     demand: &Demand,
@@ -175,7 +176,8 @@ fn disk_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Reje
     })
 }
 
-/// The refusal of a tenant that has used its share. No lease or shorter response changes it.
+/// Builds the refusal for a tenant that has used up its fair share. Neither a lease nor a shorter response
+/// would help.
 fn share_rejection(
     limit: &Limit,
     claim: &ShareClaim<'_>,
@@ -183,7 +185,13 @@ fn share_rejection(
     amount: u64,
     now: Timestamp,
 ) -> Rejection {
-    let of_limit = refusal(limit, amount, limit.least(demand, now), no_room(limit), now);
+    let of_limit = refusal(
+        limit,
+        amount,
+        limit.least(demand, now),
+        rejection_kind(limit),
+        now,
+    );
     Rejection {
         share: Some(Box::new(claim.share(now))),
         node_refusal: None,
@@ -193,47 +201,46 @@ fn share_rejection(
     }
 }
 
-/// The kind of a refusal for want of room.
-fn no_room(limit: &Limit) -> RejectionKind {
+/// Returns the kind of rejection to report when this limit has no room.
+fn rejection_kind(limit: &Limit) -> RejectionKind {
     match limit.id.unit {
         Unit::Usd => RejectionKind::Budget,
         _ => RejectionKind::RateLimit,
     }
 }
 
-/// The refusal of `demand`, which needs `amount` of `limit`.
+/// Builds the rejection for a request that needs `amount` of `limit` and does not fit.
 fn reject(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Rejection {
     let (least, ceiling) = (limit.least(demand, now), limit.ceiling(now));
     let is_strict = limit.enforcement == Enforcement::Strict;
     let kind = if is_strict && limit.id.unit.is_estimated() && least > ceiling {
         RejectionKind::TooLargeForLimit {
-            max_tokens_that_fits: demand.answer_within(limit.id.unit, limit.count, ceiling),
+            max_tokens_that_fits: demand.max_tokens_within(limit.id.unit, limit.count, ceiling),
         }
     } else {
-        no_room(limit)
+        rejection_kind(limit)
     };
     let mut rejection = refusal(limit, amount, least, kind, now);
     if is_strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
-        rejection.max_tokens_left = demand.answer_within(limit.id.unit, limit.count, left);
+        rejection.max_tokens_left = demand.max_tokens_within(limit.id.unit, limit.count, left);
     }
     rejection
 }
 
 /// The rejection of a request that fits, but needs a claim.
 pub(super) fn unconfirmed_rejection(limit: &Limit, amount: u64, now: Timestamp) -> Rejection {
-    refusal(limit, amount, amount, no_room(limit), now)
+    refusal(limit, amount, amount, rejection_kind(limit), now)
 }
 
-/// The refusal to raise a reservation on `limit` to `total`, with the current
-/// usage.
+/// Builds the rejection for a reservation that cannot be raised to `total`.
 pub(crate) fn top_up_rejection(
     limit: &Limit,
     reservation: &CounterReservation,
     total: u64,
     now: Timestamp,
 ) -> Rejection {
-    let mut rejection = refusal(limit, total, total, no_room(limit), now);
+    let mut rejection = refusal(limit, total, total, rejection_kind(limit), now);
     if !limit.counter().has_ended(reservation, now) {
         let more = total.saturating_sub(limit.counter().current_amount(reservation, now));
         ask_for_lease(&mut rejection, limit, more, None, now);
@@ -262,11 +269,12 @@ fn ask_for_lease(
         rejection.max_tokens_left = None;
     } else {
         rejection.max_tokens_left =
-            demand.and_then(|it| it.answer_within(limit.id.unit, limit.count, left));
+            demand.and_then(|it| it.max_tokens_within(limit.id.unit, limit.count, left));
     }
 }
 
-/// `requested` is what the request needs now, and `least` what it needs if it runs alone.
+/// Builds a rejection from the limit's current usage. `requested` is the amount that the request needs now,
+/// and `least` is the amount that it needs if no other request is running.
 fn refusal(
     limit: &Limit,
     requested: u64,
@@ -293,7 +301,7 @@ fn refusal(
         let wanted = least.min(limit.ceiling(now)).max(1);
         limit.counter().retry_after(wanted, limit.bound(now), now)
     };
-    // The likely use may fit already, while the request still has to wait for others to end.
+    // The request's likely usage may fit already, but it must still wait for running requests to end.
     let retry_after = if requested > least && level.reserved > 0 {
         retry_after.max(TEMPORARY_RETRY)
     } else {

@@ -5,6 +5,9 @@
 //! write, and the reader clears the flag before its first read. If the flag is
 //! already set when a change is made, the reader has yet to clear it, and then
 //! sees the change. A counter whose flag is set is in the queue once.
+//!
+//! For example, 1,000 requests change one counter between two reads. The first sets the flag and queues the
+//! counter. The other 999 find the flag set, and the reader takes 1 entry.
 
 use std::sync::atomic::{AtomicBool as Flag, AtomicU64 as Word};
 use std::sync::{Arc, Weak};
@@ -22,7 +25,7 @@ use crate::scope::Unit;
 use crate::time::Timestamp;
 
 /// True if a counter has changed since the flag was last cleared.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DirtyFlag {
     set: AtomicBool,
 }
@@ -31,7 +34,7 @@ pub(super) struct DirtyFlag {
 #[derive(Debug, Default)]
 pub(super) struct ChangeTracker {
     changed: SegQueue<Arc<Counter>>,
-    /// True if a counter has grown by its trigger.
+    /// True if a counter has grown by its trigger amount, so that peers should get its usage at once.
     urgent: Flag,
     /// True if the table was dropped, so that the queue is no longer read.
     closed: Flag,
@@ -40,14 +43,13 @@ pub(super) struct ChangeTracker {
     /// True if strict rate limits need no lease.
     leases_only_budgets: bool,
     pub(super) quota_part: QuotaPart,
-    /// The nodes that have an own part of each limit; 0 while no peer can confirm a claim.
+    /// The number of nodes that have an own part of each limit; 0 while no peer can confirm a claim.
     claiming_nodes: Word,
-    /// Since when other nodes are unreachable, in milliseconds since 1970; 0 =
-    /// they are not.
+    /// When other nodes became unreachable, in milliseconds since 1970; 0 while all are reachable.
     unreachable_since: Word,
 }
 
-/// A counter's way to its table's tracker.
+/// Connects a counter to the change tracker of its table.
 #[derive(Debug)]
 pub(super) struct TrackerHandle {
     pub(super) tracker: Arc<ChangeTracker>,
@@ -55,21 +57,13 @@ pub(super) struct TrackerHandle {
     dirty: DirtyFlag,
 }
 
-impl Default for DirtyFlag {
-    fn default() -> Self {
-        Self {
-            set: AtomicBool::new(false),
-        }
-    }
-}
-
 impl DirtyFlag {
-    /// Must be called after the last write. Returns true if the flag was clear.
+    /// Sets the flag, and returns true if it was clear. Call this after the last write to the counter.
     pub(super) fn set(&self) -> bool {
         !self.set.swap(true, Ordering::AcqRel)
     }
 
-    /// Must be called before the first read.
+    /// Clears the flag. Call this before the first read of the counter.
     pub(super) fn clear(&self) {
         // A swap instead of a store: it synchronises with every writer that found
         // the flag set.
@@ -111,7 +105,7 @@ impl ChangeTracker {
     }
 
     pub(super) fn take(&self, most: usize) -> Vec<Arc<Counter>> {
-        // What comes while this runs is left for the next time.
+        // Counters that are queued during this call are left for the next call.
         let count = self.changed.len().min(most);
         let mut taken = Vec::with_capacity(count);
         while taken.len() < count {

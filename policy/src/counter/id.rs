@@ -1,4 +1,4 @@
-//! The identity of a counter and its stable text, a key of the database.
+//! The identity of a counter, and its stable text form, which the database uses as a key.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,20 +10,19 @@ use crate::scope::{ScopeKind, Unit};
 use crate::time::Timestamp;
 use crate::window::{Period, WindowKind};
 
-/// The identity of a counter: limits with the same identity share it. It does
-/// not include the amount and the enforcement, so the usage is kept when they
-/// are edited.
+/// The identity of a counter. Limits with the same identity share a counter. The identity excludes the amount
+/// and the enforcement, so editing those keeps the usage.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CounterId {
-    /// The kind of entity.
+    /// The kind of entity that owns the limits.
     pub scope: ScopeKind,
-    /// Its name.
+    /// The name of the entity that owns the limit.
     pub entity: Arc<str>,
-    /// What is counted.
+    /// What the limit counts: requests, tokens, money or requests in flight.
     pub unit: Unit,
     /// The window's length; `None` for requests in flight.
     pub period: Option<Period>,
-    /// How the window moves.
+    /// Whether the window slides with the time or resets at fixed instants.
     pub window: WindowKind,
     /// Distinguishes limits that are otherwise equal.
     pub name: Option<Arc<str>>,
@@ -40,7 +39,7 @@ pub struct CounterIdError(pub String);
 const LONG: Duration = Duration::from_secs(24 * 3_600);
 
 impl CounterId {
-    /// How the texts of all ids of an entity begin.
+    /// Returns the prefix that the texts of all counter IDs of an entity share.
     pub fn prefix(scope: ScopeKind, entity: &str) -> String {
         format!("{scope}/{}/", escape(entity))
     }
@@ -89,7 +88,7 @@ impl CounterId {
         }
     }
 
-    /// Returns true if the window moves with the time, so that it has no fixed begin.
+    /// Returns true if the window moves with the time instead of starting at fixed instants.
     #[must_use]
     pub fn slides(&self) -> bool {
         self.unit == Unit::Concurrent
@@ -130,12 +129,11 @@ impl CounterId {
     }
 }
 
-/// Stands for the window's length where there is none.
+/// Replaces the window's length in the text of a counter that has no window.
 const NO_PERIOD: &str = "-";
 
-/// `virtual_key/demo/requests/1m/sliding`, then `#` and the generation if that
-/// is not 0, then `/` and the name if there is one. `%`, `/` and control
-/// characters in names are percent-encoded.
+/// Writes `virtual_key/demo/requests/1m/sliding`, then `#` and the generation if that is not 0, then `/` and
+/// the name if there is one. `%`, `/` and control characters in names are percent-encoded.
 impl fmt::Display for CounterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}/", self.scope, escape(&self.entity), self.unit)?;

@@ -4,6 +4,9 @@
 //! Under any interleaving of threads, `reserve` never lets the sum of settled
 //! and reserved amounts exceed the ceiling. `settle` always counts the real
 //! usage, even beyond the ceiling.
+//!
+//! For example, a limit of 100 has 90 settled, and two threads each reserve 8. Exactly one succeeds. If its
+//! request then uses 15, the counter shows 105 and refuses further requests.
 
 mod change_tracker;
 mod cluster;
@@ -44,14 +47,14 @@ use sliding::{Booked, Sliding};
 /// cannot be predicted.
 const CONCURRENT_RETRY: Duration = Duration::from_secs(1);
 
-/// Other threads may have read the clock this much later than the one that rewinds a counter.
+/// How far another thread's clock reading may be ahead before `rewind` treats the window as wrong.
 const REWIND_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// One logical count, shared by all limits of its identity.
 #[derive(Debug)]
 pub struct Counter {
     id: CounterId,
-    /// `id` as text, as charges carry it.
+    /// The text form of `id`, cached because every charge carries it.
     text: Arc<str>,
     /// Reports changes to the table's tracker; `None` if changes are not tracked.
     tracker_handle: Option<TrackerHandle>,
@@ -59,7 +62,7 @@ pub struct Counter {
     cluster: OnceBox<ClusterState>,
     /// The accounts of the tenants, if the limit is fair.
     pub(crate) fair_gate: OnceBox<FairGate>,
-    /// The part of their worst cases that requests in flight have not reserved.
+    /// The sum of the discounts: the parts of their worst cases that running requests have not reserved.
     pub(crate) discounts: Discounts,
     /// The last limit that admission compared with.
     last_bound: LastBound,
@@ -80,7 +83,6 @@ pub(crate) struct Bound {
 #[derive(Debug)]
 struct LastBound(AtomicU64);
 
-/// The three ways to count.
 #[derive(Debug)]
 enum Count {
     Sliding(Box<Sliding>),
@@ -104,40 +106,40 @@ pub(crate) struct Level {
     pub(crate) used: u64,
     /// Reserved amount of all nodes.
     pub(crate) reserved: u64,
-    /// This node's part of both.
+    /// This node's part of `used + reserved`.
     pub(crate) own: u64,
-    /// When both are 0 again, if no other request arrives.
+    /// When `used` and `reserved` return to 0, if no other request arrives.
     pub(crate) resets_at: Timestamp,
 }
 
 /// A stored amount of one counter in one period or sub-window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
-    /// `CounterId` as text.
+    /// The counter's `CounterId`, in its text form.
     pub counter: String,
     /// Index of the period, or of the sub-window (a thirtieth of the length).
     pub epoch: i64,
     /// Settled requests, tokens or nano-dollars.
     pub amount: u64,
-    /// When the amount has left the window.
+    /// When the amount leaves the window.
     pub expires_at: Timestamp,
 }
 
 /// A settled amount to add to the cell of the same counter and epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Charge {
-    /// `CounterId` as text.
+    /// The counter's `CounterId`, in its text form.
     pub counter: Arc<str>,
-    /// As in `Cell`.
+    /// Index of the period or sub-window in which the amount counts.
     pub epoch: i64,
     /// Requests, tokens or nano-dollars, not zero.
     pub amount: u64,
-    /// As in `Cell`.
+    /// When the amount leaves the window.
     pub expires_at: Timestamp,
 }
 
 impl CounterReservation {
-    /// What was taken.
+    /// Returns the reserved amount, including any part that has left the window.
     pub(crate) fn amount(&self) -> u64 {
         match self {
             Self::Sliding(booked) => booked.amount,
@@ -145,7 +147,7 @@ impl CounterReservation {
         }
     }
 
-    /// The period or sub-window that it counts in, as in `Cell`.
+    /// Returns the period or sub-window that the reservation counts in; `None` for requests in flight.
     pub(crate) fn epoch(&self) -> Option<i64> {
         match self {
             Self::Sliding(booked) => Some(booked.index),
@@ -171,7 +173,7 @@ impl LastBound {
     fn set(&self, bound: Bound) {
         let strict = u64::from(bound.enforcement == Enforcement::Strict);
         let word = bound.amount.min(u64::MAX / 2 - 1) << 1 | strict;
-        // It rarely changes, and a write is expensive while many threads read.
+        // Skip the write if the bound is unchanged, because a write is expensive while many threads read.
         if self.0.load(Ordering::Relaxed) != word {
             self.0.store(word, Ordering::Relaxed);
         }
@@ -191,7 +193,6 @@ impl LastBound {
 }
 
 impl Counter {
-    /// A counter at zero without a tracker.
     #[cfg(test)]
     pub(crate) fn new(id: &CounterId) -> Self {
         Self::with(id, None)
@@ -231,13 +232,12 @@ impl Counter {
         }
     }
 
-    /// Its identity.
     #[must_use]
     pub fn id(&self) -> &CounterId {
         &self.id
     }
 
-    /// Its identity as text, as cells and charges carry it.
+    /// Returns the counter's ID as text, as cells and charges carry it.
     #[must_use]
     pub fn text(&self) -> &Arc<str> {
         &self.text
@@ -302,7 +302,7 @@ impl Counter {
         reservation
     }
 
-    /// Returns true if `reserve` would succeed, given a lease.
+    /// Returns true if `reserve` would succeed, assuming that any needed lease is granted.
     pub(crate) fn fits(&self, amount: u64, limit: impl Into<Bound>, now: Timestamp) -> bool {
         let own = self.own_ceiling(limit.into(), now);
         amount == 0
@@ -359,7 +359,7 @@ impl Counter {
         is_covered
     }
 
-    /// Returns true if a reservation belongs to a period that has ended, of which there are no leases.
+    /// Returns true if the reservation belongs to a period that has ended. No lease covers such a period.
     pub(crate) fn has_ended(&self, reservation: &CounterReservation, now: Timestamp) -> bool {
         matches!(reservation, CounterReservation::Period(count, _) if count.epoch() < self.period(now))
     }
@@ -390,7 +390,6 @@ impl Counter {
         fits
     }
 
-    /// Releases a reservation.
     pub(crate) fn release(&self, reservation: CounterReservation, now: Timestamp) {
         let held = self.shared_amount(&reservation, now);
         match (&self.count, reservation) {
@@ -444,12 +443,13 @@ impl Counter {
         })
     }
 
-    /// Requests count from their admission; tokens and money from the settlement.
+    /// Returns true if usage counts from the admission, as requests do. Tokens and money count from the
+    /// settlement.
     fn is_booked_at_admission(&self) -> bool {
         self.id.unit == Unit::Requests
     }
 
-    /// How full the counter is.
+    /// Returns the settled and reserved amounts of all nodes.
     pub(crate) fn level(&self, now: Timestamp) -> Level {
         let (used, reserved, resets_at) = match &self.count {
             Count::Sliding(sliding) => sliding.level(now),
@@ -488,8 +488,8 @@ impl Counter {
         fits_at.since(now)
     }
 
-    /// Returns to the window of `now` if a wrong clock has moved the counter ahead, and returns true
-    /// if so. The counter then has no lease, and has lost what that window had counted.
+    /// Moves the counter back to the window of `now` if a wrong clock has moved it ahead, and returns true if
+    /// so. The counter loses its lease and the earlier usage of that window.
     pub fn rewind(&self, now: Timestamp) -> bool {
         let latest = now.plus(REWIND_TOLERANCE);
         match &self.count {
@@ -509,7 +509,7 @@ impl Counter {
         }
     }
 
-    /// Puts a stored amount back.
+    /// Adds a stored amount to an epoch, as after a restart.
     pub(crate) fn restore(&self, epoch: i64, amount: u64) {
         match &self.count {
             Count::Sliding(sliding) => sliding.restore(epoch, amount),
@@ -550,8 +550,8 @@ impl Counter {
         }
     }
 
-    /// Must be called after taking a reference from the table. Returns false if
-    /// the table has dropped the counter.
+    /// Protects the counter from eviction. Call this after taking a reference from the table. Returns false
+    /// if the table has already dropped the counter.
     pub(crate) fn keep_alive(&self) -> bool {
         self.eviction.keep()
     }

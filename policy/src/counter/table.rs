@@ -16,7 +16,6 @@ use crate::limit::{Enforcement, Limit};
 use crate::scope::ScopeKind;
 use crate::time::Timestamp;
 
-/// Counters by identity.
 #[derive(Debug, Default)]
 pub struct CounterTable {
     counters: papaya::HashMap<ById, ()>,
@@ -24,12 +23,12 @@ pub struct CounterTable {
     tracker: Option<Arc<ChangeTracker>>,
     limits: OnceLock<Box<dyn LimitSource>>,
     pub(crate) fair: FairRegistry,
-    /// The nodes of the cluster; 0 without one.
+    /// The number of nodes in the cluster; 0 without a cluster.
     nodes: AtomicU64,
     is_disk_full: AtomicBool,
     /// How many of the counters belong to end users, whichever node has seen them.
     user_counters: AtomicUsize,
-    /// When a new end user last found no room, in milliseconds since 1970; 0 if never.
+    /// When a new end user last exceeded the bound on tracked users, in milliseconds since 1970; 0 if never.
     users_overflowed_at: AtomicU64,
 }
 
@@ -59,13 +58,13 @@ impl PartialEq for ById {
 impl Eq for ById {}
 
 impl CounterTable {
-    /// A table without counters.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A table without counters that remembers which of them change. Its strict limits need leases.
+    /// Creates an empty table for a cluster node. It tracks changed counters, and its strict limits need
+    /// leases.
     #[must_use]
     pub fn tracking() -> Self {
         let mut table = Self::new();
@@ -73,7 +72,8 @@ impl CounterTable {
         table
     }
 
-    /// The same for an edge site, at which only strict budgets need leases.
+    /// Creates an empty table for an edge site. It tracks changed counters, and only strict budgets need
+    /// leases.
     #[must_use]
     pub fn for_site() -> Self {
         let mut table = Self::new();
@@ -90,7 +90,8 @@ impl CounterTable {
         tracker.map_or_else(Vec::new, |tracker| tracker.take(most))
     }
 
-    /// Returns true if a counter has grown by its trigger since the last call.
+    /// Returns true if a counter has grown enough since the last call that peers should get its usage at
+    /// once.
     #[must_use]
     pub fn take_urgent(&self) -> bool {
         let tracker = self.tracker.as_ref();
@@ -105,7 +106,7 @@ impl CounterTable {
         }
     }
 
-    /// While this is true, a request beyond this node's own part of an eventual limit needs a claim.
+    /// Sets whether a request beyond this node's own part of an eventual limit needs a claim.
     pub fn require_claims(&self, is_required: bool) {
         if let Some(tracker) = &self.tracker {
             tracker.set_claiming_nodes(if is_required { self.nodes().max(2) } else { 0 });
@@ -133,7 +134,8 @@ impl CounterTable {
         self.nodes.load(Ordering::Relaxed).max(1)
     }
 
-    /// While usage cannot be recorded, strict budgets admit nothing, because a restart would forget it.
+    /// Sets whether the disk is full. While it is, strict budgets admit nothing, because a restart would
+    /// forget the usage.
     pub fn set_disk_full(&self, is_full: bool) {
         self.is_disk_full.store(is_full, Ordering::Relaxed);
     }
@@ -152,7 +154,8 @@ impl CounterTable {
         self.users_overflowed_at.store(now.0, Ordering::Relaxed);
     }
 
-    /// Returns when a new end user last had to share the limits of `(others)`.
+    /// Returns when a new end user was last put into the shared scope `(others)` because too many were
+    /// tracked.
     #[must_use]
     pub fn users_overflowed_at(&self) -> Option<Timestamp> {
         let at = self.users_overflowed_at.load(Ordering::Relaxed);
@@ -171,8 +174,8 @@ impl CounterTable {
         let _ = self.limits.set(source);
     }
 
-    /// Returns a counter's limit in the configuration, and updates its [`Counter::last_limit`] if it
-    /// has one. Otherwise only a request does that.
+    /// Returns a counter's configured limit. If a request has set [`Counter::last_limit`], this updates it,
+    /// so a changed limit applies before the next request.
     pub fn refresh_limit(&self, counter: &Counter, now: Timestamp) -> Option<(u64, Enforcement)> {
         let bound = self.configured_bound(counter, now)?;
         if counter.last_limit().is_some() {
@@ -181,7 +184,7 @@ impl CounterTable {
         Some((bound.amount, bound.enforcement))
     }
 
-    /// Sets [`Counter::last_limit`] from the configuration, also before the first request.
+    /// Sets [`Counter::last_limit`] from the configuration, even before the first request.
     pub fn load_limit(&self, counter: &Counter, now: Timestamp) {
         if let Some(bound) = self.configured_bound(counter, now) {
             counter.record_bound(bound);
@@ -196,7 +199,7 @@ impl CounterTable {
         self.limits.get()?.limit(id, now)
     }
 
-    /// The counter of this identity, made at zero if there is none.
+    /// Returns the counter with this ID, and creates it at zero if it does not exist.
     #[must_use]
     pub fn counter(&self, id: &CounterId) -> Arc<Counter> {
         let counters = self.counters.pin();
@@ -217,13 +220,14 @@ impl CounterTable {
             if found.keep_alive() {
                 return found;
             }
-            // It was dropped at this moment. Only counters at zero are dropped, so
-            // a new one can replace it.
+            // Another thread has just evicted the counter. Only counters at zero are evicted, so a new one
+            // can replace it.
             self.remove(&found);
         }
     }
 
-    /// The counter of this identity. If there is none, one at zero that the table does not keep.
+    /// Returns the counter with this ID for reading. If it does not exist, returns a temporary counter at
+    /// zero.
     pub(crate) fn seen_counter(&self, id: &CounterId) -> Arc<Counter> {
         self.find(id)
             .unwrap_or_else(|| Counter::with_tracker(id, self.tracker.as_ref()))
@@ -311,7 +315,8 @@ impl CounterTable {
         }
     }
 
-    /// Removes exactly this counter. If another thread was faster, there is another counter or none.
+    /// Removes this instance of the counter. Does nothing if another thread has already removed or replaced
+    /// it.
     fn remove(&self, counter: &Arc<Counter>) {
         let counters = self.counters.pin();
         let removed =

@@ -3,6 +3,9 @@
 //! One background task owns the balancer: the cluster's core, or a timer on a single node or at a
 //! site. Nodes need not agree on anything. Each computes the shares from the reports that it has, and
 //! a lost report only makes them less exact.
+//!
+//! For example, a limit per minute has a round every 600 ms. If a peer stops reporting and is not known to be
+//! partitioned, its demand is dropped after 3 s, and the remaining tenants get its share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::gate::{FairGate, MAX_TENANTS};
-use super::rates::{self, Window};
+use super::rates::{self, Expiry, Window};
 use super::round::{Round, TenantState};
 use super::slots;
 use super::tenant::{Tenant, TenantShare};
@@ -31,32 +34,31 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// During a partition, the usage of the other side arrives through the store, this many seconds late.
 const STORE_DELAY: f64 = 1.5;
 
-/// The most of that delay for which room is kept, in windows.
+/// The upper bound of `STORE_DELAY` when room is reserved for unseen usage, as a fraction of the window.
 const MAX_UNSEEN: f64 = 0.15;
 
 /// An idle tenant is forgotten after two windows, but not before this many seconds.
 const MIN_RETENTION: f64 = 30.0;
 
-/// What one tenant asks of one limit on one node, per window or in slots.
+/// The demand of one tenant for one limit on one node, per window or in concurrent requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TenantDemand {
     pub weight: u32,
-    /// Admitted and refused requests.
+    /// The amount of both admitted and refused requests.
     pub demand: f64,
-    /// Admitted requests.
+    /// The amount of admitted requests only.
     pub used: f64,
     /// The largest recent reservation.
     pub largest_request: f64,
-    /// True if it would take more than it gets.
+    /// True if the tenant would use more than it gets.
     pub is_backlogged: bool,
 }
 
 /// The demand for one limit on one node. It replaces that node's previous report.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DemandReport {
-    /// `CounterId` as text.
     pub counter: Arc<str>,
-    /// At most [`MAX_TENANTS`]. All amounts are finite and not negative.
+    /// The demand of at most [`MAX_TENANTS`] tenants. All amounts are finite and not negative.
     pub tenants: Arc<[(Tenant, TenantDemand)]>,
 }
 
@@ -67,7 +69,7 @@ pub struct FairBalancer {
     limits: BTreeMap<Arc<str>, LimitBalance>,
 }
 
-/// The state of one limit. Its times are those of the monotonic clock.
+/// The balancer's state of one fair limit. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 struct LimitBalance {
     counter: Weak<Counter>,
@@ -216,7 +218,8 @@ impl LimitBalance {
                 Some(length) => rates::measure(state, &sample, elapsed / length),
                 None => slots::measure(state, elapsed),
             }
-            // The gate and the state have one reference each. Others belong to running requests.
+            // The gate and the tenant's state each hold one reference. Further references belong to running
+            // requests.
             if state.idle_for > retention && Arc::strong_count(account) == 2 {
                 accounts.remove(tenant);
                 self.tenants.remove(tenant);
@@ -244,7 +247,7 @@ impl LimitBalance {
         })
     }
 
-    /// Adds up each tenant's demand, and forgets the tenants that no node has.
+    /// Sums each tenant's demand over all nodes, and removes the tenants that no node reports.
     fn sum_demand(&mut self) {
         for state in self.tenants.values_mut() {
             state.fleet = TenantDemand::default();
@@ -285,7 +288,10 @@ impl LimitBalance {
                 .counter()
                 .expiries(room, now)
                 .into_iter()
-                .map(|(at, amount)| (at.since(now).as_secs_f64(), amount as f64))
+                .map(|(at, amount)| Expiry {
+                    in_seconds: at.since(now).as_secs_f64(),
+                    amount: amount as f64,
+                })
                 .collect();
             let foreign_usage = if self.reports.is_empty() {
                 (room.amount - room.free).saturating_sub(limit.counter().own_total(now)) as f64
@@ -320,8 +326,8 @@ impl LimitBalance {
         (rate * windows.min(MAX_UNSEEN)) as u64
     }
 
-    /// Returns the slots of unreachable peers that the counter has released. If both sides of a
-    /// partition lent them, the limit would be overfull when it heals.
+    /// Returns the concurrent requests of unreachable peers that the counter has stopped counting. If both
+    /// sides of a partition lent that capacity, the limit would be exceeded when the partition heals.
     fn unseen_slots(&self, round: &Round) -> u64 {
         if !self.reports.values().any(|report| report.is_unreachable) {
             return 0;

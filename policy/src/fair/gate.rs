@@ -10,6 +10,9 @@
 //!
 //! Threads that race for the last credit may all pass, and the tenant repays that as debt. No atomic
 //! here publishes other memory, so all accesses are relaxed.
+//!
+//! For example, a tenant with `allowed` 100 and `taken` 90 sends a request of 50. The request passes, and the
+//! tenant has no credit until rounds raise `allowed` above 140.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
@@ -30,16 +33,16 @@ use crate::scope::Unit;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
-/// Most tenants that a node tracks for one limit. Further ones have one share together.
+/// The most tenants that a node tracks for one limit. Further tenants have one share together.
 pub const MAX_TENANTS: usize = 4_096;
 
 /// Without a balancer for this long, limits serve requests in the order of their arrival.
 const BALANCER_TIMEOUT_MS: u64 = 5_000;
 
-/// The most that one request counts, so that sums cannot overflow.
+/// The largest amount that one request is charged to a share, so that sums cannot overflow.
 const MAX_COST: u64 = 1 << 40;
 
-/// Until its first round, a tenant has a credit of one part in this many of the limit.
+/// A new tenant's credit is the limit divided by this number, until its first round.
 const FIRST_CREDIT_PARTS: u64 = 16;
 
 const SHORTEST_RETRY: Duration = Duration::from_millis(100);
@@ -48,7 +51,7 @@ const UNKNOWN_RETRY: Duration = Duration::from_secs(1);
 /// Connects the gates of a counter table to its balancer.
 #[derive(Debug, Default)]
 pub(crate) struct FairRegistry {
-    /// Counters whose gate the balancer has yet to see. Each is added once.
+    /// Counters with a new gate that the balancer has not adopted yet. Each counter is queued once.
     pub(super) new_counters: SegQueue<Weak<Counter>>,
     /// When the balancer last ran, in milliseconds since 1970.
     pub(super) balanced_at: AtomicU64,
@@ -61,27 +64,27 @@ pub(crate) struct FairGate {
     pub(super) headroom: AtomicU64,
     pub(super) lending_floor: AtomicU64,
     pub(super) quota: QuotaReadings,
-    /// Sorted by tenant.
+    /// The shares from the last round, sorted by tenant.
     pub(super) shares: ArcSwap<Vec<TenantShare>>,
 }
 
 /// One tenant of one limit on this node.
 #[derive(Debug, Default)]
 pub(super) struct Account {
-    /// The total of admitted requests, or the slots in use.
+    /// The total amount of admitted requests, or the number of running requests on a `concurrent` limit.
     pub(super) taken: AtomicI64,
     pub(super) allowed: AtomicI64,
-    /// The total of refused requests since the last round, less earlier ones that were tried again.
+    /// The amount of the requests refused since the last round, minus the refused requests that were retried.
     pub(super) refused: AtomicI64,
     /// The largest reservation that was requested since the last round.
     pub(super) largest_request: AtomicU64,
-    /// The credit that it can expect in one window.
+    /// The credit that the tenant can expect to get in one window.
     pub(super) refill: AtomicU64,
     pub(super) weight: AtomicU32,
     pub(super) is_paced: AtomicBool,
 }
 
-/// What one request asks of its tenant's share.
+/// The amount that one request wants to take from its tenant's share.
 pub(crate) struct ShareClaim<'a> {
     limit: &'a Limit,
     gate: &'a FairGate,
@@ -106,7 +109,7 @@ pub struct UnmetDemand {
 }
 
 impl UnmetDemand {
-    /// Takes it back, because the request is tried again and would count twice.
+    /// Removes the amount from the tenant's demand, because the request is retried and would count twice.
     pub fn retract(self) {
         self.account.refused.fetch_sub(self.cost, Relaxed);
     }
@@ -134,7 +137,7 @@ impl Limit {
             .map_or_else(Vec::new, |gate| gate.shares.load().to_vec())
     }
 
-    /// Returns the slots of a fair `concurrent` limit that a tenant uses on this node.
+    /// Returns how many requests of a tenant are running on this node under a fair `concurrent` limit.
     #[must_use]
     pub fn running(&self, tenant: &Tenant) -> u64 {
         let account = self
@@ -164,7 +167,8 @@ impl FairGate {
         self.accounts.pin().get(tenant).cloned()
     }
 
-    /// Adds an account. If there are too many, `tenant` becomes the one that stands for the rest.
+    /// Adds an account for `tenant`. If there are too many, `tenant` is replaced by the shared overflow
+    /// tenant.
     fn open_account(&self, tenant: &mut Tenant, limit: u64) -> Arc<Account> {
         if self.accounts.len() >= MAX_TENANTS {
             *tenant = Tenant::overflow();
@@ -298,14 +302,14 @@ impl<'a> ShareClaim<'a> {
 
     /// Returns the time until the tenant has credit again.
     pub(crate) fn retry_after(&self, now: Timestamp) -> Duration {
-        // Other tenants get new credit in the next round.
+        // Only a paced tenant's wait can be computed. An unpaced tenant gets new credit in the next round.
         let is_paced = self.account.is_paced.load(Relaxed);
         let refill = self.account.refill.load(Relaxed);
         let Some(period) = self.limit.id.period.filter(|_| refill > 0 && is_paced) else {
             return UNKNOWN_RETRY;
         };
         let debt = self.credit().min(0).unsigned_abs() + 1;
-        // After a burst, buckets get nothing until the window can spare something again.
+        // After a burst, token buckets are not refilled until the window has spare capacity again.
         let room = self.limit.counter().room(self.limit.bound(now), now);
         let missing = self
             .gate
@@ -325,8 +329,8 @@ impl<'a> ShareClaim<'a> {
     }
 }
 
-/// Returns what a request counts against a share. A request that a strict limit can never admit is
-/// no demand.
+/// Returns the amount to charge to a share. Returns `None` if the limit is not fair, does not apply, or is
+/// strict and too small to ever admit the request.
 fn cost(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<u64> {
     if !limit.fair {
         return None;
@@ -340,14 +344,14 @@ fn cost(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<u64> {
 }
 
 impl ShareReservation {
-    /// Returns the estimate to the tenant.
+    /// Refunds the request's estimated usage to the tenant.
     pub(crate) fn release(&mut self) {
         self.account
             .taken
             .fetch_sub(std::mem::take(&mut self.refund), Relaxed);
     }
 
-    /// Replaces the estimate by a better one.
+    /// Replaces the usage that is charged to the tenant by a better estimate.
     pub(crate) fn correct(&mut self, estimate: u64) {
         let estimate = estimate.min(MAX_COST).cast_signed();
         let before = std::mem::replace(&mut self.refund, estimate);

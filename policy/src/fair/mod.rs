@@ -11,6 +11,9 @@
 //! provider's limit shrink when its account runs low (`provider_quota`).
 //!
 //! Nothing is stored. Reports expire, and the gate opens if the rounds stop.
+//!
+//! For example, three tenants of equal weight want 10, 80 and 200 of a limit of 100. Ignoring the headroom,
+//! the first gets its 10, and the other two are paced to 45 each.
 
 mod allocation;
 mod balancer;

@@ -6,6 +6,9 @@
 //! others leave, and the provider still has room for tenants that are not paced.
 //!
 //! Every node sees the same account in its own responses, so nodes exchange nothing.
+//!
+//! For example, a limit and the provider's quota are both 1,000 tokens a minute. The shares are whole while
+//! the headers report at least 200 remaining, half at 100, and never below 5 %.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,17 +21,18 @@ use crate::snapshot::Snapshot;
 use crate::time::Timestamp;
 use crate::token_count::TokenCount;
 
-/// The shares shrink when less than one part in this many is left. With a smaller part, they would
-/// oscillate at the latency of responses. A larger one would slow a limit that has its account to itself.
+/// The shares shrink when less than the quota divided by this number is left. A smaller threshold would make
+/// them oscillate with the response latency. A larger one would slow a limit that has the provider account to
+/// itself.
 const LAST_PARTS: u64 = 5;
 
-/// The whole of the shares, in the unit of a reading.
+/// The value of a reading that allows the full shares. Readings are in thousandths.
 const WHOLE: u64 = 1_000;
 
-/// The shares keep this much, so that requests still bring new headers.
+/// The smallest reading, in thousandths. Some requests must still pass to bring new headers.
 const LEAST: u64 = 50;
 
-/// A reading counts for one part in this many of the window, but at least for `SHORTEST_LIFETIME`.
+/// A reading is valid for the window divided by this number, and at least for `SHORTEST_LIFETIME`.
 const LIFETIME_PARTS: u32 = 4;
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -41,7 +45,7 @@ const MAX_SOURCES: usize = 1_024;
 /// What a response says about one quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaLevel {
-    /// Never 0.
+    /// The size of the quota, if the response states it. It is never 0.
     pub limit: Option<u64>,
     pub remaining: Option<u64>,
 }
@@ -51,7 +55,7 @@ pub struct QuotaLevel {
 pub struct QuotaLevels {
     pub requests: QuotaLevel,
     pub tokens: QuotaLevel,
-    /// Anthropic limits both separately.
+    /// Anthropic has separate quotas for input and output tokens.
     pub input_tokens: QuotaLevel,
     pub output_tokens: QuotaLevel,
 }
@@ -60,7 +64,7 @@ pub struct QuotaLevels {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct QuotaSource {
     pub model: ModelId,
-    /// The places among those of the provider.
+    /// The indexes of the endpoint and the credential in the provider's lists.
     pub endpoint: usize,
     pub credential: usize,
 }
@@ -90,15 +94,15 @@ impl QuotaLevels {
         let Some((quota, remaining)) = first.known().or(second.known()) else {
             return WHOLE;
         };
-        // A small rest of a much larger quota, such as a daily one, still covers the limit.
+        // Compare with the limit if it is smaller: a small remainder of a daily quota may still cover it.
         let size = quota.min(limit.amount_at(now)).max(1);
         (remaining.saturating_mul(LAST_PARTS * WHOLE) / size).clamp(LEAST, WHOLE)
     }
 }
 
 impl Snapshot {
-    /// Shows the headers of a response to the fair limits of its provider and model. `sent_at`
-    /// returns the time of the request, at which providers read their quota.
+    /// Passes the quota headers of a response to the fair limits of its provider and model. `sent_at` returns
+    /// when the request was sent, which is when providers read their quota.
     pub fn note_quota_levels(
         &self,
         source: QuotaSource,
@@ -144,8 +148,8 @@ impl QuotaReadings {
         }
     }
 
-    /// Forgets old readings, and returns the fraction of the shares that the others allow. The source
-    /// with the most room decides, because the limit also covers requests that can go there.
+    /// Removes expired readings, and returns the fraction of the shares that the remaining readings allow.
+    /// The source with the most room decides, because requests can go to that source.
     pub(super) fn allowed_fraction(&self, window: Duration, now: Timestamp) -> f64 {
         let lifetime = (window / LIFETIME_PARTS).max(SHORTEST_LIFETIME);
         let mut most = None;

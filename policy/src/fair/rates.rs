@@ -7,6 +7,9 @@
 //!
 //! Usage cannot be taken back before it leaves the window. So the window can spare only what leaves
 //! a steady flow for the other tenants until then, including tenants that have yet to arrive.
+//!
+//! For example, a limit of 600 tokens a minute keeps 65 % of its rate available to unpaced tenants. If a
+//! burst will not leave the window for another 20 s, 130 tokens must stay free besides the headroom.
 
 use super::round::{
     Floors, MAX_HEADROOM, MIN_HEADROOM, Round, Sample, TenantState, assign_shares, fraction,
@@ -19,20 +22,20 @@ const SIZE_MEMORY: f64 = 2.0;
 /// The headroom holds this many of the largest requests of tenants that are not paced.
 const HEADROOM_REQUESTS: f64 = 2.0;
 
-/// The same for a limit on requests, where every request is as large as the largest.
+/// The number of requests that the headroom holds on a limit of requests, where each has the size 1.
 const HEADROOM_EQUAL_REQUESTS: f64 = 4.0;
 
 /// The most that is kept free for one very large request, as a fraction of the limit.
 const MAX_REQUEST_ROOM: f64 = 0.25;
 
-/// The flow that always stays possible for tenants that are not paced, in limits per window.
+/// The rate that always stays available to unpaced tenants, as a fraction of the limit per window.
 pub(super) const PROTECTED_RATE: f64 = 0.65;
 
 /// The time over which the spare amount is handed out, in windows.
 const RELEASE_TIME: f64 = 0.033;
 
-/// The flow that stays spare under steady load, in windows. Without it, paced tenants would meet at
-/// the headroom, where the fastest client wins.
+/// The capacity that stays spare under steady load, in windows of paced usage. Without it, paced tenants
+/// would compete at the headroom, where the fastest client wins.
 const STEADY_SPARE: f64 = 0.015;
 
 /// The fastest refill of all buckets together, in limits per window. Without a bound, a burst would
@@ -50,25 +53,32 @@ const BUCKET_DEPTH: f64 = 0.25;
 const TOLERATED_DEVIATIONS: f64 = 2.0;
 const MAX_TOLERANCE: f64 = 0.3;
 
-/// Pacing ends below this fraction of the share. A client that backs off asks for little more than
-/// it gets, and must stay paced.
+/// Pacing ends when demand falls below this fraction of the share. A client that backs off requests little
+/// more than it gets, and must stay paced.
 const PACING_ENDS: f64 = 0.8;
 
 /// The least credit of a tenant that is not paced, as a fraction of its share.
 const MIN_CREDIT: f64 = 0.06;
 
-/// The most of a limit that foreign usage takes from the shares, so that local tenants still compete.
+/// The largest fraction of a limit that `foreign_usage` removes from the shares, so that local tenants keep
+/// some share.
 const MAX_FOREIGN_USAGE: f64 = 0.6;
 
 /// The window of the limit. Times are in seconds.
 pub(super) struct Window {
     pub(super) length: f64,
-    /// Usage whose tenants are unknown, such as that of the hub at a site.
+    /// Usage whose tenants are unknown. At an edge site, for example, this is the hub's usage.
     pub(super) foreign_usage: f64,
     /// The fraction of the shares that the provider's quota allows; `None` if it allows all.
     pub(super) quota_fraction: Option<f64>,
-    /// The time until each part of the usage leaves the window, and its amount; earliest first.
-    pub(super) expiries: Vec<(f64, f64)>,
+    /// When each part of the usage leaves the window, earliest first.
+    pub(super) expiries: Vec<Expiry>,
+}
+
+/// A part of the usage, and when it leaves the window.
+pub(super) struct Expiry {
+    pub(super) in_seconds: f64,
+    pub(super) amount: f64,
 }
 
 /// Updates a tenant's moving averages on this node. `elapsed` is in windows.
@@ -77,8 +87,8 @@ pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
     let average =
         |before: f64, amount: f64| (before * decay + amount / elapsed * (1.0 - decay)).max(0.0);
     tenant.credit -= sample.taken;
-    // A tenant that the headroom refuses keeps a full bucket. Its part of the refill must stay free,
-    // or clients that send all the time take it before those that back off return.
+    // A tenant that was refused at the headroom still has a full bucket. Its part of the refill must stay
+    // free, or clients that send constantly would take it before clients that back off return.
     let wants_more = has_room(tenant) || tenant.backlogged_for > 0.0;
     let local = &mut tenant.local;
     local.demand = average(local.demand, sample.taken + sample.refused);
@@ -98,7 +108,8 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
     let bids: Vec<_> = tenants.iter().map(|tenant| tenant.bid()).collect();
     assign_shares(capacity, &bids, tenants);
 
-    // Only a paced tenant yields. Without one, any excess that is tolerated would fill the limit.
+    // Tolerate excess demand only if some paced tenant can give way. Otherwise the excess would fill the
+    // limit.
     let max_tolerance = if tenants.iter().any(|tenant| tenant.is_paced) {
         MAX_TOLERANCE
     } else {
@@ -120,7 +131,8 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
 
     for tenant in tenants {
         if !tenant.is_paced {
-            // The amount that would get it paced. This stops a burst between two rounds.
+            // The credit is the amount that would get the tenant paced. This stops a burst between two
+            // rounds.
             let burst =
                 (pacing_threshold(tenant, MAX_TOLERANCE) - tenant.fleet.demand) * DEMAND_MEMORY;
             tenant.credit = burst.max(tenant.share * MIN_CREDIT)
@@ -138,7 +150,8 @@ pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantS
     }
 }
 
-/// Returns room for a few requests of tenants that are not paced, and at least for one of any tenant.
+/// Returns the capacity to keep free: enough for a few requests of unpaced tenants, and for at least one
+/// request of any tenant.
 fn headroom(amount: f64, tenants: &[&mut TenantState]) -> f64 {
     let least = amount * MIN_HEADROOM;
     if tenants.len() < 2 {
@@ -166,7 +179,7 @@ fn update_pacing(tenant: &mut TenantState, max_tolerance: f64) {
         tenant.is_paced = tenant.fleet.demand > tenant.share * PACING_ENDS;
     } else if tenant.fleet.demand > pacing_threshold(tenant, max_tolerance) {
         tenant.is_paced = true;
-        // What it has borrowed was spare, so it is no debt.
+        // The tenant borrowed only spare capacity, so it starts without debt.
         tenant.credit = tenant.credit.min(bucket_depth(tenant)).max(0.0);
     }
 }
@@ -195,11 +208,11 @@ fn bucket_depth(tenant: &TenantState) -> f64 {
 /// tenants add up to.
 fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> f64 {
     let elapsed = round.elapsed / window.length;
-    // A loop that is faster than two rounds oscillates.
+    // The feedback loop would oscillate if it released the spare amount in less than two rounds.
     let release_time = RELEASE_TIME.max(2.0 * elapsed);
-    // It counts on usage that is about to expire, or that much of the limit would stay unused.
+    // Include usage that is about to expire. Otherwise that much of the limit would stay unused.
     let spare = round.free - floor + paced_rate.max(0.0) * (release_time - STEADY_SPARE);
-    // While the provider's quota is low, what the window can spare is not really there.
+    // While the provider's quota is low, spare capacity in the window is not really usable.
     let fastest = match window.quota_fraction {
         Some(_) => paced_rate,
         None => round.amount * MAX_REFILL_RATE,
@@ -208,12 +221,13 @@ fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> 
 }
 
 impl Window {
-    /// Returns what must be free now, so that a flow of `rate` per window never finds the limit full.
+    /// Returns the amount that must be free now, so that a steady `rate` per window never finds the limit
+    /// full.
     fn shortfall(&self, rate: f64) -> f64 {
         let mut expired = 0.0;
         let mut shortfall = 0.0;
-        for (after, amount) in &self.expiries {
-            shortfall = f64::max(shortfall, rate * after / self.length - expired);
+        for Expiry { in_seconds, amount } in &self.expiries {
+            shortfall = f64::max(shortfall, rate * in_seconds / self.length - expired);
             expired += amount;
         }
         shortfall

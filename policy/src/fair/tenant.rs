@@ -10,25 +10,25 @@ use crate::virtual_key::VirtualKey;
 /// A team, or a virtual key that has a share of its own.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tenant {
-    /// `Team` or `VirtualKey`.
+    /// Either `ScopeKind::Team` or `ScopeKind::VirtualKey`.
     pub kind: ScopeKind,
     pub name: Arc<str>,
 }
 
-/// A tenant's part of a limit on all nodes. Amounts are moving averages per window, or slots.
+/// A tenant's part of a limit on all nodes. Amounts are moving averages per window, or concurrent requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantShare {
     pub tenant: Tenant,
     pub weight: u32,
-    /// What it asks for, including refused requests.
+    /// The amount that the tenant requests, including refused requests.
     pub demand: u64,
-    /// What it can get at the present demand of the others.
+    /// The amount that the tenant can get, given the current demand of the other tenants.
     pub share: u64,
-    /// What it gets.
+    /// The amount of the tenant's admitted requests.
     pub used: u64,
-    /// True if it is held to its share.
+    /// True if the tenant is throttled to its share.
     pub is_paced: bool,
-    /// True if the share is smaller, because the provider reports that little is left of its quota.
+    /// True if the share is reduced because the provider reports that its quota is nearly used up.
     pub is_quota_low: bool,
 }
 
@@ -40,7 +40,8 @@ pub(crate) struct Caller<'a> {
 }
 
 impl Tenant {
-    /// Returns the key's team. The key is its own tenant on that team's limits, and if it has no team.
+    /// Returns the tenant of a key, which is its team. The key is its own tenant if it has no team, or if the
+    /// limit belongs to a team.
     #[must_use]
     pub fn of(key: &VirtualKey, limit_scope: ScopeKind) -> Self {
         let (kind, name) = match &key.team {
@@ -53,7 +54,7 @@ impl Tenant {
         }
     }
 
-    /// Stands for all tenants that a limit has no room to track. No team can have this name.
+    /// Returns the tenant that stands for all tenants beyond `MAX_TENANTS`. No team can have its name.
     pub(super) fn overflow() -> Self {
         Self {
             kind: ScopeKind::Team,

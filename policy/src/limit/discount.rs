@@ -22,10 +22,11 @@ use crate::limit::{Enforcement, Limit};
 use crate::scope::Unit;
 use crate::time::Timestamp;
 
-/// The slack of an eventual budget is one part in this many.
+/// The slack of an eventual budget is its amount divided by this number.
 const BUDGET_PARTS: u64 = 10;
 
-/// The same for a limit on tokens, on which an excess leaves with the window.
+/// The slack of a token limit is its amount divided by this number. It is larger than a budget's slack,
+/// because excess tokens soon leave the window.
 const TOKEN_LIMIT_PARTS: u64 = 4;
 
 /// The assumed speed of a model. Output that it cannot write within one window counts in later ones.
@@ -38,15 +39,15 @@ pub(crate) struct Discounts {
     peak: AtomicU64,
 }
 
-/// What one request reserves on one limit. Dropping it leaves its discount to other requests.
+/// The amount that one request reserves on one limit. Dropping it frees its discount for other requests.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     /// The worst case less the discount.
     pub(crate) amount: u64,
     pub(crate) discount: u64,
-    /// What the expected cache reads save.
+    /// The amount that the expected cache reads save, in the limit's unit.
     cache_saving: u64,
-    /// Set once there is a discount to return.
+    /// The counter to which the discount is returned on drop; `None` without a discount.
     counter: Option<Arc<Counter>>,
 }
 
@@ -105,7 +106,8 @@ impl Limit {
         }
     }
 
-    /// Takes as much of the discount that `demand` wants as this node's part of the slack has left.
+    /// Computes the amount to reserve for `demand`. Its discount is taken from this node's part of the slack,
+    /// as far as that lasts.
     pub(crate) fn hold(&self, demand: &Demand, now: Timestamp) -> Hold {
         let mut hold = Hold::whole(self.worst_case(demand));
         let wanted = self.wanted_discount(demand, hold.amount);
@@ -122,7 +124,7 @@ impl Limit {
         hold
     }
 
-    /// Returns what `demand` would reserve now, or would need if it does not fit. Takes nothing.
+    /// Returns the amount that `demand` would reserve now, without taking a discount from the slack.
     pub(crate) fn preview_hold(&self, demand: &Demand, now: Timestamp) -> u64 {
         let worst = self.worst_case(demand);
         let given = self.seen_counter().discounts.total.load(Relaxed);
@@ -149,7 +151,7 @@ impl Limit {
         }
     }
 
-    /// The nodes have equal parts of the slack, so a discount needs no message.
+    /// Returns this node's part of the slack. All nodes have equal parts, so a discount needs no message.
     fn own_slack(&self, now: Timestamp) -> u64 {
         slack(self.id.unit, self.amount_at(now)) / self.table().nodes()
     }
@@ -206,8 +208,9 @@ impl Drop for Hold {
 }
 
 impl Counter {
-    /// By how much the discounts of all `nodes` may exceed a limit of `amount`; 0 until this node has
-    /// given one. That is the slack, and what a request that ran alone got beyond this node's part.
+    /// Returns the most overshoot that the discounts of all `nodes` can cause on a limit of `amount`. This is
+    /// the slack plus any extra discount of a request that ran alone, or 0 until this node has given a
+    /// discount.
     #[must_use]
     pub fn discount_bound(&self, amount: u64, nodes: u64) -> u64 {
         let slack = slack(self.id().unit, amount);

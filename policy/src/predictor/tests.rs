@@ -27,7 +27,7 @@ fn buckets_cover_all_lengths_without_gaps() {
 
 #[test]
 fn the_first_answer_gives_a_prediction_for_its_own_key_and_model() {
-    let predictor = OutputLengthPredictor::new();
+    let predictor = OutputLengthPredictor::default();
     assert_eq!(predictor.predict("key", "gpt"), None);
     predictor.learn("key", "gpt", 300);
     assert_eq!(predictor.likely("key", "gpt"), Some(319));
@@ -37,7 +37,7 @@ fn the_first_answer_gives_a_prediction_for_its_own_key_and_model() {
 
 #[test]
 fn the_past_fades() {
-    let predictor = OutputLengthPredictor::new();
+    let predictor = OutputLengthPredictor::default();
     let learn = |count, tokens| (0..count).for_each(|_| predictor.learn("key", "gpt", tokens));
     learn(10_000, 4_000);
     assert_eq!(predictor.likely("key", "gpt"), Some(4_095));
@@ -59,7 +59,7 @@ fn memory_is_as_stated() {
 
 #[test]
 fn the_pair_longest_not_heard_of_gives_way() {
-    let predictor = OutputLengthPredictor::new();
+    let predictor = OutputLengthPredictor::default();
     // Five pairs of one set.
     let home = tag("key", "0") % SETS as u64;
     let models: Vec<String> = (0..)
@@ -84,7 +84,7 @@ fn the_pair_longest_not_heard_of_gives_way() {
 #[test]
 fn many_threads_lose_nothing_that_matters() {
     const THREADS: u64 = 8;
-    let predictor = Arc::new(OutputLengthPredictor::new());
+    let predictor = Arc::new(OutputLengthPredictor::default());
     let threads: Vec<_> = (0..THREADS)
         .map(|thread| {
             let predictor = Arc::clone(&predictor);
@@ -140,7 +140,7 @@ proptest! {
         ),
         rounds in 20_usize..60,
     ) {
-        let predictor = OutputLengthPredictor::new();
+        let predictor = OutputLengthPredictor::default();
         for tokens in stationary(&answers, rounds) {
             predictor.learn("key", "gpt", tokens);
         }
@@ -165,7 +165,7 @@ proptest! {
         low in 1_u64..2_000,
         width in 1_u64..2_000,
     ) {
-        let predictor = OutputLengthPredictor::new();
+        let predictor = OutputLengthPredictor::default();
         let mut state = seed;
         for _ in 0..2_000 {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -179,7 +179,7 @@ proptest! {
 
 #[test]
 fn the_mean_is_exact_and_follows_a_change() {
-    let predictor = OutputLengthPredictor::new();
+    let predictor = OutputLengthPredictor::default();
     assert_eq!(predictor.mean("k", "m"), None);
     for (all, hidden) in [(100, 0), (1_000, 600), (100, 0)] {
         predictor.learn("k", "m", OutputLength { all, hidden });

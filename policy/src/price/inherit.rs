@@ -20,7 +20,8 @@ impl PartialPrice {
         for table in tiers.chain([&mut own.standard]) {
             let above = table.above.iter_mut().map(|(_, rates)| rates);
             for rates in above.chain([&mut table.rates]) {
-                // What the operator has stated for the standard tier comes before the list.
+                // A rate that the operator has set for the standard tier takes precedence over the price
+                // list.
                 let inherited = inherited(rates.input, listed_rates)
                     .with(&standard, |listed, own| listed.filter(|_| own.is_none()));
                 *rates = rates.with(&inherited, Option::or);
@@ -46,8 +47,8 @@ impl PartialPrice {
     }
 }
 
-/// Returns the listed rates for a price with this `input`. A rate that equals that of its general kind
-/// is left out, so that reasoning, for example, follows the operator's own price of output.
+/// Returns the listed rates, scaled to an input price of `input`. A listed rate that equals the plain input
+/// or output rate is omitted, so that reasoning, for example, follows the operator's output price.
 fn inherited(input: Option<PerMillion>, listed: &Rates) -> PartialRates {
     let general = PartialRates {
         input: Some(listed.input),
@@ -62,7 +63,8 @@ fn inherited(input: Option<PerMillion>, listed: &Rates) -> PartialRates {
         web_search: Some(listed.web_search),
         file_search: Some(listed.file_search),
         containers: Some(listed.containers),
-        // A model without one of these prices is not served at the endpoint that needs it.
+        // These rates are not inherited: an endpoint that needs one serves the model only if the operator
+        // sets it.
         images: None,
         audio_seconds: None,
         characters: None,
@@ -71,7 +73,7 @@ fn inherited(input: Option<PerMillion>, listed: &Rates) -> PartialRates {
     }
 }
 
-/// Changes each of the `own` rates as the list changes it from `before` to `after`.
+/// Scales each of the `own` rates by the ratio of `after` to `before`.
 fn with_change(own: &Rates, before: &Rates, after: &Rates) -> Rates {
     let changes = before.with(after, |before, after| (before, after));
     own.with(&changes, |own, (before, after)| {

@@ -1,10 +1,9 @@
 //! The price of a model and the cost of a request.
 //!
-//! A price has a rate for each bucket of [`Usage`]. Long prompts and service
-//! tiers can have their own rates. The speed and the region of the inference
-//! multiply the rates. [`PriceTermsRef`] has these terms: those of the request
-//! before it runs, and those of the response afterwards. What is not billed by
-//! tokens has a rate per picture, second, character or search.
+//! A price has a rate for each bucket of [`Usage`]. Long prompts and service tiers can have their own rates.
+//! The speed and the region of the inference multiply the rates. [`PriceTermsRef`] names the tier, speed and
+//! region, which come from the request at first and from the response afterwards. Usage that is not billed by
+//! tokens has a rate per image, second, character or search.
 
 mod inherit;
 mod partial;
@@ -17,7 +16,7 @@ pub use partial::{PartialPrice, PartialRateTable, PartialRates};
 pub use unit::BillingUnit;
 pub use usage::{Buckets, Usage};
 
-/// Units per price unit: tokens, or calls of a hosted tool.
+/// The number of units that a `PerMillion` price covers.
 const MILLION: u128 = 1_000_000;
 
 /// A price in nano-dollars per million units.
@@ -34,25 +33,25 @@ pub struct PriceMultiplier(pub u64);
 /// Rates by the length of the prompt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RateTable {
-    /// For prompts up to the first length of `above`.
+    /// The rates for prompts that reach no threshold in `above`.
     pub rates: Rates,
-    /// For the whole of a request whose prompt has more tokens than this,
-    /// shortest first.
+    /// Token thresholds in ascending order. A prompt above a threshold makes its rates apply to the whole
+    /// request.
     pub above: Vec<(u64, Rates)>,
 }
 
 /// What one model costs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Price {
-    /// In the standard service tier.
+    /// The rates of the standard service tier.
     pub standard: RateTable,
-    /// In other service tiers, by name.
+    /// The rates of other service tiers, by name.
     pub tiers: Vec<(Box<str>, RateTable)>,
     /// Multipliers by the `speed` of the inference.
     pub speeds: Vec<(Box<str>, PriceMultiplier)>,
     /// Multipliers by the region of the inference (`inference_geo`).
     pub regions: Vec<(Box<str>, PriceMultiplier)>,
-    /// Prices of a picture by quality, size or both: `high/1024x1024`.
+    /// The price of an image by quality, size or both, such as `high/1024x1024`.
     pub pictures: Vec<(Box<str>, PerMillion)>,
 }
 
@@ -60,13 +59,11 @@ pub struct Price {
 /// value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PriceTermsRef<'a> {
-    /// The service tier.
     pub tier: Option<&'a str>,
-    /// The inference speed.
     pub speed: Option<&'a str>,
     /// The region of the inference.
     pub region: Option<&'a str>,
-    /// Quality and size of the pictures asked for: `high/1024x1024`.
+    /// The quality and size of the requested images, such as `high/1024x1024`.
     pub picture: Option<&'a str>,
 }
 
@@ -75,21 +72,20 @@ pub struct PriceTermsRef<'a> {
 pub struct Quote {
     /// The rates, with every multiplier applied.
     pub rates: Rates,
-    /// False if the price does not list one of the terms, so that a usual
-    /// multiplier was used.
+    /// False if the price does not list the tier, speed or region, so that a typical multiplier was assumed.
     pub is_exact: bool,
 }
 
 /// Batches cost half at every provider that has them.
 const BATCH: (&str, PriceMultiplier) = ("batch", PriceMultiplier(500_000));
 
-/// The tiers of OpenAI's background responses that may take this long, with its discounts.
+/// The service tiers of OpenAI's background responses, named after their deadline, with their discounts.
 const COMPLETION_WINDOWS: [(&str, PriceMultiplier); 2] = [
     ("background_2h", PriceMultiplier(700_000)),
     ("background_8h", PriceMultiplier(600_000)),
 ];
 
-/// Returns true if the tier is that of a completion window.
+/// Returns true if the tier is one of OpenAI's discounted background tiers, such as `background_2h`.
 #[must_use]
 pub fn is_completion_window(tier: &str) -> bool {
     COMPLETION_WINDOWS.iter().any(|(name, _)| *name == tier)
@@ -109,16 +105,15 @@ const USUAL: [(&str, PriceMultiplier); 7] = [
 ];
 
 impl PerMillion {
-    /// Reads dollars per million units written as a decimal number.
+    /// Parses a decimal number of dollars per million units.
     ///
     /// # Errors
-    /// As `NanoUsd::from_decimal`.
+    /// The text is not a valid amount of money.
     pub fn from_decimal(text: &str) -> Result<Self, MoneyError> {
         NanoUsd::from_decimal(text).map(|amount| Self(amount.0))
     }
 
-    /// This rate after a change like that from `before` to `after`, rounded up. `None` if `before` is
-    /// zero.
+    /// Returns `self * after / before`, rounded up; `None` if `before` is zero.
     #[must_use]
     pub fn scaled(self, before: Self, after: Self) -> Option<Self> {
         let product = u128::from(self.0) * u128::from(after.0);
@@ -126,7 +121,7 @@ impl PerMillion {
         Some(Self(u64::try_from(scaled).unwrap_or(u64::MAX)))
     }
 
-    /// Rounded up, at most the largest price there is.
+    /// Multiplies the rate, rounding up and saturating at `u64::MAX`.
     fn times(self, factor: PriceMultiplier) -> Self {
         let product = (u128::from(self.0) * u128::from(factor.0)).div_ceil(MILLION);
         Self(u64::try_from(product).unwrap_or(u64::MAX))
@@ -134,7 +129,7 @@ impl PerMillion {
 }
 
 impl PriceMultiplier {
-    /// Changes nothing.
+    /// The multiplier that leaves a price unchanged.
     pub const ONE: Self = Self(1_000_000);
 
     /// Multiplies a cost, and rounds up.
@@ -189,7 +184,6 @@ impl From<Rates> for RateTable {
 }
 
 impl Price {
-    /// Costs nothing.
     pub const FREE: Self = Self::flat(PerMillion(0));
 
     /// An unknown price. Tyr does not serve such a model; if it did by mistake,
@@ -209,13 +203,13 @@ impl Price {
         }
     }
 
-    /// Returns true unless this is `UNKNOWN`.
+    /// Returns false for [`Price::UNKNOWN`].
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.standard.rates.input != PerMillion(u64::MAX)
     }
 
-    /// The rates on these terms for a prompt of this many tokens.
+    /// Returns the rates for the tier, speed and region in `terms`, and a prompt of `prompt` tokens.
     #[must_use]
     pub fn quote(&self, terms: PriceTermsRef<'_>, prompt: u64) -> Quote {
         let tier = terms.tier.map(|tier| (tier, find(&self.tiers, tier)));
@@ -255,7 +249,7 @@ impl Price {
         }
     }
 
-    /// The price with a factor in the rate of every unit. An unknown price stays unknown.
+    /// Returns the price with every rate multiplied by `factor`. An unknown price stays unknown.
     #[must_use]
     pub fn times(&self, factor: PriceMultiplier) -> Self {
         if !self.is_known() {
@@ -282,7 +276,7 @@ impl Price {
         price
     }
 
-    /// The cost of one request on these terms.
+    /// Returns the cost of one request, for the tier, speed and region in `terms`.
     #[must_use]
     pub fn cost(&self, usage: &Usage, terms: PriceTermsRef<'_>) -> NanoUsd {
         self.quote(terms, usage.prompt()).rates.cost(usage)
@@ -304,7 +298,7 @@ fn find<'a, T>(named: &'a [(Box<str>, T)], name: &str) -> Option<&'a T> {
 }
 
 impl Quote {
-    /// Applies a listed multiplier, or the usual one of this name.
+    /// Multiplies the rates by `listed`, or else by the typical multiplier for the term `name`.
     fn multiply(&mut self, listed: Option<PriceMultiplier>, name: &str) {
         let usual = USUAL.iter().find(|(known, _)| *known == name);
         let factor = listed.or(usual.map(|(_, factor)| *factor));

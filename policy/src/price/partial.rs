@@ -9,9 +9,9 @@ pub type PartialRates = Buckets<Option<PerMillion>>;
 /// A [`RateTable`] with omitted rates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartialRateTable {
-    /// For any prompt.
+    /// The rates for prompts that reach no threshold in `above`.
     pub rates: PartialRates,
-    /// For prompts with more tokens than this, in any order.
+    /// The rates for prompts with more tokens than each threshold, in any order.
     pub above: Vec<(u64, PartialRates)>,
 }
 
@@ -19,21 +19,21 @@ pub struct PartialRateTable {
 /// standard rate where they omit their own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartialPrice {
-    /// In the standard service tier.
+    /// The rates of the standard service tier.
     pub standard: PartialRateTable,
-    /// In other service tiers, by name.
+    /// The rates of other service tiers, by name.
     pub tiers: Vec<(Box<str>, PartialRateTable)>,
-    /// As in `Price`.
+    /// Multipliers by the `speed` of the inference.
     pub speeds: Vec<(Box<str>, PriceMultiplier)>,
-    /// As in `Price`.
+    /// Multipliers by the region of the inference (`inference_geo`).
     pub regions: Vec<(Box<str>, PriceMultiplier)>,
-    /// As in `Price`.
+    /// The price of an image by quality, size or both, such as `high/1024x1024`.
     pub pictures: Vec<(Box<str>, PerMillion)>,
 }
 
 impl PartialRates {
-    /// These rates, with omitted ones taken from `others`. Reasoning keeps its ratio to output,
-    /// and the long cache its ratio to the short one.
+    /// Fills omitted rates from `others`. Reasoning keeps its ratio to output, and one-hour cache writes keep
+    /// their ratio to default cache writes.
     fn or(&self, others: &Self) -> Self {
         let reasoning = scaled(others.reasoning, others.output, self.output);
         let long = scaled(others.cache_write_1h, others.cache_write, self.cache_write);
@@ -45,8 +45,8 @@ impl PartialRates {
         self.with(&others, Option::or)
     }
 
-    /// All rates. An omitted one is that of its general kind: cached input costs
-    /// as much as input, reasoning as much as output.
+    /// Fills omitted rates with the closest general rate: cached input costs as much as input, and reasoning
+    /// as much as output.
     pub(super) fn complete(&self) -> Rates {
         let input = self.input.unwrap_or_default();
         let output = self.output.unwrap_or_default();
@@ -77,7 +77,7 @@ impl PartialRates {
     }
 }
 
-/// [`PerMillion::scaled`], if all three rates are stated.
+/// Returns `rate * after / before`; `None` if a rate is omitted or `before` is zero.
 fn scaled(
     rate: Option<PerMillion>,
     before: Option<PerMillion>,

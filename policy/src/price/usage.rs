@@ -12,9 +12,8 @@ pub struct Buckets<T> {
     pub cache_write: T,
     /// Prompt tokens written to the cache for an hour or longer.
     pub cache_write_1h: T,
-    /// Answer tokens that are in no other bucket.
+    /// Output tokens that are in no other bucket.
     pub output: T,
-    /// Reasoning tokens.
     pub reasoning: T,
     /// Audio tokens of the prompt.
     pub audio_input: T,
@@ -22,28 +21,28 @@ pub struct Buckets<T> {
     pub image_input: T,
     /// Image tokens of the prompt that were read from the cache.
     pub image_cache_read: T,
-    /// Audio tokens of the answer.
+    /// Audio tokens of the response.
     pub audio_output: T,
-    /// Image tokens of the answer.
+    /// Image tokens of the response.
     pub image_output: T,
     /// Video tokens of the prompt.
     pub video_input: T,
-    /// Video tokens of the answer.
+    /// Video tokens of the response.
     pub video_output: T,
-    /// Searches by the provider's own web search; no tokens.
+    /// The number of searches by the provider's own web search.
     pub web_search: T,
-    /// Pictures; no tokens, like all that follow.
+    /// The number of images that are billed per image instead of by tokens.
     pub images: T,
-    /// Seconds of sound.
+    /// Seconds of audio that are billed by duration.
     pub audio_seconds: T,
-    /// Characters that are spoken.
+    /// Characters of text that are converted to speech.
     pub characters: T,
     /// Searches in documents by a rerank model.
     pub rerank: T,
     /// Searches by the provider's own file search.
     pub file_search: T,
-    /// Sessions of containers in which the provider runs code. One with several GB of memory counts
-    /// that many times.
+    /// Billed sessions of containers in which the provider runs code. A container with several GB of memory
+    /// counts once per GB.
     pub containers: T,
 }
 
@@ -54,7 +53,6 @@ pub(super) const BUCKETS: usize = 20;
 pub type Usage = Buckets<u64>;
 
 impl<T: Copy> Buckets<T> {
-    /// The same value in each.
     pub(super) const fn all(value: T) -> Self {
         Self {
             input: value,
@@ -80,7 +78,7 @@ impl<T: Copy> Buckets<T> {
         }
     }
 
-    /// Combines the two values of each bucket.
+    /// Combines each bucket with the corresponding bucket of `other`.
     #[must_use]
     pub fn with<U: Copy, V>(&self, other: &Buckets<U>, join: impl Fn(T, U) -> V) -> Buckets<V> {
         Buckets {
@@ -113,7 +111,7 @@ impl<T: Copy> Buckets<T> {
         self.with(self, |value, _| change(value))
     }
 
-    /// From what [`Buckets::to_array`] gave.
+    /// Builds the buckets from an array in the order of the fields, as [`Buckets::to_array`] returns it.
     #[must_use]
     pub fn from_array(values: [T; BUCKETS]) -> Self {
         let [
@@ -162,7 +160,7 @@ impl<T: Copy> Buckets<T> {
         }
     }
 
-    /// In the order of the fields.
+    /// Returns the values in the order of the fields.
     #[must_use]
     pub fn to_array(self) -> [T; BUCKETS] {
         [
@@ -216,7 +214,7 @@ impl Usage {
             .saturating_add(self.video_input)
     }
 
-    /// All tokens of the answer.
+    /// All output tokens, including reasoning and media.
     #[must_use]
     pub fn answer(&self) -> u64 {
         self.output
@@ -224,7 +222,7 @@ impl Usage {
             .saturating_add(self.media_output())
     }
 
-    /// Audio, image and video tokens of the answer.
+    /// Audio, image and video tokens of the response.
     #[must_use]
     pub fn media_output(&self) -> u64 {
         self.audio_output
@@ -232,7 +230,7 @@ impl Usage {
             .saturating_add(self.video_output)
     }
 
-    /// The same without the tokens of the answer.
+    /// Returns this usage with all output tokens set to 0.
     #[must_use]
     pub fn without_answer(&self) -> Self {
         Self {
@@ -245,13 +243,12 @@ impl Usage {
         }
     }
 
-    /// All tokens.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.prompt().saturating_add(self.answer())
     }
 
-    /// What is billed by units other than tokens, without hosted tools.
+    /// Returns only the usage that is billed by units other than tokens, excluding hosted tools.
     #[must_use]
     pub fn units(&self) -> Self {
         Self {
@@ -269,13 +266,12 @@ impl Usage {
         self.web_search > 0 || self.file_search > 0 || self.containers > 0
     }
 
-    /// Returns true if nothing was used.
     #[must_use]
     pub fn is_zero(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Both together.
+    /// Adds two usages bucket by bucket, saturating.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         self.with(other, u64::saturating_add)

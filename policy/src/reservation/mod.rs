@@ -6,6 +6,9 @@
 //! A reservation ends exactly once: `settle` charges the real usage; `release`
 //! and dropping it free everything. Both methods take `self`, so it cannot end
 //! twice.
+//!
+//! For example, a request reserves $2 of its team's budget and $2 of provider A's. It fails over to B, so A's
+//! $2 are released and B's are reserved. It settles at $0.50, which the team and B are charged.
 
 #![expect(
     clippy::result_large_err,
@@ -39,9 +42,9 @@ use crate::virtual_key::VirtualKey;
 #[must_use]
 #[derive(Debug)]
 pub struct Reservation {
-    /// Reserved whatever the upstream choice.
+    /// The reservations on limits that apply regardless of the upstream choice.
     common: ReservationSet,
-    /// Reserved for the upstream choice; empty after a refused move.
+    /// The reservations on the limits of the current upstream choice; empty after `move_to` fails.
     choice: ReservationSet,
     /// Reserved for the latest retry, on the request limits of the provider and the model.
     retry: Option<ReservationSet>,
@@ -49,14 +52,13 @@ pub struct Reservation {
     charges: Vec<Charge>,
     /// Refusals by shadow limits since the last `take_shadowed`.
     shadowed: Vec<Rejection>,
-    /// Usage of attempts that brought no answer.
+    /// The usage of attempts that failed without a response.
     spent: Amounts,
     /// The part of `spent` that belongs to the current choice.
     spent_here: Amounts,
     admitted_at: Timestamp,
 }
 
-/// Tokens and their cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Amounts {
     tokens: CountedTokens,
@@ -87,8 +89,8 @@ impl Amounts {
         }
     }
 
-    /// `actual` and this.
-    fn beside(self, actual: &ActualUsage) -> ActualUsage {
+    /// Returns `actual` with these amounts added.
+    fn added_to(self, actual: &ActualUsage) -> ActualUsage {
         let Self { tokens, cost } = self.plus(actual.tokens, actual.cost);
         ActualUsage {
             tokens,
@@ -97,7 +99,7 @@ impl Amounts {
         }
     }
 
-    /// The amount on a limit, if its unit grows while a request runs.
+    /// Returns the amount that counts on a limit of tokens or money; `None` for other limits.
     fn of(self, limit: &Limit) -> Option<u64> {
         match limit.id.unit {
             Unit::Tokens => Some(self.tokens[limit.count]),
@@ -121,7 +123,7 @@ impl Reservation {
         }
     }
 
-    /// Completes an admission, unless it needs a claim.
+    /// Admits the request, or rejects it provisionally if a reservation still needs a claim.
     pub(crate) fn confirm(
         self,
         claims: &ClaimState,
@@ -144,14 +146,8 @@ impl Reservation {
         Self::new(ReservationSet::empty(now), ReservationSet::empty(now), now)
     }
 
-    /// When the request was admitted.
-    #[must_use]
-    pub fn admitted_at(&self) -> Timestamp {
-        self.admitted_at
-    }
-
-    /// The counters with windows, and the period or sub-window that each counts the
-    /// reservation in, as in `Cell`.
+    /// Returns the ID of each counter with a window, and the period or sub-window that the reservation counts
+    /// in.
     pub fn epochs(&self) -> impl Iterator<Item = (&Arc<str>, i64)> {
         self.common.epochs().chain(self.choice.epochs())
     }
@@ -182,21 +178,22 @@ impl Reservation {
         Ok(())
     }
 
-    /// Adds the usage of an attempt at the current choice that brought no answer.
-    /// It stays charged to this choice, even if the request moves to another.
+    /// Adds the usage of a failed attempt at the current choice. It stays charged to this choice, even if the
+    /// request moves to another.
     pub fn add_spent(&mut self, tokens: CountedTokens, cost: NanoUsd) {
         self.spent = self.spent.plus(tokens, cost);
         self.spent_here = self.spent_here.plus(tokens, cost);
     }
 
-    /// Undoes the last `add_spent`. A choice that was left meanwhile stays charged.
+    /// Undoes the last `add_spent`. If the request has moved to another choice since, the previous choice
+    /// stays charged.
     pub fn remove_spent(&mut self, tokens: CountedTokens, cost: NanoUsd) {
         self.spent = self.spent.minus(tokens, cost);
         self.spent_here = self.spent_here.minus(tokens, cost);
     }
 
-    /// Raises the reservation to cover an attempt with this `demand` at the current choice, in
-    /// addition to what earlier ones have spent.
+    /// Raises the reservation to cover an attempt with this `demand` at the current choice, in addition to
+    /// the usage of earlier attempts.
     ///
     /// # Errors
     /// A strict limit has no room, so the attempt must not be made.
@@ -210,9 +207,9 @@ impl Reservation {
         Ok(())
     }
 
-    /// Reserves one more request at the provider and the model of `choice`, which have received an
-    /// attempt already. Their limits stand for the provider's quota, which counts every attempt. The
-    /// caller's own limits count the request once.
+    /// Reserves one more request on the limits of the provider and the model, for a retry at the same
+    /// `choice`. Those limits mirror the provider's quota, which counts every attempt. The caller's own
+    /// limits count the request once.
     ///
     /// # Errors
     /// A limit has no room, so the retry must not be sent.
@@ -261,30 +258,27 @@ impl Reservation {
         }
     }
 
-    /// Ends the reservations of the current choice. Its limits are charged with
-    /// one request if it was `reached`, and with what was spent there. Call this
-    /// before the request ends without an answer, so that a choice that was never
-    /// reached is not charged.
+    /// Ends the reservations of the current choice. Its limits are charged with the usage of failed attempts,
+    /// and with one request if the provider was `reached`. Call this before a request ends without a
+    /// response, so that a provider that was never reached is not charged.
     pub fn leave_choice(&mut self, reached: bool, now: Timestamp) {
         self.charge_retry(now);
         let left = std::mem::replace(&mut self.choice, ReservationSet::empty(now));
-        let used = std::mem::take(&mut self.spent_here).beside(&ActualUsage {
+        let used = std::mem::take(&mut self.spent_here).added_to(&ActualUsage {
             requests: u64::from(reached),
             ..ActualUsage::default()
         });
         left.settle(&used, now, &mut self.charges);
     }
 
-    /// Refusals by shadow limits in moves since the last call. `Admitted` has
-    /// those of the admission.
+    /// Takes the refusals by shadow limits that failovers and retries have caused since the last call.
     #[must_use]
     pub fn take_shadowed(&mut self) -> Vec<Rejection> {
         std::mem::take(&mut self.shadowed)
     }
 
-    /// Raises the reserved tokens and money to at least these totals of the
-    /// current attempt so far. Eventual and shadow limits never refuse this. Either all
-    /// strict limits are raised or none.
+    /// Raises the reserved tokens and money to at least what the current attempt has used so far. Eventual
+    /// and shadow limits never refuse this. Either all strict limits are raised or none.
     ///
     /// # Errors
     /// A strict limit has no room. The reservations on strict limits are
@@ -331,14 +325,15 @@ impl Reservation {
         Ok(())
     }
 
-    /// Gives everything back except the place among the requests in flight.
+    /// Releases all reservations except those on `concurrent` limits.
     pub fn keep_in_flight(&mut self, now: Timestamp) {
         self.common.keep_in_flight(now);
         self.choice.keep_in_flight(now);
     }
 
-    /// Gives back the caller's places among the requests in flight, so that its next request need not
-    /// wait for one that it has left. The provider still works, so its places stay, like strict ones.
+    /// Releases the caller's eventual `concurrent` limits, so that its next request does not wait for one
+    /// that it has abandoned. Strict limits and the provider's limits stay reserved, because the provider is
+    /// still working.
     pub fn release_caller_slots(&mut self, now: Timestamp) {
         self.common.release_slots(now);
     }
@@ -346,8 +341,8 @@ impl Reservation {
     /// Returns the charges that a settlement with `actual` would have, and changes nothing.
     #[must_use]
     pub fn charges_for(&self, actual: &ActualUsage) -> Vec<Charge> {
-        let common = self.common.charges_for(self.spent.beside(actual));
-        let choice = self.choice.charges_for(self.spent_here.beside(actual));
+        let common = self.common.charges_for(self.spent.added_to(actual));
+        let choice = self.choice.charges_for(self.spent_here.added_to(actual));
         let earlier = self.charges.iter().cloned();
         earlier.chain(common).chain(choice).collect()
     }
@@ -361,8 +356,8 @@ impl Reservation {
         let mut charges = std::mem::take(&mut self.charges);
         let common = std::mem::replace(&mut self.common, ReservationSet::empty(now));
         let choice = std::mem::replace(&mut self.choice, ReservationSet::empty(now));
-        common.settle(&self.spent.beside(actual), now, &mut charges);
-        choice.settle(&self.spent_here.beside(actual), now, &mut charges);
+        common.settle(&self.spent.added_to(actual), now, &mut charges);
+        choice.settle(&self.spent_here.added_to(actual), now, &mut charges);
         charges
     }
 
@@ -414,7 +409,7 @@ impl Reservation {
         })
     }
 
-    /// The limits on which it has reserved something.
+    /// Returns the limits on which the request has a reservation.
     pub fn limits(&self) -> impl Iterator<Item = &Limit> {
         self.common.limits().chain(self.choice.limits())
     }

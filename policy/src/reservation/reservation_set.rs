@@ -25,7 +25,7 @@ pub(crate) struct ReservationSet {
 struct LimitReservation {
     /// Keeps the limit alive across a reload.
     scope: Arc<Scope>,
-    /// Position in `scope.limits`.
+    /// The index of the limit in `scope.limits`.
     index: usize,
     reservation: CounterReservation,
     share: Option<ShareReservation>,
@@ -60,7 +60,8 @@ impl ReservationSet {
         });
     }
 
-    /// The counters with windows, and the period or sub-window that each counts in.
+    /// Returns the ID of each counter with a window, and the period or sub-window that its reservation counts
+    /// in.
     pub(super) fn epochs(&self) -> impl Iterator<Item = (&Arc<str>, i64)> {
         self.held.iter().filter_map(|held| {
             let counter = held.scope.limits[held.index].counter();
@@ -68,7 +69,7 @@ impl ReservationSet {
         })
     }
 
-    /// Books what was used; charges go to `charges`.
+    /// Replaces each reservation by the actual usage, and appends the resulting charges to `charges`.
     pub(super) fn settle(
         mut self,
         actual: &ActualUsage,
@@ -80,7 +81,7 @@ impl ReservationSet {
             index,
             reservation,
             share,
-            // The discount ends after the settlement, so that no other request gets it too early.
+            // Keep the discount until after the settlement, so that no other request takes it too early.
             hold: _hold,
         } in std::mem::take(&mut self.held)
         {
@@ -107,7 +108,7 @@ impl ReservationSet {
         })
     }
 
-    /// Gives everything back.
+    /// Releases all reservations without charging anything.
     pub(crate) fn release(mut self, now: Timestamp) {
         self.give_back(now);
     }
@@ -130,7 +131,7 @@ impl ReservationSet {
         }
     }
 
-    /// Reserves `demand` in place of the earlier estimate, beside what was `spent`.
+    /// Replaces the earlier estimate by `demand`. The usage already `spent` stays reserved as well.
     pub(super) fn correct(&mut self, spent: Amounts, demand: &Demand, now: Timestamp) {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
@@ -145,7 +146,7 @@ impl ReservationSet {
             let needed = spent.saturating_add(held.hold.amount);
             let to = match limit.enforcement {
                 _ if needed <= current => needed,
-                // Only `raise_strict` may raise these, because it checks the lease.
+                // Only `raise_strict` may raise a strict reservation, because it checks the lease.
                 Enforcement::Strict => continue,
                 Enforcement::Eventual => {
                     let left = limit.left(counter, &counter.level(now), now);
@@ -190,7 +191,7 @@ impl ReservationSet {
         Ok(undo)
     }
 
-    /// Gives back the places among the requests in flight, except those of strict limits.
+    /// Releases the reservations on eventual `concurrent` limits.
     pub(super) fn release_slots(&mut self, now: Timestamp) {
         let is_slot = |held: &mut LimitReservation| {
             let limit = &held.scope.limits[held.index];
@@ -204,7 +205,7 @@ impl ReservationSet {
         .release(now);
     }
 
-    /// Gives everything back except what counts requests in flight.
+    /// Releases all reservations except those on `concurrent` limits.
     pub(super) fn keep_in_flight(&mut self, now: Timestamp) {
         for held in &mut self.held {
             let limit = &held.scope.limits[held.index];
@@ -245,7 +246,7 @@ impl ReservationSet {
     }
 
     fn give_back(&mut self, now: Timestamp) {
-        // Last taken, first returned.
+        // Release in the reverse order of reservation.
         while let Some(LimitReservation {
             scope,
             index,

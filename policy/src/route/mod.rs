@@ -57,7 +57,7 @@ pub enum RouteRefusal {
     Paused,
 }
 
-/// A request as far as routing sees it.
+/// The parts of a request that routing reads.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteRequest<'a> {
     /// The model as the client wrote it.
@@ -66,7 +66,7 @@ pub struct RouteRequest<'a> {
     pub request_type: &'a str,
     /// The wire protocol of the endpoint.
     pub dialect: Dialect,
-    /// Requests to the endpoint can be translated for providers with another protocol.
+    /// True if requests to this endpoint can be translated for providers with another protocol.
     pub is_translated: bool,
     /// What the endpoint bills by.
     pub unit: BillingUnit,
@@ -83,7 +83,7 @@ pub struct RouteRequest<'a> {
     pub seed: u64,
     /// The time at which rules read the usage of limits.
     pub now: Timestamp,
-    /// What the request needs of those limits.
+    /// Estimates how much the request needs of its limits, for rules that read their usage.
     pub demand: DemandEstimator<'a>,
 }
 
@@ -92,7 +92,7 @@ pub struct RouteRequest<'a> {
 pub struct DemandEstimator<'a>(pub &'a dyn Fn(ModelId) -> Demand);
 
 impl Default for DemandEstimator<'_> {
-    /// One request without tokens or cost.
+    /// Estimates one request without tokens or cost, for any model.
     fn default() -> Self {
         Self(&|_| Demand::default())
     }
@@ -107,66 +107,62 @@ impl fmt::Debug for DemandEstimator<'_> {
 /// One upstream to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// The provider's model.
     pub model: ModelId,
     /// The only credential to use, by name; `None` = any.
     pub credential: Option<Arc<str>>,
 }
 
-/// What became of one rule.
+/// The result of evaluating one rule for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleOutcome {
-    /// It matched, and decides unless a later rule of its chain does.
+    /// The rule matched. It decides, unless a later rule of its chain matches.
     Matched,
-    /// It matched, but a shadow rule only reports.
+    /// The rule matched, but it is a shadow rule, so the match is only reported.
     Shadowed,
-    /// Its condition is false.
+    /// The rule's condition is false.
     NotMatched,
-    /// Its condition could not be evaluated, which counts as no match.
+    /// The rule's condition could not be evaluated, which counts as no match.
     Failed(String),
-    /// It matched, but the chain is too long. The previous rule decides.
+    /// The rule matched, but the chain is too long. The previous rule decides.
     DepthExceeded,
 }
 
 /// A rule that was evaluated, and the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleStep {
-    /// The rule's name.
     pub rule: Arc<str>,
-    /// The result.
     pub outcome: RuleOutcome,
 }
 
 /// Why a choice is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
-    /// No such provider, or no such model of it.
+    /// The provider does not exist, or does not have the model.
     #[error("no such model")]
     Unknown,
-    /// The key may not use it.
+    /// The virtual key may not use the model.
     #[error("the virtual key may not use it")]
     NotGranted,
-    /// Its provider uses another wire protocol than the endpoint.
+    /// The model's provider uses another wire protocol than the endpoint.
     #[error("its provider does not serve this endpoint")]
     OtherDialect,
     /// The credential that the rule names does not exist or does not allow this
     /// model.
     #[error("its provider does not have the rule's credential for this model")]
     NoCredential,
-    /// The price list does not have it yet, or its price has no rate for the endpoint.
+    /// The price list does not have the model yet, or its price has no rate for the endpoint.
     #[error("its price is not known")]
     PriceUnknown,
-    /// An operator has paused it or its provider.
+    /// An operator has paused the model or its provider.
     #[error("it is paused")]
     Paused,
 }
 
-/// A choice that is left out.
+/// A model that routing left out of the choices, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SkippedChoice {
     /// `provider/model`, or only the part that the rule names.
     pub name: String,
-    /// Why.
     pub why: SkipReason,
 }
 
@@ -186,11 +182,10 @@ pub struct RouteDecision {
 /// The routing of a request with every rule that was evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteExplanation {
-    /// The choices, or the refusal.
     pub outcome: Result<Vec<Choice>, RouteRefusal>,
     /// Every rule that was evaluated.
     pub trace: Vec<RuleStep>,
-    /// As in `RouteDecision`.
+    /// The choices that this request cannot use, with the reasons.
     pub skipped: Vec<SkippedChoice>,
 }
 
@@ -292,7 +287,7 @@ impl SkippedChoice {
 }
 
 impl RouteDecision {
-    /// The rule that decided: the last of its chain.
+    /// Returns the name of the deciding rule, which is the last rule that matched.
     #[must_use]
     pub fn decided_by(&self) -> Option<&Arc<str>> {
         deciding_rule(&self.trace)
@@ -300,13 +295,13 @@ impl RouteDecision {
 }
 
 impl RouteExplanation {
-    /// The rule that decided: the last of its chain.
+    /// Returns the name of the deciding rule, which is the last rule that matched.
     #[must_use]
     pub fn decided_by(&self) -> Option<&Arc<str>> {
         deciding_rule(&self.trace)
     }
 
-    /// Returns the decision.
+    /// Converts the explanation to a decision, or to the refusal.
     ///
     /// # Errors
     /// No upstream can serve the request.

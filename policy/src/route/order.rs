@@ -1,4 +1,4 @@
-//! What a model's name means, and the order of its choices without rules.
+//! Resolves a requested model name, and orders its choices when no rule applies.
 
 use super::select::{Entry, id_of, sort};
 use super::{RouteRefusal, RouteRequest, SkipReason, SkippedChoice};
@@ -6,7 +6,6 @@ use crate::model::{Dialect, ModelId};
 use crate::snapshot::Snapshot;
 use crate::virtual_key::VirtualKey;
 
-/// A resolved model name.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResolvedModel<'a> {
     /// The provider; empty unless the name has the form `provider/name`.
@@ -28,20 +27,13 @@ impl Snapshot {
 
 /// Looks a name up: an alias, a bare name, or `provider/name`.
 pub(super) fn resolve<'a>(snapshot: &'a Snapshot, name: &'a str) -> Option<ResolvedModel<'a>> {
-    if let Some(choices) = snapshot.aliases().get(name) {
+    let alias = snapshot.aliases().get(name);
+    if let Some(choices) = alias.or_else(|| snapshot.names().get(name)) {
         return Some(ResolvedModel {
             provider: "",
             model: name,
             choices,
-            ordered: true,
-        });
-    }
-    if let Some(choices) = snapshot.names().get(name) {
-        return Some(ResolvedModel {
-            provider: "",
-            model: name,
-            choices,
-            ordered: false,
+            ordered: alias.is_some(),
         });
     }
     let one = snapshot.qualified().get(name)?;
@@ -54,7 +46,7 @@ pub(super) fn resolve<'a>(snapshot: &'a Snapshot, name: &'a str) -> Option<Resol
     })
 }
 
-/// Those of `ids` that the key may use, with the weights the key gives them.
+/// Returns the models in `ids` that the key may use, each with the weight of the key's grant.
 pub(super) fn allowed(
     snapshot: &Snapshot,
     key: &VirtualKey,
@@ -118,7 +110,7 @@ impl<'a> ResolvedModel<'a> {
             .any(|id| snapshot.grant_of(key, snapshot.model(*id)).is_some())
     }
 
-    /// Usable choices in the order they are tried.
+    /// Sorts the `usable` models into the order in which they are tried.
     pub(super) fn arranged(
         &self,
         snapshot: &Snapshot,
@@ -133,9 +125,9 @@ impl<'a> ResolvedModel<'a> {
         by_weight(snapshot, usable, request)
     }
 
-    /// The default order, without rules: the choices that the key may use, that
-    /// can serve the endpoint and that have a known price. Those without a
-    /// price and those that are paused go to `skipped`.
+    /// Returns the choices in the default order, for a request that no rule decides. It keeps the models that
+    /// the key may use and that can serve the endpoint. Paused models and models without a price go to
+    /// `skipped`.
     pub(super) fn plain(
         &self,
         snapshot: &Snapshot,

@@ -17,9 +17,8 @@ use crate::snapshot::Snapshot;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
-/// The highest usage among the limits of `unit` that the request cannot avoid:
-/// those of the scopes common to all choices, and those of the choice with the
-/// lowest maximum. 0 if there are no such limits.
+/// Returns the highest usage, in percent, among the limits of `unit` that the request cannot avoid. These are
+/// the limits common to all choices, and the limits of the least loaded choice. Returns 0 without limits.
 pub(super) fn highest_usage_percent(
     snapshot: &Snapshot,
     key: &VirtualKey,
@@ -57,24 +56,23 @@ fn of_limit(limit: &Limit, demand: &Demand, now: Timestamp) -> f64 {
     let (level, amount) = (limit.seen_counter().level(now), limit.amount_at(now));
     let taken = level.used.saturating_add(level.reserved);
     let left = amount.saturating_sub(taken);
-    // This compares the totals of all nodes. A node that lacks a lease of the rest can still get it.
+    // `left` is the room of the whole cluster, because a node can still get a lease of it.
     let can_clamp = || {
         (limit.enforcement, limit.on_tight) == (Enforcement::Strict, OnTight::Clamp)
             && demand
-                .answer_within(limit.id.unit, limit.count, left)
+                .max_tokens_within(limit.id.unit, limit.count, left)
                 .is_some()
     };
     let has_room = limit.preview_hold(demand, now) <= left || can_clamp();
     percent(if has_room { taken } else { taken.max(amount) }, amount)
 }
 
-/// `part` of `whole` in percent, as close as a double can be; a limit of
-/// nothing is full.
+/// Returns `part` as a percentage of `whole`, as exactly as an `f64` allows; 100 if `whole` is 0.
 fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         return 100.0;
     }
-    // Reduced to small numbers, both operands are exact as doubles.
+    // Reduce the fraction first, so that both operands are exact as `f64`.
     let common = common_divisor(part, whole);
     let hundredfold = u128::from(part / common) * 100;
     hundredfold as f64 / (whole / common) as f64

@@ -22,7 +22,6 @@ use crate::virtual_key::VirtualKey;
 /// How many rules of a chain may decide one after the other.
 const MAX_CHAIN: u64 = 10;
 
-/// The result of all rules.
 #[derive(Debug, Default)]
 pub(super) struct RuleDecision {
     /// `None` when no rule decided.
@@ -34,12 +33,12 @@ pub(super) struct RuleDecision {
 /// The requested model at one step of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RequestedModel<'a> {
-    /// Empty = any provider that has the model.
+    /// The provider's name; empty for any provider that has the model.
     provider: &'a str,
     model: &'a str,
 }
 
-/// The request, and the results collected for it.
+/// Evaluates the rules for one request, and collects the trace and the choices.
 struct RuleEvaluator<'a> {
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,
@@ -183,7 +182,7 @@ impl<'a> RuleEvaluator<'a> {
         };
         let mut drawn = Vec::from_iter(rule.targets.iter().enumerate());
         sort(&mut drawn, self.request.seed, |&(position, target)| {
-            // A target that is listed twice has both weights.
+            // A target that is listed twice gets a distinct ID each time, so that both weights count.
             let id = names(target);
             let twins = rule.targets[..position].iter().filter(|it| names(it) == id);
             Entry {
@@ -206,8 +205,7 @@ impl<'a> RuleEvaluator<'a> {
             .collect()
     }
 
-    /// The nearness of the nearest model of a target. A target without a usable
-    /// model counts as elsewhere.
+    /// Returns the nearness of a target's nearest usable model; `Nearness::Elsewhere` if it has none.
     fn nearness(&self, state: RequestedModel<'a>, target: &'a RouteTarget) -> Nearness {
         let state = state.after(self.snapshot, target);
         open_choices(self.snapshot, self.key, self.request, state)
@@ -217,7 +215,7 @@ impl<'a> RuleEvaluator<'a> {
             .unwrap_or(Nearness::Elsewhere)
     }
 
-    /// The first rule that matches and is not in shadow.
+    /// Returns the first matching rule that is not a shadow rule.
     fn first_match(&mut self, state: RequestedModel<'a>) -> Option<&'a RuleSpec> {
         let (snapshot, key, request) = (self.snapshot, self.key, self.request);
         let ask = |unit: Unit| {
@@ -305,7 +303,8 @@ impl<'a> RuleEvaluator<'a> {
         }
     }
 
-    /// The model with the weight the key gives it, unless it is left out.
+    /// Returns the model with the weight of the key's grant. If it cannot be used, records why and returns
+    /// `None`.
     fn usable(&mut self, id: ModelId, pinned: Option<&Arc<str>>) -> Option<(ModelId, u32)> {
         let model = self.snapshot.model(id);
         let provider = self.snapshot.provider(model.provider);
@@ -360,7 +359,7 @@ impl<'a> RuleEvaluator<'a> {
         self.skip(SkippedChoice { name, why });
     }
 
-    /// The choices, or why none is left.
+    /// Returns the collected choices, or the refusal that explains why there are none.
     fn outcome(&mut self) -> Result<Vec<Choice>, RouteRefusal> {
         let choices = std::mem::take(&mut self.choices);
         let any = |why: SkipReason| self.skipped.iter().any(|skipped| skipped.why == why);

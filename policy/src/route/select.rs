@@ -1,16 +1,20 @@
-//! The one way in which routing chooses among rule targets, providers, credentials or endpoints.
+//! Selects among rule targets, providers, credentials or endpoints by weighted rendezvous hashing.
 //!
-//! It is weighted rendezvous hashing. The seed is the hash of a conversation, or else a random number.
-//! So all nodes send a conversation to the same place without shared state, and if a candidate is
-//! removed or loses weight, only its own conversations move.
+//! Each candidate hashes the seed and its own ID to a number `u` between 0 and 1, and the lowest
+//! `-ln(u) / weight` wins. The seed is the hash of a conversation, or else a random number. So all nodes send
+//! a conversation to the same place without shared state. If a candidate is removed or loses weight, only its
+//! own conversations move.
+//!
+//! For example, the weights 1, 3 and 6 get 10 %, 30 % and 60 % of the conversations. If the third candidate
+//! fails, its conversations go to the other two in the ratio 1 to 3.
 
 /// What selection knows of a candidate.
 pub(super) struct Entry<R> {
     /// Only the candidates with the lowest rank are considered.
     pub(super) rank: R,
-    /// The same on every node, and independent of the other candidates.
+    /// The candidate's ID. It must be equal on every node, and independent of the other candidates.
     pub(super) id: u64,
-    /// Its share of the seeds. With 0, it is selected only if all of its rank have 0, and it is the first.
+    /// The candidate's share of the seeds. If all candidates of a rank have the weight 0, the first one wins.
     pub(super) weight: u64,
 }
 
@@ -30,8 +34,8 @@ pub(super) fn select<T, R: Ord>(
     scored.min().map(|(_, position)| position)
 }
 
-/// Sorts the candidates so that each is the one that [`select`] selects if those before it are gone.
-/// So the seeds of a candidate that fails are divided among all the others, by weight.
+/// Sorts the candidates into failover order: each is the one that [`select`] picks once the earlier ones are
+/// gone. So the traffic of a failed candidate is divided among the remaining ones by weight.
 pub(super) fn sort<T, R: Ord>(candidates: &mut [T], seed: u64, entry: impl Fn(&T) -> Entry<R>) {
     candidates.sort_by_cached_key(|candidate| entry(candidate).sort_key(seed));
 }
@@ -40,7 +44,7 @@ impl<R> Entry<R> {
     /// The candidate with the lowest key wins.
     fn sort_key(self, seed: u64) -> (R, u64) {
         let score = -uniform(seed, self.id).ln() / self.weight as f64;
-        // The bits of positive numbers have the order of the numbers.
+        // Positive floats sort in the same order as their bit patterns.
         (self.rank, score.to_bits())
     }
 }
@@ -53,7 +57,7 @@ pub(super) fn id_of(names: &[&str]) -> u64 {
     })
 }
 
-/// A number between 0 and 1, both excluded (SplitMix64).
+/// Hashes the seed and the ID to a number between 0 and 1, both excluded (SplitMix64).
 fn uniform(seed: u64, id: u64) -> f64 {
     let mut word = seed ^ id.rotate_left(32);
     word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);

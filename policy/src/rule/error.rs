@@ -5,13 +5,12 @@ use std::fmt;
 /// Why a rule is invalid. Columns count characters from 1; 0 = unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// No expression at all.
     #[error("the expression is empty")]
     Empty,
-    /// Longer than 4,096 bytes.
+    /// The expression is longer than 4,096 bytes.
     #[error("the expression has {found} bytes (at most {most})")]
     TooLong {
-        /// Its length in bytes.
+        /// The expression's length in bytes.
         found: usize,
         /// The maximum length in bytes.
         most: usize,
@@ -21,33 +20,31 @@ pub enum RuleError {
     TooComplex {
         /// The construct that is used too often.
         what: &'static str,
-        /// The maximum number.
+        /// How many of that construct are allowed.
         most: usize,
     },
-    /// Not an expression of the language.
+    /// The text is not a valid CEL expression.
     #[error("syntax error{}: {message}", At(*.column))]
     Syntax {
-        /// Where.
+        /// The column of the error, counted from 1; 0 if it is unknown.
         column: usize,
-        /// What was found or expected.
+        /// The parser's description of what it found or expected.
         message: String,
     },
-    /// A name that is no variable.
+    /// The expression uses a variable that does not exist.
     #[error("unknown variable '{name}'{}{}", At(*.column), Hint(.nearest))]
     UnknownVariable {
-        /// As written.
         name: String,
-        /// Where.
+        /// The column of the error, counted from 1; 0 if it is unknown.
         column: usize,
         /// The variable with the most similar name.
         nearest: Option<&'static str>,
     },
-    /// A name that is no function.
+    /// The expression calls a function that does not exist.
     #[error("unknown function '{name}'{}{}", At(*.column), Hint(.nearest))]
     UnknownFunction {
-        /// As written.
         name: String,
-        /// Where.
+        /// The column of the error, counted from 1; 0 if it is unknown.
         column: usize,
         /// The function with the most similar name.
         nearest: Option<&'static str>,
@@ -57,20 +54,19 @@ pub enum RuleError {
     Mismatch {
         /// The function or operator as written.
         function: String,
-        /// The types it was given, in brackets.
+        /// The types of the arguments, in parentheses.
         found: String,
-        /// What to write instead, or nothing.
+        /// Advice on what to write instead; may be empty.
         hint: &'static str,
     },
-    /// Something of the language that rules do not have.
+    /// The expression uses a feature of CEL that rules do not support.
     #[error("{0} cannot be used in a rule")]
     Unsupported(&'static str),
     /// The pattern of `matches` is not a valid regular expression.
     #[error("'{pattern}' is not a valid regular expression: {message}")]
     Pattern {
-        /// As written.
         pattern: String,
-        /// What is wrong with it.
+        /// The error message of the regex compiler.
         message: String,
     },
     /// A header name with upper-case letters, which never matches.
@@ -78,11 +74,8 @@ pub enum RuleError {
     HeaderCase(String),
     /// The expression does not return true or false.
     #[error("the expression must return bool, not {found}")]
-    NotBoolean {
-        /// Its type.
-        found: String,
-    },
-    /// The targets cannot be used.
+    NotBoolean { found: String },
+    /// The rule's targets or fallbacks are invalid.
     #[error("{0}")]
     Targets(&'static str),
 }
@@ -96,18 +89,16 @@ pub enum RuleFailure {
     /// A number became too large.
     #[error("a number is out of range")]
     Overflow,
-    /// Something divided by zero.
     #[error("division by zero")]
     DivisionByZero,
-    /// A text or number that cannot be converted.
+    /// A conversion function, such as `int`, cannot parse its argument.
     #[error("cannot convert '{text}' to {wanted}")]
     Conversion {
-        /// The text to convert.
         text: String,
         /// The type to convert to.
         wanted: &'static str,
     },
-    /// A comparison with NaN.
+    /// The expression compares a value with NaN (not a number).
     #[error("cannot compare NaN (not a number)")]
     NotANumber,
     /// A value has another type than when the rule was compiled.

@@ -28,28 +28,27 @@ use crate::scope::ScopeKind;
 use lower::Lowered;
 pub(crate) use variables::{Percents, RequestVariables};
 
-/// Whose requests a rule is for.
+/// Selects the callers to whose requests a rule applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub enum RuleScope {
-    /// All.
     #[default]
     Global,
-    /// Those of a customer, by name.
+    /// The requests of the customer with this name.
     Customer(Arc<str>),
-    /// Those of a team, by name.
+    /// The requests of the team with this name.
     Team(Arc<str>),
-    /// Those of a virtual key, by name.
+    /// The requests of the virtual key with this name.
     VirtualKey(Arc<str>),
-    /// Those of an end user.
+    /// The requests of the end user with this name.
     User(Arc<str>),
 }
 
 /// Where a rule sends a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteTarget {
-    /// A provider; `None` = any that has the model.
+    /// The provider's name; `None` means any provider that has the model.
     pub provider: Option<Arc<str>>,
-    /// A model or alias; `None` = the requested one.
+    /// A model or alias; `None` keeps the requested model.
     pub model: Option<Arc<str>>,
     /// The only credential to use, by name; requires `provider`.
     pub credential: Option<Arc<str>>,
@@ -60,15 +59,14 @@ pub struct RouteTarget {
 /// A rule as its author wrote it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleSpec {
-    /// The unique name.
     pub name: Arc<str>,
-    /// The requests it applies to.
+    /// The callers to whose requests the rule applies.
     pub scope: RuleScope,
     /// Within a scope, lower priorities are evaluated first, equal ones by name.
     pub priority: u32,
-    /// The condition.
+    /// The condition, as a CEL expression.
     pub when: String,
-    /// One is drawn by weight, the others follow as fallbacks.
+    /// One target is drawn by weight, and the remaining targets follow as fallbacks.
     pub targets: Vec<RouteTarget>,
     /// Further choices after the targets, as `provider/model`.
     pub fallbacks: Vec<Arc<str>>,
@@ -80,7 +78,7 @@ pub struct RuleSpec {
     pub enabled: bool,
 }
 
-/// A rule that was checked.
+/// A rule whose condition is compiled and whose targets are well-formed.
 #[derive(Clone, Debug)]
 pub struct Rule {
     spec: RuleSpec,
@@ -114,7 +112,6 @@ impl Rule {
         Ok(Self { spec, condition })
     }
 
-    /// The rule as it was written.
     #[must_use]
     pub fn spec(&self) -> &RuleSpec {
         &self.spec

@@ -15,7 +15,6 @@ use crate::rule::names::{Table, Text};
 use crate::rule::variables::RequestVariables;
 use crate::scope::Unit;
 
-/// A value of the language.
 #[derive(Clone, Debug)]
 pub(super) enum Value<'a> {
     Bool(bool),
@@ -25,7 +24,6 @@ pub(super) enum Value<'a> {
     List(Vec<Value<'a>>),
 }
 
-/// A comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
     Equal,
@@ -46,7 +44,7 @@ pub(super) enum Arithmetic {
     Remainder,
 }
 
-/// A test of one text for another.
+/// A test of whether a string contains, starts with or ends with another string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TextTest {
     Contains,
@@ -54,7 +52,7 @@ pub(super) enum TextTest {
     EndsWith,
 }
 
-/// A test of all elements of a list, or of all names of a table.
+/// How many elements must pass the test of a loop: `all`, `exists` or `exists_one` in CEL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quantifier {
     All,
@@ -70,20 +68,20 @@ pub(super) enum Conversion {
     Text,
 }
 
-/// What a loop goes over.
+/// The collection that a loop iterates over.
 #[derive(Clone, Debug)]
 pub(super) enum Over {
     Names(Table),
     Elements(Box<TypedExpr>),
 }
 
-/// A part of an expression.
+/// A node of a type-checked expression.
 #[derive(Clone, Debug)]
 pub(super) enum TypedExpr {
     Constant(Value<'static>),
     Text(Text),
     Percent(Unit),
-    /// The variable of the loop around.
+    /// The variable of the enclosing loop.
     Item,
     List(Vec<TypedExpr>),
     Not(Box<TypedExpr>),
@@ -110,7 +108,7 @@ pub(super) enum TypedExpr {
     },
 }
 
-/// What a part is evaluated against.
+/// The request's variables and the current loop element, against which a node is evaluated.
 #[derive(Clone, Copy)]
 struct EvalContext<'a, 'i> {
     variables: &'a RequestVariables<'a>,
@@ -119,7 +117,7 @@ struct EvalContext<'a, 'i> {
 
 type EvalResult<'a> = Result<Value<'a>, RuleFailure>;
 
-/// Returns true if the expression is true.
+/// Evaluates a condition for one request.
 pub(super) fn holds<'a>(
     node: &'a TypedExpr,
     variables: &'a RequestVariables<'a>,
@@ -194,7 +192,8 @@ fn value<'a>(node: &'a TypedExpr, context: EvalContext<'a, '_>) -> EvalResult<'a
         },
         TypedExpr::Lookup(table, name) => {
             let name = text(name, context)?;
-            // CEL fails here, by which a client could skip a rule. Only `in` and `has` tell the difference.
+            // A missing entry reads as an empty string. CEL would fail, which would let a client skip a rule
+            // by omitting a header. Only `in` and `has` distinguish missing from empty.
             let found = context.variables.entry(*table, &name);
             Ok(Value::Text(Cow::Borrowed(found.unwrap_or_default())))
         }
@@ -321,7 +320,7 @@ fn convert(to: Conversion, from: Value<'_>) -> EvalResult<'_> {
     let refuse = |text: String, wanted| Err(RuleFailure::Conversion { text, wanted });
     match (to, from) {
         (Conversion::Int, Value::Double(number)) => {
-            // The bounds are exact as doubles; neither is a possible result.
+            // Both bounds convert to a power of two, so the comparison is exact. It excludes them, and NaN.
             if number > i64::MIN as f64 && number < i64::MAX as f64 {
                 Ok(Value::Int(number as i64))
             } else {
@@ -344,7 +343,8 @@ fn convert(to: Conversion, from: Value<'_>) -> EvalResult<'_> {
     }
 }
 
-/// Tests the items until one decides. A failure is returned only if none does.
+/// Evaluates a quantifier, and stops at the first item that decides it. An item's failure is returned only if
+/// no item decides.
 fn ask<'a>(
     quantifier: Quantifier,
     over: &'a Over,
@@ -407,7 +407,7 @@ fn items<'a>(over: &'a Over, context: EvalContext<'a, '_>) -> Result<Vec<Value<'
 }
 
 impl<'a> Value<'a> {
-    /// The same value without copying its text.
+    /// Returns a copy of the value that borrows its string instead of cloning it.
     fn borrowed(&'a self) -> Self {
         match self {
             Self::Text(text) => Self::Text(Cow::Borrowed(text)),
@@ -415,8 +415,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// How two values of one type, or two numbers, compare; `None` when they
-    /// do not.
+    /// Compares two values of one type, or two numbers. Returns `None` if they are not comparable.
     fn order(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),

@@ -1,4 +1,4 @@
-//! The half of the configuration that is resolved as a whole, with indexes.
+//! The base of a snapshot: the configuration without virtual keys, and its indexes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -28,27 +28,23 @@ pub struct BaseConfig {
     pub models: Vec<Model>,
     /// Aliases, each with its models in order.
     pub aliases: Vec<(Arc<str>, Vec<ModelId>)>,
-    /// Limits of bare model names across providers, by their entity.
+    /// Limits that apply to a bare model name across all providers.
     pub model_scopes: Vec<Arc<Scope>>,
-    /// Teams.
     pub teams: Vec<Team>,
-    /// Customers.
     pub customers: Vec<Customer>,
     /// Limits of each end user.
     pub users: Option<UserLimits>,
     /// Limits of the whole gateway.
     pub global: Option<Arc<Scope>>,
-    /// Routing rules.
     pub rules: RuleSet,
     /// Groups of tools by name.
     pub tool_groups: Vec<(Arc<str>, Vec<ToolPattern>)>,
-    /// MCP servers.
     pub tool_servers: Vec<ToolServer>,
     /// The node's region; `None` = not configured.
     pub region: Option<Arc<str>>,
 }
 
-/// The parts with their indexes.
+/// A `BaseConfig` with the indexes that lookups by name need.
 #[derive(Debug, Default)]
 pub(super) struct IndexedBase {
     pub(super) providers: Vec<Provider>,
@@ -61,7 +57,7 @@ pub(super) struct IndexedBase {
     pub(super) qualified: HashMap<Box<str>, ModelId>,
     pub(super) aliases: BTreeMap<Arc<str>, Vec<ModelId>>,
     pub(super) model_scopes: HashMap<Arc<str>, Arc<Scope>>,
-    /// Those that apply to each model, by `ModelId`; empty if there are none.
+    /// The entries of `model_scopes` that apply to each model, by `ModelId`; empty if there are none.
     pub(super) scopes_by_model: Vec<Vec<Arc<Scope>>>,
     pub(super) teams: HashMap<Arc<str>, Team>,
     pub(super) customers: HashMap<Arc<str>, Customer>,
@@ -71,7 +67,7 @@ pub(super) struct IndexedBase {
     pub(super) tool_groups: HashMap<Arc<str>, Vec<ToolPattern>>,
     pub(super) tool_servers: BTreeMap<Arc<str>, ToolServer>,
     pub(super) region: Option<Arc<str>>,
-    /// By `ProviderId`; empty when no provider is nearer than another.
+    /// The nearness of each provider, by `ProviderId`; empty if regions do not affect the order.
     pub(super) nearness: Vec<Nearness>,
 }
 
@@ -127,9 +123,9 @@ fn qualified_names(parts: &BaseConfig) -> HashMap<Box<str>, ModelId> {
     models.collect()
 }
 
-/// The models by their bare names. An implicit model gets its bare name only if that means nothing else:
-/// an alias, the full name of a model, or an entry for a different model. So a second provider of a model
-/// adds to the first, but an entry that redirects a name keeps it.
+/// Indexes the models by their bare names. An implicit model gets its bare name only if no alias, full model
+/// name or entry for a different model uses that name. So a second provider of a model joins the first, but
+/// an entry that redirects a name keeps that name.
 fn bare_names(
     models: &[Model],
     qualified: &HashMap<Box<str>, ModelId>,

@@ -27,15 +27,15 @@ pub(super) struct KeyIndex {
     pub(super) identities: Arc<IdentityIndex>,
 }
 
-/// A key as the index has it.
+/// A stored key: either complete, or a reference to a template key.
 #[derive(Clone, Debug)]
 enum KeyEntry {
     Whole(Arc<VirtualKey>),
     Similar(Arc<SimilarKey>),
 }
 
-/// A key that differs from another one only in its name and its value. Most keys of a large gateway
-/// are rarely used, so the key itself is made for its first request.
+/// A key that differs from the template `like` only in its name and value. Most keys of a large gateway are
+/// rarely used, so the full key is built on its first request.
 #[derive(Debug)]
 struct SimilarKey {
     name: Arc<str>,
@@ -56,7 +56,7 @@ pub enum KeyRefusal {
     /// over.
     #[error("the virtual key does not exist")]
     Unknown,
-    /// This value, or the one that replaced it, was revoked.
+    /// The key's value, or the value that replaced it, was revoked.
     #[error("the virtual key was revoked")]
     Revoked,
     /// The key is switched off.
@@ -64,16 +64,9 @@ pub enum KeyRefusal {
     Inactive,
     /// The key is not valid yet.
     #[error("the virtual key is not valid before {from}")]
-    NotYetValid {
-        /// When it becomes valid.
-        from: Timestamp,
-    },
-    /// The key has expired.
+    NotYetValid { from: Timestamp },
     #[error("the virtual key expired at {at}")]
-    Expired {
-        /// When it expired.
-        at: Timestamp,
-    },
+    Expired { at: Timestamp },
 }
 
 impl Default for KeyIndex {
@@ -97,7 +90,7 @@ impl KeyIndex {
         self.insert(KeyEntry::Whole(Arc::new(key)));
     }
 
-    /// The same for a key that has the rights and limits of `like`.
+    /// Inserts or replaces a key that has the permissions and limits of the template `like`.
     pub(super) fn put_similar(&mut self, name: Arc<str>, hash: KeyHash, like: Arc<VirtualKey>) {
         self.insert(KeyEntry::Similar(Arc::new(SimilarKey {
             name,
@@ -132,8 +125,8 @@ impl KeyIndex {
         }
     }
 
-    /// The present key with the name of `entry`. Looks it up by hash first, which
-    /// is faster and succeeds if the value has not changed.
+    /// Returns the stored key with the name of `entry`. It tries the hash first, which is faster and succeeds
+    /// if the key's value has not changed.
     fn present(&self, entry: &KeyEntry) -> Option<&KeyEntry> {
         self.by_hash
             .get(entry.hash())
@@ -159,7 +152,7 @@ impl KeyIndex {
         }
     }
 
-    /// Takes a hash from `old`, unless another key has it now.
+    /// Removes a hash of the key `old` from the index, unless the hash now belongs to another key.
     fn forget(&mut self, hash: &KeyHash, old: &KeyEntry) {
         if self.by_hash.get(hash).is_some_and(|key| key.is(old)) {
             self.by_hash.remove_mut(hash);
@@ -189,7 +182,7 @@ impl KeyIndex {
         hash: &KeyHash,
         now: Timestamp,
     ) -> Result<&Arc<VirtualKey>, KeyRefusal> {
-        // Checked before the key: a value stays revoked after its key is deleted.
+        // Check revocation before the lookup, because a value stays revoked after its key is deleted.
         if self.is_revoked(hash) {
             return Err(KeyRefusal::Revoked);
         }
@@ -226,10 +219,6 @@ impl KeyIndex {
 
     pub(super) fn seen(&self, name: &str) -> Option<Arc<VirtualKey>> {
         self.entry(name).map(KeyEntry::seen_key)
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = Arc<VirtualKey>> {
-        self.after(None)
     }
 
     pub(super) fn after<'a>(
@@ -289,7 +278,7 @@ impl KeyEntry {
         }
     }
 
-    /// Every hash that the key has; the retiring ones may have had their time.
+    /// Returns the current hash and the hashes of earlier values, even if their grace period is over.
     fn hashes(&self) -> impl Iterator<Item = &KeyHash> {
         let retiring = match self {
             KeyEntry::Whole(key) => key.retiring.as_slice(),
@@ -298,7 +287,7 @@ impl KeyEntry {
         std::iter::once(self.hash()).chain(retiring.iter().map(|(hash, _)| hash))
     }
 
-    /// The key, which is kept from now on.
+    /// Returns the full key. A key with a template is built on the first call, and then cached.
     fn key(&self) -> &Arc<VirtualKey> {
         match self {
             KeyEntry::Whole(key) => key,
@@ -306,7 +295,7 @@ impl KeyEntry {
         }
     }
 
-    /// The key to look at. One that had no request is not kept.
+    /// Returns the full key for reading, without caching a key that has had no request.
     fn seen_key(&self) -> Arc<VirtualKey> {
         match self {
             KeyEntry::Whole(key) => Arc::clone(key),

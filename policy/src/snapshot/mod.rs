@@ -65,7 +65,7 @@ impl Snapshot {
         }
     }
 
-    /// The same keys on another base.
+    /// Returns a snapshot with a new base and the keys of this snapshot.
     #[must_use]
     pub fn with_base(&self, revision: u64, parts: BaseConfig) -> Self {
         Self {
@@ -85,14 +85,15 @@ impl Snapshot {
         self.with_keys(revision, |keys| keys.put(key))
     }
 
-    /// The same as `with_key`, but in place. That is faster for many keys.
+    /// Like `with_key`, but changes this snapshot in place, which is faster for many keys.
     pub fn put_key(&mut self, revision: u64, key: VirtualKey) {
         self.revision = revision;
         self.keys.put(key);
     }
 
-    /// Puts a key with the rights and limits of `like`, which it uses by itself. It takes little memory
-    /// until its first request. `like` must have neither retiring values nor adjusted limits.
+    /// Inserts a key with the permissions of the template `like`, and its own copy of the template's limits.
+    /// It takes little memory until its first request. `like` must have neither retiring values nor adjusted
+    /// limits.
     pub fn put_similar_key(
         &mut self,
         revision: u64,
@@ -104,7 +105,7 @@ impl Snapshot {
         self.keys.put_similar(name, hash, Arc::clone(like));
     }
 
-    /// Without the key of this name.
+    /// Returns a snapshot without the key of this name.
     #[must_use]
     pub fn without_key(&self, revision: u64, name: &str) -> Self {
         self.with_keys(revision, |keys| keys.remove(name))
@@ -116,7 +117,7 @@ impl Snapshot {
         self.with_keys(revision, |keys| keys.revoke(hash))
     }
 
-    /// With this hash no longer refused.
+    /// Returns a snapshot in which this hash is not revoked.
     #[must_use]
     pub fn without_revoked(&self, revision: u64, hash: &KeyHash) -> Self {
         self.with_keys(revision, |keys| keys.unrevoke(hash))
@@ -133,7 +134,7 @@ impl Snapshot {
 // === impl Snapshot: the base ===
 
 impl Snapshot {
-    /// Grows with every change of the configuration.
+    /// Returns the revision, which grows with every change of the configuration.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -151,13 +152,11 @@ impl Snapshot {
         &self.base.models
     }
 
-    /// A provider of this snapshot.
     #[must_use]
     pub fn provider(&self, id: ProviderId) -> &Provider {
         &self.base.providers[usize::from(id.0)]
     }
 
-    /// A model of this snapshot.
     #[must_use]
     pub fn model(&self, id: ModelId) -> &Model {
         &self.base.models[id.0 as usize]
@@ -176,7 +175,7 @@ impl Snapshot {
         let bare = self.base.names.get(model).into_iter().flatten().copied();
         bare.into_iter()
             .find(|id| self.model(*id).provider == provider)
-            // The bare name of an implicit model may mean another one.
+            // The bare name of an implicit model may belong to another model, so try the full name.
             .or_else(|| {
                 let provider = &self.provider(provider).name;
                 let full = format!("{provider}/{model}");
@@ -244,7 +243,6 @@ impl Snapshot {
         self.base.users.as_ref()
     }
 
-    /// The routing rules.
     #[must_use]
     pub fn rules(&self) -> &RuleSet {
         &self.base.rules
@@ -286,7 +284,8 @@ impl Snapshot {
         nearness.copied().unwrap_or_default()
     }
 
-    /// The grant by which a key may use a model; the first that allows it.
+    /// Returns the key's first grant that allows the model. Returns `None` if there is none, or if the node,
+    /// team or customer forbids the model, or if it is reserved for other teams.
     #[must_use]
     pub fn grant_of<'a>(&self, key: &'a VirtualKey, model: &Model) -> Option<&'a Grant> {
         let provider = &self.provider(model.provider).name;
@@ -308,7 +307,7 @@ impl Snapshot {
             .any(|closed| **closed == *provider)
     }
 
-    /// Returns true if the node and the key's team and customer allow a provider, and their lists of its
+    /// Returns true if this node, the key's team and its customer all allow the provider, and their lists of
     /// models pass `test`.
     pub fn owners_allow(
         &self,
@@ -329,7 +328,8 @@ impl Snapshot {
             && self.owners_allow(key, provider, |_| true)
     }
 
-    /// The restrictions for a key of this team or customer.
+    /// Returns the model restrictions of this team and of the customer, which defaults to the team's
+    /// customer.
     pub fn restrictions<'a>(
         &'a self,
         team: Option<&str>,
@@ -375,7 +375,7 @@ impl Snapshot {
         self.keys.authenticate(hash, now)
     }
 
-    /// The key with this hash, a retiring one too, whatever its state.
+    /// Returns the key with this current or retiring hash, even if it is inactive, expired or revoked.
     #[must_use]
     pub fn key(&self, hash: &KeyHash) -> Option<&Arc<VirtualKey>> {
         self.keys.by_hash(hash)
@@ -387,8 +387,8 @@ impl Snapshot {
         self.keys.named(name)
     }
 
-    /// The key with this name, for a look at it. Unlike `key_named`, this keeps nothing of a key that
-    /// had no request.
+    /// Returns the key with this name for reading. Unlike `key_named`, it does not cache a key that has had
+    /// no request.
     #[must_use]
     pub fn seen_key(&self, name: &str) -> Option<Arc<VirtualKey>> {
         self.keys.seen(name)
@@ -396,7 +396,7 @@ impl Snapshot {
 
     /// All keys, sorted by name.
     pub fn keys(&self) -> impl Iterator<Item = Arc<VirtualKey>> {
-        self.keys.all()
+        self.keys.after(None)
     }
 
     /// The keys whose names sort after `name`, sorted by name; all keys if
@@ -411,7 +411,6 @@ impl Snapshot {
         &self.keys.identities
     }
 
-    /// How many keys there are.
     #[must_use]
     pub fn key_count(&self) -> usize {
         self.keys.len()

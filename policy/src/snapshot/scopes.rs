@@ -10,7 +10,8 @@ use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
 impl Snapshot {
-    /// The limits of one entity, if it has any. Keeps nothing of a key or user that had no request.
+    /// Returns the limits of one entity, if it has any. The lookup neither caches a key nor tracks an end
+    /// user.
     #[must_use]
     pub fn scope(&self, kind: ScopeKind, entity: &str, now: Timestamp) -> Option<Arc<Scope>> {
         match kind {
@@ -55,7 +56,7 @@ impl Snapshot {
             .filter(move |key| key.person() == Some(person))
     }
 
-    /// The team whose own limit this is, or that of the key or person who has it.
+    /// Returns the team that owns a limit, either directly or through a key or person.
     #[must_use]
     pub fn team_of_limit(&self, id: &CounterId) -> Option<Arc<str>> {
         match (id.virtual_key(), id.person()) {
@@ -65,7 +66,7 @@ impl Snapshot {
         }
     }
 
-    /// The limit that counts in a counter.
+    /// Returns the configured limit that uses the counter `id`.
     #[must_use]
     pub fn limit(&self, id: &CounterId, now: Timestamp) -> Option<Limit> {
         let scope = self.scope(id.scope, &id.entity, now)?;

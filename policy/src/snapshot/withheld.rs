@@ -1,4 +1,4 @@
-//! Models that are withheld from keys which are granted them: for a time, or from most teams.
+//! Withholds models from keys that have a grant for them: by a pause, or by reserving them for some teams.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::virtual_key::VirtualKey;
 #[derive(Clone, Debug)]
 pub struct Pause {
     pub provider: Arc<str>,
-    /// `None` stands for all its models.
+    /// The paused model; `None` pauses all models of the provider.
     pub model: Option<Arc<str>>,
     pub until: Timestamp,
 }
@@ -20,7 +20,7 @@ pub struct Pause {
 /// Models that only the keys of some teams may use.
 #[derive(Clone, Debug)]
 pub struct ReservedModels {
-    /// A name, in which `*` stands for any text.
+    /// A model name, in which `*` stands for any text.
     pub pattern: Arc<str>,
     pub teams: Vec<Arc<str>>,
 }
@@ -60,7 +60,8 @@ impl Snapshot {
         })
     }
 
-    /// The same by every name of a model, so that an entry with another name offers no way around it.
+    /// Like `is_reserved`, but checks every name of the model, so that renaming it does not bypass the
+    /// reservation.
     pub(super) fn is_model_reserved(&self, key: &VirtualKey, model: &Model) -> bool {
         !self.base.reserved.is_empty()
             && [&model.name, &model.upstream_name, &model.identity]

@@ -1,13 +1,13 @@
-//! How much of this node's usage its peers do not know yet, and whether it may add more without asking.
+//! Tracks the usage that peers have not acknowledged yet, and decides whether a request needs a claim.
 //!
-//! A node admits a request at once while its *unconfirmed* usage, which some peer has not acknowledged,
-//! fits in its *own part*: half of what is free, divided by the nodes. All nodes together then stay
-//! within the limit although none sees the others. For example, three nodes with 30 requests free may
-//! each admit five. A node that needs more sends a claim (`admit/claim.rs`).
+//! A node admits a request at once while its *unconfirmed* usage, which some peer has not acknowledged, fits
+//! in its *own part*: half of what is free, divided by the nodes. All nodes together then stay within the
+//! limit although none sees the others. For example, three nodes with 30 requests free may each admit five. A
+//! node that needs more sends a claim (`admit/claim.rs`).
 //!
-//! A claim of a peer can arrive while other threads reserve. A request writes the total and then reads
-//! the claims; the cluster code writes the claims and then reads the total for its reply. So either the
-//! request sees the claim, or the reply includes the reservation.
+//! A claim of a peer can arrive while other threads reserve. A request writes the total and then reads the
+//! claims; the cluster code writes the claims and then reads the total for its reply. So either the request
+//! sees the claim, or the reply includes the reservation.
 
 #[cfg(all(test, loom))]
 use loom::sync::atomic::{AtomicU64, Ordering, fence};
@@ -27,21 +27,21 @@ pub struct GrowthMark(u64);
 #[derive(Debug, Default)]
 pub(super) struct Growth {
     current: AtomicU64,
-    /// At the last publication.
+    /// The value of `current` when the counter was last published to the peers.
     published: AtomicU64,
-    /// The lowest value that any peer may know.
+    /// The lowest value of `current` that any peer may still be using.
     confirmed: AtomicU64,
-    /// What waiting requests of all nodes have claimed.
+    /// The sum of the open claims of all nodes.
     claimed: AtomicU64,
 }
 
 impl GrowthMark {
-    /// How far this is above `earlier`; 0 if it is below.
+    /// Returns how far this mark is above `earlier`; 0 if it is below.
     fn above(self, earlier: Self) -> u64 {
         u64::try_from(self.0.wrapping_sub(earlier.0).cast_signed()).unwrap_or(0)
     }
 
-    /// The lower of both.
+    /// Returns the lower of two marks, allowing for wraparound.
     #[must_use]
     pub fn lower(self, other: Self) -> Self {
         if self.above(other) > 0 { other } else { self }
@@ -74,36 +74,37 @@ fn mark(value: &AtomicU64) -> GrowthMark {
 }
 
 impl Counter {
-    /// The growth since the last publication.
+    /// Returns how much this node's usage has grown since it was last published to the peers.
     #[must_use]
     pub fn unpublished(&self) -> u64 {
         self.cluster.get().map_or(0, |it| it.growth.unpublished())
     }
 
-    /// Must be called before the own cells are read for the other nodes. Returns the mark to confirm
-    /// once all have them; `None` if it is that of the last publication.
+    /// Starts a publication. Call this before reading this node's cells for the peers. Returns the mark to
+    /// pass to `confirm` once all peers have the cells, or `None` if the mark has not changed.
     pub fn begin_publication(&self) -> Option<GrowthMark> {
         let growth = &self.cluster.get()?.growth;
         let current = mark(&growth.current);
-        // A peer counts on a release as soon as it arrives, before its acknowledgement is back.
+        // A peer reuses released capacity as soon as it receives the cell, before its acknowledgement
+        // arrives.
         self.confirm(current.lower(mark(&growth.confirmed)));
         (growth.published.swap(current.0, Ordering::AcqRel) != current.0).then_some(current)
     }
 
-    /// Records that every peer knows at least this much.
+    /// Records that every peer has acknowledged this node's usage up to the mark `known`.
     pub fn confirm(&self, known: GrowthMark) {
         let growth = &self.cluster_state().growth;
         growth.confirmed.store(known.0, Ordering::Release);
     }
 
-    /// Sets the sum of all claims. Own cells that are read later include every request that was admitted
-    /// without regard to them.
+    /// Sets the sum of all open claims. Cells that are read after this call include every request that was
+    /// admitted without seeing these claims.
     pub fn set_claimed(&self, amount: u64) {
         self.cluster_state().growth.set_claimed(amount);
     }
 
-    /// The number of nodes that confirm claims to this limit with each other; 0 if none are needed.
-    /// Leases and the quotas of a partition already belong to this node alone.
+    /// Returns the number of nodes that confirm claims to this limit, or 0 if it needs no claims. Leases and
+    /// partition quotas need none, because they belong to this node alone.
     #[inline]
     pub(crate) fn claiming_nodes(&self, bound: Bound) -> u64 {
         let handle = self.tracker_handle.as_ref();
@@ -119,7 +120,8 @@ impl Counter {
             return true;
         }
         let growth = &self.cluster_state().growth;
-        // A claim ends after its usage was merged, so in this order one of the two is seen.
+        // Read the claims before the total: a claim ends only after its usage is merged, so one of them
+        // counts.
         let claimed = growth.claimed();
         let unconfirmed = mark(&growth.current).above(mark(&growth.confirmed));
         let unconfirmed = unconfirmed.max(amount);

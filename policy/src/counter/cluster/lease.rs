@@ -3,6 +3,9 @@
 //! A lease can be lowered while other threads reserve. A request writes the total and then reads the
 //! lease; the cluster code writes the lease and then reads the total. So either the request sees the
 //! lower lease and backs out, or the cluster code sees the reservation and keeps it leased.
+//!
+//! For example, a process has settled $3 and holds a lease of $2. It admits requests until its own usage and
+//! reservations reach $5.
 
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
@@ -15,21 +18,21 @@ use crate::time::Timestamp;
 /// What one process may use of a strict limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
-    /// The limit under which it was granted. It is void under a lower one.
+    /// The limit's amount when the lease was granted. The lease is void if the limit drops below it.
     pub limit: u64,
-    /// The period that it belongs to, as [`Counter::period`] returns it.
+    /// The period in which the lease is valid, as [`Counter::period`] returns it.
     pub period: i64,
-    /// The usage of the process that the lease does not cover, by epoch.
+    /// The usage that the process had settled before the lease, by epoch. It does not consume the lease.
     pub settled: Vec<(i64, u64)>,
-    /// What the process may reserve and use beyond that.
+    /// The amount that the process may reserve and use in addition to `settled`.
     pub amount: u64,
-    /// No request is admitted from then on.
+    /// The time at which the lease expires and stops admitting requests.
     pub until: Timestamp,
 }
 
 impl Counter {
-    /// Replaces the lease. A later [`Counter::usage_beyond`] includes every request that the previous
-    /// one has admitted.
+    /// Replaces the lease. A later [`Counter::usage_beyond`] includes every request that the previous lease
+    /// admitted.
     pub fn set_lease(&self, lease: Option<Lease>) {
         self.cluster_state().lease.store(lease.map(Arc::new));
         fence(Ordering::SeqCst);
@@ -54,7 +57,7 @@ impl Counter {
         settled
     }
 
-    /// The part of these amounts, which are by epoch, that counts at `now`.
+    /// Sums the `(epoch, amount)` pairs that are still in the window at `now`.
     #[must_use]
     pub fn in_window(&self, amounts: &[(i64, u64)], now: Timestamp) -> u64 {
         if let Count::Sliding(sliding) = &self.count {
@@ -68,7 +71,8 @@ impl Counter {
     /// What this process has used and reserved beyond `settled`.
     #[must_use]
     pub fn usage_beyond(&self, settled: &[(i64, u64)], now: Timestamp) -> u64 {
-        // In this order, a window that moves in between makes the result larger and not smaller.
+        // Read the total first: if the window moves between the reads, the result is too large, which is
+        // safe.
         let total = self.own_total(now);
         total.saturating_sub(self.in_window(settled, now))
     }
@@ -80,8 +84,8 @@ impl Counter {
         self.lease_ceiling(limit, now).saturating_sub(total)
     }
 
-    /// What other nodes have settled in the part of the oldest sub-window that has left a `smooth`
-    /// window.
+    /// Returns the settled usage of other nodes that has already faded out of the oldest sub-window of a
+    /// `smooth` window.
     #[must_use]
     pub fn faded_remote_usage(&self, now: Timestamp) -> u64 {
         let Some(cluster) = self.cluster.get() else {
@@ -106,7 +110,7 @@ impl Counter {
             return bound.amount;
         }
         let held = || match self.cluster.get() {
-            // A request counts from its admission.
+            // On a limit of requests, a reservation is already usage, so it is never subtracted.
             Some(cluster) if self.id.unit != Unit::Requests => cluster.held.load(Ordering::Acquire),
             _ => 0,
         };

@@ -1,12 +1,11 @@
-//! The cluster state of a counter: the usage on other nodes, this node's
-//! allowance, and the changes that other nodes have yet to receive.
+//! The cluster state of a counter: the usage on other nodes, this node's allowance, and the changes that
+//! other nodes have yet to receive.
 //!
-//! The cluster code writes this state; admission only reads it (`reach`). Other
-//! nodes' usage expires by time alone, so it does not block admission if the
-//! cluster code stops.
+//! The cluster code writes this state; admission only reads it (see the module `reach`). Other nodes' usage
+//! expires by time alone, so it does not block admission if the cluster code stops.
 //!
-//! A quota belongs to this node alone: other nodes' usage does not reduce it, as
-//! long as the limit as a whole has room.
+//! A quota belongs to this node alone: other nodes' usage does not reduce it, as long as the limit as a whole
+//! has room.
 
 mod growth;
 mod lease;
@@ -45,16 +44,15 @@ pub enum LimitMode {
 /// What this node may use of a limit that it shares with other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeAllowance {
-    /// The highest usage of this node alone; `None` = only the limit applies. Until an allowance is
-    /// set, the quota is the part of the limit that `CounterTable::set_quota` gives.
+    /// The most that this node alone may use; `None` if only the limit applies. Until an allowance is set,
+    /// the quota is the fraction of the limit from `CounterTable::set_quota`.
     pub quota: Option<u64>,
     /// How the nodes share the limit, only for reports.
     pub mode: LimitMode,
     /// The maximum overshoot: by how much all nodes together may exceed the
     /// limit. `None` = unknown.
     pub overshoot_bound: Option<u64>,
-    /// How much this node may admit before it should notify the others at once;
-    /// `u64::MAX` = never.
+    /// The growth of this node's usage after which it is sent to the peers at once; `u64::MAX` means never.
     pub trigger: u64,
 }
 
@@ -71,8 +69,8 @@ pub struct OwnCell {
     pub expires_at: Timestamp,
 }
 
-/// The part of all limits that is this node's quota while nodes are
-/// unreachable: a fraction in one word; 0 while there are no quotas.
+/// The fraction of each limit that this node may use during a partition. The denominator is in the high 32
+/// bits and the numerator in the low 32 bits. 0 means that there are no quotas.
 #[derive(Debug, Default)]
 pub(super) struct QuotaPart(AtomicU64);
 
@@ -81,12 +79,12 @@ pub(super) struct QuotaPart(AtomicU64);
 #[derive(Debug)]
 pub(super) struct ClusterState {
     remote: OnceLock<RemoteUsage>,
-    /// The reserved part of `remote`.
+    /// The part of `remote` that requests in flight have reserved.
     held: AtomicU64,
-    /// An amount, `UNSET` or `NO_QUOTA`.
+    /// This node's quota during a partition, or `UNSET` or `NO_QUOTA`.
     quota: AtomicU64,
     mode: AtomicU8,
-    /// `u64::MAX` = unknown.
+    /// The maximum overshoot; `u64::MAX` if it is unknown.
     overshoot_bound: AtomicU64,
     trigger: AtomicU64,
     growth: Growth,
@@ -94,14 +92,14 @@ pub(super) struct ClusterState {
     lease: ArcSwapOption<Lease>,
     /// The largest observed overshoot.
     overshoot: AtomicU64,
-    /// When that overshoot has left the window, in milliseconds since 1970.
+    /// When the observed overshoot leaves the window, in milliseconds since 1970.
     overshoot_until: AtomicU64,
 }
 
-/// No allowance is set.
+/// The value of `quota` before an allowance is set. The table's default quota then applies.
 const UNSET: u64 = u64::MAX;
 
-/// The allowance has no quota.
+/// The value of `quota` when the allowance sets no quota.
 const NO_QUOTA: u64 = UNSET - 1;
 
 const MODES: [LimitMode; 4] = [
@@ -267,7 +265,7 @@ impl Counter {
         part.trigger.store(allowance.trigger, Ordering::Release);
     }
 
-    /// Returns to the quota that all limits have, because the cluster code no longer tracks the counter.
+    /// Restores the table's default quota. Called when the cluster code stops tracking this counter.
     pub fn unset_quota(&self) {
         if let Some(cluster) = self.cluster.get() {
             cluster.quota.store(UNSET, Ordering::Release);
@@ -336,7 +334,7 @@ impl Counter {
         }
     }
 
-    /// The part of a reservation that other nodes count, and that its end frees for them.
+    /// Returns the part of a reservation that other nodes currently count; 0 without a cluster.
     #[inline]
     pub(super) fn shared_amount(&self, reservation: &CounterReservation, now: Timestamp) -> u64 {
         if self.tracker_handle.is_none() || self.has_ended(reservation, now) {

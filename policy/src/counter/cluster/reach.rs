@@ -63,7 +63,8 @@ impl Counter {
         self.quota(bound).map_or(left, |quota| left.min(quota))
     }
 
-    /// Like `own_ceiling`, without waiting for a lease.
+    /// Returns the highest own total that a reservation may reach now. Unlike `own_ceiling`, it counts only
+    /// the lease that this node already holds.
     #[inline]
     pub(in crate::counter) fn reservable(&self, bound: Bound, now: Timestamp) -> u64 {
         if self.is_leased(bound) {
@@ -74,9 +75,8 @@ impl Counter {
         }
     }
 
-    /// After a refusal at the ceiling `own`: the ceiling without expired amounts
-    /// of other nodes, if it is higher. A refusal must not be based on amounts
-    /// that have expired and are not removed yet.
+    /// Removes expired usage of other nodes after a refusal at the ceiling `own`. Returns the new ceiling if
+    /// it is higher, so that expired usage never causes a refusal.
     #[inline(never)]
     pub(in crate::counter) fn swept_ceiling(
         &self,
@@ -103,7 +103,7 @@ impl Counter {
         let cluster = self.cluster.get();
         match cluster.map_or(UNSET, |cluster| cluster.quota.load(Ordering::Acquire)) {
             NO_QUOTA => None,
-            // It was not in use when the others became unreachable.
+            // The counter was idle when the partition began, so the default quota applies.
             UNSET => self.tracker_handle.as_ref()?.tracker.quota_part.of(limit),
             quota => Some(quota.min(limit)),
         }
@@ -118,7 +118,7 @@ impl Counter {
         Some(NodeRefusal::Quota { since })
     }
 
-    /// What a limit may reach here.
+    /// Returns the limit's amount, or this node's quota during a partition if that is lower.
     #[inline]
     pub(crate) fn ceiling(&self, bound: Bound) -> u64 {
         if self.is_alone() {

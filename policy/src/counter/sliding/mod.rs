@@ -7,6 +7,9 @@
 //!
 //! A sub-window can count up to 2^40 - 1. `Counter` caps larger limits to this
 //! value, and usage beyond it is not counted.
+//!
+//! For example, a window of one minute has sub-windows of 2 s. Usage booked at 0:01 is in the sub-window from
+//! 0:00 to 0:02, and stops counting at 1:02.
 
 mod ring;
 mod slots;
@@ -20,10 +23,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::time::Timestamp;
 pub(super) use ring::{MAX_VALUE, PREVIOUS, index_of, leaves_at, sub_window_ms};
-use ring::{Ring, amount_in, amount_of, pack, tag, tag_of};
+use ring::{Ring, amount_for, amount_in, pack};
 use slots::Slots;
 
-/// Groups of slots for the current sub-window, the previous ones, and one to spare.
+/// The number of slot groups. Their 32 slots hold the current sub-window, 30 previous ones and a spare.
 const GROUPS: usize = 4;
 
 /// Other nodes' usage, which can also be in future sub-windows.
@@ -37,8 +40,8 @@ pub(super) struct Sliding {
     /// Sum of open reservations, only for reports. It includes reservations that
     /// have left the window.
     held: AtomicU64,
-    /// The settled part of each slot, in the same format. It is updated after the
-    /// slot and never exceeds it.
+    /// The settled part of each slot of `ring`, packed like that slot. It is updated after the ring and never
+    /// exceeds the ring's amount.
     settled: Slots<GROUPS>,
 }
 
@@ -58,7 +61,7 @@ impl Sliding {
         }
     }
 
-    /// The part of these amounts, which are by sub-window, that counts at `now`.
+    /// Sums the `(sub-window, amount)` pairs that are still in the window at `now`.
     pub(super) fn in_window(&self, amounts: &[(i64, u64)], now: Timestamp) -> u64 {
         let newest = self.ring.advance(now);
         let counted = amounts.iter().map(|(index, amount)| match newest - index {
@@ -93,7 +96,7 @@ impl Sliding {
         Some(booked)
     }
 
-    /// Takes `amount`, even beyond every ceiling.
+    /// Reserves `amount` without checking any ceiling.
     pub(super) fn force_reserve(&self, amount: u64, now: Timestamp) -> Booked {
         self.ring.advance(now);
         let amount = amount.min(MAX_VALUE);
@@ -134,7 +137,7 @@ impl Sliding {
         fits
     }
 
-    /// Releases a reservation. One that has left the window has already expired.
+    /// Releases a reservation. If it has left the window, it no longer counts in the total anyway.
     pub(super) fn release(&self, reservation: Booked, now: Timestamp) {
         self.ring.advance(now);
         let owned = self.ring.unbook(reservation);
@@ -147,8 +150,7 @@ impl Sliding {
         self.ring.advance(now);
         let used = used.min(MAX_VALUE);
         let owned = self.ring.unbook(reservation);
-        // One step, so that no request is admitted between the release and the
-        // settlement.
+        // Change the total in one atomic step, so that no request is admitted between release and settlement.
         if used >= owned {
             self.ring.total.fetch_add(used - owned, Ordering::AcqRel);
         } else {
@@ -160,8 +162,8 @@ impl Sliding {
         booked
     }
 
-    /// Turns a reservation into usage in the sub-window of its admission; `None`
-    /// if that has left the window.
+    /// Turns a reservation into usage in the sub-window of its admission. Returns `None` if that sub-window
+    /// has expired.
     pub(super) fn keep(&self, reservation: Booked, now: Timestamp) -> Option<Booked> {
         self.held.fetch_sub(reservation.amount, Ordering::AcqRel);
         let newest = self.ring.advance(now);
@@ -172,7 +174,7 @@ impl Sliding {
         live.then_some(reservation)
     }
 
-    /// The settled and the reserved amount, and when both are 0 again.
+    /// Returns the settled amount, the reserved amount, and the time at which both return to 0.
     pub(super) fn level(&self, now: Timestamp) -> (u64, u64, Timestamp) {
         self.ring.advance(now);
         self.ring.sweep();
@@ -238,7 +240,7 @@ impl Sliding {
         self.ring.rewind(now, latest)
     }
 
-    /// Puts a stored amount back into its sub-window, unless that has left.
+    /// Adds a stored amount to its sub-window, unless the sub-window has expired.
     pub(super) fn restore(&self, index: i64, amount: u64) {
         // Sub-windows before 1970 were never written.
         if amount == 0 || index < 0 || self.ring.raise(index) - index > PREVIOUS {
@@ -249,8 +251,7 @@ impl Sliding {
         }
     }
 
-    /// Makes the settled amount of a sub-window at least `amount`, unless that
-    /// has left.
+    /// Raises the settled amount of a sub-window to at least `amount`, unless the sub-window has expired.
     pub(super) fn raise_settled(&self, index: i64, amount: u64) {
         if amount == 0 || index < 0 || self.ring.raise(index) - index > PREVIOUS {
             return;
@@ -304,12 +305,8 @@ impl Sliding {
             if self.ring.newest() - index > PREVIOUS {
                 return 0;
             }
-            // As in `try_book`, any other tag is an older one.
-            let before = if tag_of(word) == tag(index) {
-                amount_of(word)
-            } else {
-                0
-            };
+            // The sub-window `index` is still live, so a slot with another tag holds an expired amount.
+            let before = amount_for(word, index);
             let after = change(before).min(MAX_VALUE);
             let next = pack(index, after);
             if slot

@@ -28,7 +28,7 @@ use super::Booked;
 use super::slots::Slots;
 use crate::time::Timestamp;
 
-/// Previous sub-windows that still count.
+/// The number of sub-windows before the current one that still count.
 pub(in crate::counter) const PREVIOUS: i64 = 30;
 const VALUE_BITS: u32 = 40;
 /// The largest amount of one sub-window, and the largest ceiling.
@@ -46,7 +46,7 @@ pub(in crate::counter) struct Ring<const GROUPS: usize> {
     smooth: bool,
     /// The sum of all amounts in the window.
     pub(super) total: AtomicU64,
-    /// The newest sub-window seen.
+    /// The index of the newest sub-window that any thread has seen.
     newest: AtomicI64,
     /// For each sub-window: a tag (its index modulo 2^24) and an
     /// amount. An empty slot may keep an old tag.
@@ -73,7 +73,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
         total.saturating_sub(self.passed_part(now))
     }
 
-    /// The newest sub-window seen.
+    /// The index of the newest sub-window that any thread has seen.
     pub(super) fn newest(&self) -> i64 {
         self.newest.load(Ordering::Acquire)
     }
@@ -88,7 +88,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
             .map_or(now, |index| leaves_at(index, self.sub_window_ms).max(now))
     }
 
-    /// Adds an amount to sub-window `index`; `None` if that has left the window.
+    /// Adds an amount to sub-window `index`. Returns `None` if that sub-window has expired.
     pub(super) fn put(&self, index: i64, amount: u64) -> Option<Booked> {
         self.total.fetch_add(amount, Ordering::AcqRel);
         let booked = self.try_book(index, amount);
@@ -129,8 +129,8 @@ impl<const GROUPS: usize> Ring<GROUPS> {
             .sum()
     }
 
-    /// Removes an amount from sub-window `index`, and the rest from earlier ones.
-    /// `change` adds amounts there if their own sub-window is too far ahead.
+    /// Removes an amount from sub-window `index`, and any remainder from earlier sub-windows. `change` books
+    /// an amount in an earlier sub-window if its own is too far in the future.
     fn take_out(&self, index: i64, amount: u64) {
         let oldest = self.newest() - PREVIOUS;
         let mut left = amount;
@@ -153,7 +153,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
         if !self.smooth {
             return leaves_at;
         }
-        // It fades evenly over its last sub-window.
+        // In a smooth window, the amount fades out evenly during its last sub-window.
         let left = u128::from(amount - part) * u128::from(self.sub_window_ms);
         let early = u64::try_from(left / u128::from(amount)).unwrap_or(0);
         Timestamp(leaves_at.0.saturating_sub(early))
@@ -240,13 +240,14 @@ impl<const GROUPS: usize> Ring<GROUPS> {
         self.passed_part_of(self.amount_at(newest - PREVIOUS), newest, now)
     }
 
-    /// Like `passed_part`, after advancing the window.
+    /// Advances the window to `now`, and returns the expired part of the oldest sub-window.
     pub(in crate::counter) fn faded(&self, now: Timestamp) -> u64 {
         self.advance(now);
         self.passed_part(now)
     }
 
-    /// Like `passed_part`, of any amount in the oldest sub-window.
+    /// Returns the expired part of `amount`, which belongs to the oldest sub-window; 0 unless the window is
+    /// smooth.
     pub(super) fn passed_part_of(&self, amount: u64, newest: i64, now: Timestamp) -> u64 {
         if !self.smooth {
             return 0;
@@ -259,7 +260,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
         u64::try_from(part).unwrap_or(u64::MAX)
     }
 
-    /// Books an amount that is in the total already.
+    /// Records an amount in the newest sub-window. The caller has already added it to `total`.
     pub(super) fn book(&self, amount: u64) -> Booked {
         loop {
             let newest = self.newest.load(Ordering::Acquire);
@@ -269,7 +270,7 @@ impl<const GROUPS: usize> Ring<GROUPS> {
         }
     }
 
-    /// Books in sub-window `index`; `None` when it has left the window.
+    /// Records an amount in sub-window `index`. Returns `None` if that sub-window has expired.
     pub(super) fn try_book(&self, index: i64, amount: u64) -> Option<Booked> {
         let slot = self.slots.allocate(index);
         loop {
@@ -277,9 +278,8 @@ impl<const GROUPS: usize> Ring<GROUPS> {
             if self.newest.load(Ordering::Acquire) - index > PREVIOUS {
                 return None;
             }
-            // With the index still live, any other tag is an older one.
-            let same = tag_of(word) == tag(index);
-            let before = if same { amount_of(word) } else { 0 };
+            // The sub-window `index` is still live, so a slot with another tag holds an expired amount.
+            let before = amount_for(word, index);
             let expired = amount_of(word) - before;
             let after = before.saturating_add(amount).min(MAX_VALUE);
             let next = pack(index, after);
@@ -346,7 +346,11 @@ pub(in crate::counter) fn index_of(now: Timestamp, sub_window_ms: u64) -> i64 {
 
 /// The amount of sub-window `index` in a slot.
 pub(super) fn amount_in(slot: Option<&AtomicU64>, index: i64) -> u64 {
-    let word = slot.map_or(0, |slot| slot.load(Ordering::Acquire));
+    amount_for(slot.map_or(0, |slot| slot.load(Ordering::Acquire)), index)
+}
+
+/// Returns the amount in a slot's `word` if it belongs to sub-window `index`, or else 0.
+pub(super) fn amount_for(word: u64, index: i64) -> u64 {
     if tag_of(word) == tag(index) {
         amount_of(word)
     } else {
@@ -354,15 +358,15 @@ pub(super) fn amount_in(slot: Option<&AtomicU64>, index: i64) -> u64 {
     }
 }
 
-pub(super) fn tag(index: i64) -> u64 {
+fn tag(index: i64) -> u64 {
     index.cast_unsigned() & TAG_MASK
 }
 
-pub(super) fn tag_of(word: u64) -> u64 {
+fn tag_of(word: u64) -> u64 {
     word >> VALUE_BITS
 }
 
-pub(super) fn amount_of(word: u64) -> u64 {
+fn amount_of(word: u64) -> u64 {
     word & MAX_VALUE
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 
 use once_cell::race::OnceBox;
 
-/// The slots of one group fill a cache line.
+/// The number of slots in a group, which fills one cache line.
 const GROUP: usize = 8;
 
 /// One slot for each sub-window, by its index modulo [`Slots::COUNT`]. A slot that was never written is 0.
@@ -22,7 +22,7 @@ impl<const GROUPS: usize> Slots<GROUPS> {
 
     pub(super) fn new() -> Self {
         let slots = Self(std::array::from_fn(|_| OnceBox::new()));
-        // Loom does not model `OnceBox`, and would take a slot that another thread has made for a race.
+        // Allocate all slots now: loom does not model `OnceBox`, and would report lazy allocation as a race.
         #[cfg(all(test, loom))]
         (0..Self::COUNT).for_each(|index| _ = slots.allocate(index));
         slots

@@ -20,7 +20,7 @@ use crate::scope::ScopeKind;
 const MAX_BRACKETS: u16 = 24;
 /// The maximum depth of the tree. Evaluation uses stack in proportion to it.
 const MAX_DEPTH: usize = 40;
-/// The maximum number of joined strings. Each can be as long as a header.
+/// The most string concatenations in one expression. Each string can be as long as a header.
 const MAX_JOINS: usize = 16;
 /// The maximum number of copies that a chain of `map` calls makes of one element. Each call can multiply
 /// them, as in `.map(x, [x, x])`.
@@ -33,7 +33,7 @@ pub(super) struct Needs {
     pub(super) params: bool,
 }
 
-/// A tree and what it reads.
+/// A compiled expression, with the request data that it reads and the entities that it names.
 #[derive(Clone, Debug)]
 pub(super) struct Lowered {
     pub(super) node: TypedExpr,
@@ -41,24 +41,24 @@ pub(super) struct Lowered {
     pub(super) entities: Vec<(ScopeKind, String)>,
 }
 
-/// A part and its type.
+/// The result of lowering a subexpression: its tree and its type.
 type Typed = Result<(TypedExpr, ValueType), RuleError>;
 
 struct Lowering<'s> {
     text: &'s str,
     needs: Needs,
     entities: Vec<(ScopeKind, String)>,
-    /// The variable of the loop around.
+    /// The name and type of the enclosing loop's variable.
     item: Option<(&'s str, ValueType)>,
     /// How often the current loop has read its variable.
     item_reads: usize,
-    /// The most copies of one element that the loops so far make.
+    /// The most copies of one list element that the loops lowered so far can make.
     copies: usize,
     joins: usize,
     depth: usize,
 }
 
-/// Parses and checks a text that has to be true or false.
+/// Parses and type-checks a condition, which must have the type `bool`.
 pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
     lexer::check(text)?;
     let parsed = cel::parser::PrattParser::new()
@@ -87,7 +87,7 @@ pub(super) fn lower(text: &str) -> Result<Lowered, RuleError> {
     }
 }
 
-/// The first error of the parser.
+/// Converts the parser's first error to a `RuleError`.
 fn syntax(text: &str, errors: &cel::ParseErrors) -> RuleError {
     let Some(first) = errors.errors.first() else {
         return RuleError::Syntax {
@@ -103,7 +103,7 @@ fn syntax(text: &str, errors: &cel::ParseErrors) -> RuleError {
     }
     let message = first.msg.trim_start_matches("Syntax error: ");
     RuleError::Syntax {
-        // A column means little in a text of several lines. The parser counts bytes from 1.
+        // Report a column only for errors in the first line. The parser counts bytes from 1.
         column: match first.pos {
             (1, byte) => usize::try_from(byte - 1).map_or(0, |at| lexer::column(text, at)),
             _ => 0,
@@ -136,7 +136,7 @@ impl<'s> Lowering<'s> {
         part.inspect(|(node, _)| self.note_entities(node))
     }
 
-    /// Notes the names that this part compares with the request's team, customer or key.
+    /// Records the names that `node` compares with the request's team, customer or key.
     fn note_entities(&mut self, node: &TypedExpr) {
         let (TypedExpr::Compare(Relation::Equal | Relation::Unequal, sides) | TypedExpr::In(sides)) =
             node
@@ -192,7 +192,7 @@ impl<'s> Lowering<'s> {
         }
     }
 
-    /// `headers.name`, or `has(headers.name)`.
+    /// Lowers a field access such as `headers.name` or `has(headers.name)`.
     fn field(&mut self, select: &'s SelectExpr) -> Typed {
         let (_, kind) = self.part(&select.operand)?;
         let ValueType::Table(table) = kind else {
@@ -239,7 +239,7 @@ fn constant(literal: &LiteralValue) -> Typed {
     Ok((TypedExpr::Constant(value), kind))
 }
 
-/// Refuses to look for a header that is not in lower case.
+/// Rejects a header name with upper-case letters, because it could never match.
 fn check_name(table: Table, name: &TypedExpr) -> Result<(), RuleError> {
     match name {
         TypedExpr::Constant(Value::Text(name))
